@@ -230,6 +230,10 @@ def failed_index_problems(report: ClusterReport) -> Iterator[Problem]:
         have = counted(names, "index has", "indexes have")
         shown = listed([format_key(name.encode()) for name in names])
         yield HEALTHY, "INDEX_FAILED", f"{have} failed, and can't be queried or keep values unique: {shown}"
+    if names := sorted({name for each in report.descriptions.values() for name in each.failed_rebuilds}):
+        stay = counted(names, "index stays as it was", "indexes stay as they were")
+        shown = listed([format_key(name.encode()) for name in names])
+        yield HEALTHY, "INDEX_REBUILD_FAILED", f"{stay}, because a rebuild has failed: {shown}"
 
 
 def missing_nodes(topology: Topology) -> Iterator[Problem]:

@@ -8,6 +8,7 @@ from ..gateway.routing.leader_cache import LeaderCache
 from ..gateway.routing.router import Router
 from ..own_records.topology_store import TopologyStore
 from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
+from ..statemachine.stored_names import public_name
 from .status import node_name
 
 
@@ -31,7 +32,9 @@ class KeyExplainer:
         answer = await self._router.read(group, (key,), deadline)
         encoded, cached = answer.rows[0], self._leader_cache.get(group)
         record = StoredRecord(b"", 0, 0) if encoded is None else decode_row(encoded)
-        entries = [*record.indexes, *(decode_indexes(encoded[ROW_HEAD_BYTES:], DERIVED) if encoded else ())]
+        derived = decode_indexes(encoded[ROW_HEAD_BYTES:], DERIVED) if encoded else ()
+        # An index and its successor often have the same entries.
+        entries = [*record.indexes, *dict.fromkeys((public_name(name), value) for name, value in derived)]
         return cluster_pb2.ExplainResponse(
             hash=key_hash(key),
             partition=partition,

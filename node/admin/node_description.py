@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from ... import __version__
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ScrubState, UnreachablePeer
+from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..backups.last_backup import last_backup
 from ..context import NodeSettings
@@ -60,6 +61,7 @@ def describe_node(
     states = [groups.state_machine(group).state for group in led if group != SYSTEM_GROUP]
     topology, fullest = topology_store.current, find_fullest_table(groups, led)
     backup_index, backup = last_backup(groups)
+    failed = find_failed_indexes(groups, led, replication.replica_set.engine)
     return DescribeReply(
         led_groups=[
             LedGroup(group=group, term=groups.term(group), log_time_ms=groups.log_time_ms(group)) for group in led
@@ -94,18 +96,19 @@ def describe_node(
         fullest_outcomes_user=fullest.user,
         last_backup=backup.SerializeToString(),
         last_backup_index=backup_index,
-        failed_indexes=find_failed_indexes(groups, led, replication.replica_set.engine),
+        failed_indexes=sorted({each.name for each in failed if not each.is_successor}),
+        failed_rebuilds=sorted({each.name for each in failed if each.is_successor}),
         transactions=count_transactions(replication, led, settings.timeout_factor),
     )
 
 
-def find_failed_indexes(groups: Groups, led: Sequence[int], engine: Reader) -> list[str]:
-    names: set[str] = set()
+def find_failed_indexes(groups: Groups, led: Sequence[int], engine: Reader) -> list[CatalogEntry]:
+    failed: list[CatalogEntry] = []
     for machine in map(groups.state_machine, led):
         if isinstance(machine, RecordStateMachine):
             with suppress(Damaged):  # the scrub reports a damaged catalog, and so does the next write
-                names.update(machine.indexes.failed_names(engine))
-    return sorted(names)
+                failed += machine.indexes.failed_entries(engine)
+    return failed
 
 
 def find_fullest_table(groups: Groups, led: Sequence[int]) -> FullestTable:

@@ -169,7 +169,7 @@ class BackupLeader:
         except Damaged as error:
             raise after_damage(self._replica_set, SYSTEM_GROUP, error) from error
         for entry in entries:
-            if not entry.is_dropped:
+            if not entry.is_dropped and not entry.is_successor:
                 part.definitions.add(
                     name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique, rules=entry.rules
                 )

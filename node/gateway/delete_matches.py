@@ -4,13 +4,15 @@ As in delete_range.py, the token determines the commands completely. So a repeat
 reports the same number.
 
 The pages follow the order of the index, and a write can move the only matching entry of a record behind the position.
-So a deletion that has taken several reads ends with a sweep (queries/sweep.py).
+So a deletion that has taken several reads ends with a sweep (queries/sweep.py). If a rebuild replaces an index of
+the query, the deletion begins again in the new index, where it finds only what is left.
 """
 
 import asyncio
 import random
 from dataclasses import replace
 from functools import partial
+from itertools import chain, repeat
 from typing import Annotated
 
 import msgspec
@@ -27,7 +29,8 @@ from ...ring.topology import Topology, group_of_partition
 from ..statemachine.entry_conditions import encode_conditions
 from ..statemachine.levels import not_enabled, owner_at
 from ..statemachine.operations import DELETE_MATCHING, Command, encode_operation
-from ..statemachine.queries import QuerySpec
+from ..statemachine.queries import FILTERS_MAX, QuerySpec
+from ..statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
 from ..storage.keyspace import AFTER_END, END
 from .outcomes import applied_outcome
 from .queries.coverage import Coverage
@@ -44,7 +47,8 @@ TOKEN_KEY_BYTES_MAX = 24 * KIB
 class PendingKeys(msgspec.Struct, array_like=True):
     """The content of a page token: the keys to delete, each after its anchor, and the token of the next matches.
 
-    After the last of these pages, `sweep` says how the deletion goes on. Tokens of release 0.2.0 lack it.
+    After the last of these pages, `sweep` says how the deletion goes on. `rebuilt_ids` has, for each condition, the id
+    in the stored name of the index that has found the keys. Tokens of release 0.2.0 lack both.
     """
 
     request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
@@ -53,6 +57,9 @@ class PendingKeys(msgspec.Struct, array_like=True):
     ]
     following: bytes
     sweep: SweepPosition | None = None
+    rebuilt_ids: Annotated[
+        tuple[Annotated[int, msgspec.Meta(ge=0)], ...], msgspec.Meta(max_length=FILTERS_MAX + 1)
+    ] = ()
 
 
 def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[bytes, ...]:
@@ -64,6 +71,16 @@ def is_one_value(spec: QuerySpec) -> bool:
     """Whether all matches have the same index value. Then they are in the order of their keys, and none can move."""
     start, end = spec.bounds
     return start.endswith(END) and end == start.removesuffix(END) + AFTER_END
+
+
+def found_by(position: PendingKeys, spec: QuerySpec) -> list[tuple[bytes, ...]]:
+    """The conditions as they were when the token was made, so that a repeated page has the same commands (P3)."""
+    return list(map(with_rebuilt_id, spec.where, chain(position.rebuilt_ids, repeat(0))))
+
+
+def fitting_keys(operand: bytes) -> int:
+    """The operation of each key carries the conditions, and the commands of a page must fit into a frame."""
+    return max(1, MIB // len(operand))
 
 
 class MatchDeletes:
@@ -110,28 +127,22 @@ class MatchDeletes:
             page = await find(plan._replace(spec=spec))
             return kv_pb2.DeleteMatchesResponse(count=len(page.matches), next_page_token=page.next_page_token)
         checksum = page_token.query_checksum(
-            spec.index, "delete", *plan.identity(), [request.key_prefix], descending=False
+            plan.index_name, "delete", *plan.identity(), [request.key_prefix], descending=False
         )
         position = (
             self._decode(request.page_token, checksum, prefixes) if request.page_token else PendingKeys(b"", [], b"")
         )
-        operand = encode_conditions(spec.where)
-        fitting = max(1, MIB // len(operand))  # the operation of each key carries the conditions
-        if len(position.keys) > fitting:  # anybody can make a token, and its commands must fit into a frame (P11)
-            raise page_token.invalid_token("the page token has more keys than a page of this query")
-        count = 0
-        if position.keys or position.sweep is not None:
-            # Nothing is deleted or scanned unless the indexes are still those that have found the keys.
-            probe = replace(spec, bounds=NOTHING, ranges=(), limit=1)
-            await self._coverage.gather(plan.groups[:1], probe, query, deadline)
-        if position.keys:
-            count = await self._delete(position, operand, topology, deadline, user)
+        count = await self._delete_pending(position, plan._replace(spec=spec), topology, deadline, user)
+        rebuilt_ids = tuple(map(rebuilt_id_in, spec.where))
+        is_first = not request.page_token or found_by(position, spec) != list(spec.where)
+        if is_first:
+            position = PendingKeys(b"", [], b"")
         # Every entry of a record must find it: one that is its first by now may lie behind the position.
         every_entry = replace(spec, where=plan.spec.where, once=False, bytes_max=TOKEN_KEY_BYTES_MAX)
-        limit = min(KEYS_PER_PAGE_MAX, limits.page_items_max, fitting)
+        limit = min(KEYS_PER_PAGE_MAX, limits.page_items_max, fitting_keys(encode_conditions(spec.where)))
         keys: list[bytes] = []
         following, sweep = b"", position.sweep
-        if position.following or not request.page_token:
+        if position.following or is_first:
             query.page_token, query.limit = position.following, limit
             page = await find(plan._replace(spec=every_entry), identity=plan._replace(spec=spec).identity())
             keys, following = [match.key for match in page.matches], page.next_page_token
@@ -145,9 +156,28 @@ class MatchDeletes:
         if not keys and not following and sweep is None:
             return kv_pb2.DeleteMatchesResponse(count=count)
         anchored = await self._anchored(keys, topology, deadline)
-        pending = PendingKeys(self._rng.randbytes(REQUEST_ID_BYTES), anchored, following, sweep)
+        pending = PendingKeys(self._rng.randbytes(REQUEST_ID_BYTES), anchored, following, sweep, rebuilt_ids)
         token = page_token.encode(msgspec.msgpack.encode(pending), checksum)
         return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=token)
+
+    async def _delete_pending(
+        self, position: PendingKeys, plan: Plan, topology: Topology, deadline: float, user: Permissions | None
+    ) -> int:
+        """Delete those keys of a token that still match, and return their number. Raises CatalogDiffers."""
+        if not position.keys and position.sweep is None:
+            return 0
+        operand = encode_conditions(found_by(position, plan.spec))
+        if len(position.keys) > fitting_keys(operand):  # anybody can make a token (P11)
+            raise page_token.invalid_token("the page token has more keys than a page of this query")
+        # Nothing is deleted or scanned unless the indexes still mean what they did when they found the keys.
+        probe = replace(plan.spec, bounds=NOTHING, ranges=(), limit=1)
+        await self._coverage.gather(plan.groups[:1], probe, kv_pb2.GetByIndexRequest(), deadline)
+        count = await self._delete(position, operand, topology, deadline, user) if position.keys else 0
+        if plan.declared and count < len(position.keys):
+            # A record may have lost its entry only because its partition has switched to a successor.
+            groups = {group_of_partition(partition_of(key, topology.partitions)) for _, key in position.keys}
+            await self._coverage.gather(sorted(groups), probe, kv_pb2.GetByIndexRequest(), deadline)
+        return count
 
     async def _anchored(self, found: list[bytes], topology: Topology, deadline: float) -> list[tuple[int, bytes]]:
         """Each key once, anchored at the present log time of its partition."""

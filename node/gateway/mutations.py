@@ -38,6 +38,7 @@ from ..statemachine.operations import (
     encode_touch,
 )
 from ..statemachine.patches import encode_requested
+from ..statemachine.stored_names import public_name
 
 MutationRequest: TypeAlias = (
     kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest | kv_pb2.PatchRequest
@@ -176,10 +177,12 @@ def condition_of(condition: kv_pb2.Condition) -> Condition:
 def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | None) -> RingholdError:
     """The error of an operation that changed nothing. It names another key only if the user may read that."""
     if result.refusal == DUPLICATE:
-        details, other = {"index": result.message, "log_time_ms": str(log_time_ms)}, "another record"
+        index = public_name(result.message)
+        details = {"index": index, "log_time_ms": str(log_time_ms)}
+        other = "another record"
         if user is None or user.allows(Right.READ, result.other_key):
             details["other_key"], other = result.other_key.hex(), f"the record {format_key(result.other_key)}"
-        message = f"{other} has this value in the unique index {format_key(result.message.encode())}"
+        message = f"{other} has this value in the unique index {format_key(index.encode())}"
         return error_for(Reason.DUPLICATE_VALUE, message, details)
     if result.refusal in EXPLAINED_REFUSALS:
         return error_for(EXPLAINED_REFUSALS[result.refusal], result.message, {"log_time_ms": str(log_time_ms)})

@@ -25,6 +25,7 @@ from ..statemachine.encoding import (
     with_derived,
 )
 from ..statemachine.records import RecordStateMachine
+from ..statemachine.stored_names import stored_name
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
@@ -134,6 +135,7 @@ def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Inde
     It ends after a slice of work, here and at the replicas, which apply a step without a pause.
     """
     entry = index.entry
+    name = stored_name(entry)
     deriver = deriver_of(definition_of(entry)) if index.state == BUILDING else deriver_of()
     bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(entry.prefix).end)
     ((start, end),) = keyspace.row_ranges([group], bounds)
@@ -151,7 +153,7 @@ def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Inde
         except NotIndexable as error:
             step.records.add(key=key, version=record.version, problem=str(error))
         else:
-            if entries != (old := [each for each in derived if each[0] == entry.name]):
+            if entries != (old := [each for each in derived if each[0] == name]):
                 cost.work += (len(entries) + len(old)) * (len(key) + ROW_WORK)
                 size += len(step.records.add(key=key, version=record.version, entries=encode_derived(entries)).entries)
         examined += 1

@@ -14,6 +14,7 @@ from ..gateway.routing.router import Router
 from ..gateway.transactions.coordinator import Coordinator
 from ..scrub.checks import DamagedPart, ScrubFinding, ScrubStep, abbreviate, size_of
 from ..statemachine.catalog import READY, definitions_in, load_catalog
+from ..statemachine.stored_names import public_name
 from ..storage.checksums import Damaged
 from ..storage.keyspace import PREFIX_BYTES, Bounds, index_range, split_index_key
 from .claim_lookup import ENTRIES_MAX, ClaimLookup, HeldEntry
@@ -28,7 +29,7 @@ PAGE_PAUSE_S = 0.02
 
 
 class IndexPart(NamedTuple):
-    """The entries of one unique index in one group."""
+    """The entries of one unique index in one group. `name` is its stored name."""
 
     group: int
     name: str
@@ -54,7 +55,7 @@ class ClaimAudit:
 
     @property
     def indexes_with_duplicates(self) -> list[str]:
-        return sorted({part.name for part in self._first_duplicates})
+        return sorted({public_name(part.name) for part in self._first_duplicates})
 
     async def compare(self, group: int) -> AsyncGenerator[ScrubStep, None]:
         """Compare all unique entries of a replica. Raises RingholdError if their claims can't be read or locked."""
@@ -73,7 +74,7 @@ class ClaimAudit:
             catalog = load_catalog(self._context.engine, group)
         except Damaged:
             return []  # the scrub of the replica's rows reports it
-        return [each.name for each in definitions_in(catalog, (READY,)) if each.unique]
+        return [each.stored_name for each in definitions_in(catalog, (READY,)) if each.unique]
 
     async def _compare_from(self, part: IndexPart, start: bytes) -> AsyncGenerator[ScrubStep, None]:
         while rows := self._context.engine.scan(start, part.bounds.end, limit=ENTRIES_MAX):
@@ -87,6 +88,7 @@ class ClaimAudit:
         """Lock the claims and the records, which shows what is true, and correct the claims. Raises RingholdError."""
         entries = sorted({entry for entry, _ in suspects})
         probed = await self._coordinator.collect_claims(part.group, entries, self._deadline(), suspects=list(suspects))
+        name = public_name(part.name)
         findings = []
         for (entry, key), stored_key in suspects.items():
             claim = probed[entry]
@@ -94,10 +96,10 @@ class ClaimAudit:
                 continue  # this replica was behind, or the record has changed since
             record = f"the record of {abbreviate(key)}"
             if others := [other for other in claim.holders if other != key]:
-                description = f"{record} has the same value in unique index {part.name} as {abbreviate(others[0])}"
+                description = f"{record} has the same value in unique index {name} as {abbreviate(others[0])}"
                 findings.append(ScrubFinding(DamagedPart.DUPLICATE, description, stored_key))
             elif key not in claim.named:
-                description = f"{record} has a value in unique index {part.name} without its claim"
+                description = f"{record} has a value in unique index {name} without its claim"
                 findings.append(ScrubFinding(DamagedPart.CLAIM, description, stored_key))
         return findings
 

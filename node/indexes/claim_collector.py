@@ -104,7 +104,7 @@ class ClaimCollector:
         self.examined += len(claims)
         named = [(entry, key) for entry, keys in claims.items() for key in keys]
         maintained = definitions_in(load_catalog(self._context.engine, group), MAINTAINED)
-        if any(each.unique and escape(each.name.encode()) == name for each in maintained):
+        if any(each.unique and escape(each.stored_name.encode()) == name for each in maintained):
             found = await self._entries_of(sorted({key for _, key in named}))
         else:  # it was dropped, and the same entries may now be those of an index that is not unique
             found = {key: () for _, key in named}

@@ -1,7 +1,8 @@
 """Brings the catalog of the system group to all partitions, and removes the definitions that all of them have dropped.
 
 The leader of the system group does this until nothing is left to do. Each step is a compare-and-set or idempotent, so
-gateways may do the same at any time. It also tells all partitions when a build has failed in one of them.
+gateways may do the same at any time. It also tells all partitions when a build has failed in one of them, and
+replaces an index by its successor when that is ready in all of them.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -14,6 +15,7 @@ from ..replication.groups import Groups
 from ..statemachine.catalog import BUILDING, DROPPED, DROPPING, has_failed
 from ..statemachine.levels import FAILED_INDEXES_LEVEL
 from .catalogs import Catalogs
+from .successors import complete_successors, switch_to
 
 ROUND_S_MAX = 5.0
 INTERVAL_S = 1.0
@@ -86,11 +88,16 @@ class CatalogCoordinator:
             kept = [entry for entry in catalog.entries if not entry.is_dropped or entry.id in left]
             may_mark = self._context.topology_store.topology.feature_level >= FAILED_INDEXES_LEVEL
             failed = newly_failed(kept, copies.values()) if may_mark else []
-            if len(kept) == len(catalog.entries) and not failed:
+            complete = complete_successors(catalog, copies.values())
+            if len(kept) == len(catalog.entries) and not failed and not complete:
                 return catalog, list(copies.values())
             for entry in failed:
                 entry.has_failed = True
-            await self.replace(catalog, kept, deadline)
+            for entry in complete:
+                switch_to(entry, catalog)
+            if await self.replace(catalog, kept, deadline):
+                for entry in complete:
+                    self._context.log("index_rebuilt", index=entry.name)
 
 
 def newly_failed(entries: Iterable[CatalogEntry], copies: Collection[GroupCatalog]) -> list[CatalogEntry]:

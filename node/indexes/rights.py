@@ -1,4 +1,4 @@
-"""Who may create, see and drop a declared index. See docs/operate/security.md.
+"""Who may create, see, rebuild and drop a declared index. See docs/operate/security.md.
 
 These checks need the catalog, so the table of methods can't make them. Every index can refuse writes under its prefix:
 a unique one a duplicate, and any one a record that exceeds its limits or has an object in one of its fields.
@@ -10,7 +10,9 @@ from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.indexes.index_definitions import DEFINITIONS_MAX
 from ...api.errors import Reason, error_for, format_key
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
+from ..statemachine.catalog import REBUILDS_MAX
 from ..statemachine.dedupe import SHARE_FACTOR
+from .successors import current_entry
 
 
 def manages(user: Permissions, entry: CatalogEntry) -> bool:
@@ -27,20 +29,46 @@ def may_see(user: Permissions, entry: CatalogEntry) -> bool:
 
 def check_new_index(user: Permissions | None, prefix: bytes, catalog: Catalog) -> None:
     """Raises AccessDenied unless the user may write the prefix, and ChangeRefused if the catalog has no room for it."""
-    if user is not None and not user.allows(Right.WRITE, prefix):
-        message = f"an index can refuse writes, so user {user.user} needs the right {Right.WRITE} {format_key(prefix)}"
-        raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.WRITE})
-    if len(catalog.entries) >= DEFINITIONS_MAX:
+    check_may_constrain(user, prefix)
+    free = DEFINITIONS_MAX - len({entry.name for entry in catalog.entries})
+    if free <= 0:
         raise error_for(Reason.CHANGE_REFUSED, f"a cluster has at most {DEFINITIONS_MAX} declared indexes")
     if user is None or user.allows(Right.ADMIN):
         return
-    own = sum(manages(user, entry) for entry in catalog.entries)
-    if own >= SHARE_FACTOR * (DEFINITIONS_MAX - len(catalog.entries)):
+    own = len({entry.name for entry in catalog.entries if manages(user, entry)})
+    if own >= SHARE_FACTOR * free:
         raise error_for(
             Reason.CHANGE_REFUSED,
             f"user {user.user} has {own} declared indexes, which is its share of the {DEFINITIONS_MAX} of a cluster: "
             "drop one, or let an administrator create this one",
         )
+
+
+def check_may_constrain(user: Permissions | None, prefix: bytes) -> None:
+    """Raises AccessDenied unless the user may write the prefix."""
+    if user is not None and not user.allows(Right.WRITE, prefix):
+        message = f"an index can refuse writes, so user {user.user} needs the right {Right.WRITE} {format_key(prefix)}"
+        raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.WRITE})
+
+
+def check_reads_all(user: Permissions | None, prefix: bytes) -> None:
+    """Raises AccessDenied. The message does not show the prefix of an index to somebody who may not see it."""
+    if user is not None and not user.allows(Right.READ, prefix):
+        message = f"user {user.user} does not have the right {Right.READ} for all keys of the index"
+        raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.READ})
+
+
+def check_room_for_successor(user: Permissions | None, catalog: Catalog) -> None:
+    """Raises ChangeRefused. Successors have their own limit, so a cluster with the most indexes can still rebuild."""
+    others = [entry for entry in catalog.entries if entry != current_entry(catalog, entry.name)]
+    free = REBUILDS_MAX - len(others)
+    advice = "wait until one has ended and its old entries are removed, or cancel one that has failed"
+    if free <= 0:
+        raise error_for(Reason.CHANGE_REFUSED, f"a cluster has at most {REBUILDS_MAX} rebuilds at a time: {advice}")
+    if user is None or user.allows(Right.ADMIN):
+        return
+    if (own := sum(manages(user, entry) for entry in others)) >= SHARE_FACTOR * free:
+        raise error_for(Reason.CHANGE_REFUSED, f"user {user.user} has {own} rebuilds, and may have no more: {advice}")
 
 
 def check_drop(user: Permissions, name: str, entry: CatalogEntry | None, everybody: Iterable[Permissions]) -> None:
@@ -50,9 +78,8 @@ def check_drop(user: Permissions, name: str, entry: CatalogEntry | None, everybo
     if not user.allows(Right.INDEX, name.encode()):
         message = f"user {user.user} does not have the right {Right.INDEX} {format_key(name.encode())}"
         raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.INDEX})
-    if entry is not None and not entry.is_dropped and not user.allows(Right.READ, entry.prefix):
-        message = f"user {user.user} does not have the right {Right.READ} for all keys of the index"
-        raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.READ})
+    if entry is not None and not entry.is_dropped:
+        check_reads_all(user, entry.prefix)
 
 
 def _is_imposed_on(user: Permissions, entry: CatalogEntry, everybody: Iterable[Permissions]) -> bool:

@@ -1,4 +1,4 @@
-"""The service Indexes: creates, lists and drops declared indexes. Any gateway serves it."""
+"""The service Indexes: creates, lists, rebuilds and drops declared indexes. Any gateway serves it."""
 
 from collections.abc import Iterator, Sequence
 
@@ -14,12 +14,15 @@ from ..gateway.submitter import Submitter
 from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, DROPPING, NAME_TAKEN, definition_of, entry_of, has_failed, rules_of
+from ..statemachine.levels import REBUILDS_LEVEL, not_enabled
+from ..statemachine.stored_names import public_name
 from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
 from .requested import asks_for, new_definition, parse_requested
-from .rights import check_drop, check_new_index, may_see
+from .rights import check_drop, check_may_constrain, check_new_index, check_reads_all, check_room_for_successor, may_see
+from .successors import changed_definition, current_entry, drop_entries, new_successor, successor_entry
 
 FAILURES_SHOWN_MAX = 10
 LIST_WAIT_S_MAX = 2.0
@@ -54,8 +57,9 @@ class IndexService:
         coordinator, may_retry, user = self.coordinator, True, self._permissions(author)
         while True:
             catalog, copies = await coordinator.reconcile(deadline)
-            entry = next((each for each in catalog.entries if each.name == name), None)
+            entry = current_entry(catalog, name)
             if entry is None:
+                check_not_reserved(name)
                 check_new_index(user, sent.prefix, catalog)
                 wanted = new_definition(sent, self._context.topology_store.topology.feature_level)
                 if keys := await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline):
@@ -70,8 +74,10 @@ class IndexService:
             if entry.is_dropped:
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped: try again later")
             if not asks_for(sent, definition_of(entry)):
-                raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} has another definition: drop it first")
-            index = describe(entry, copies, user)
+                raise error_for(
+                    Reason.CHANGE_REFUSED, f"index {name!r} has another definition: drop it first, or rebuild it"
+                )
+            index = describe_with_successor(entry, catalog, copies, user)
             if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
                 return pb2.CreateIndexResponse(index=index)
             if await self._build_again(entry, catalog, copies, deadline):
@@ -81,7 +87,7 @@ class IndexService:
         self, entry: CatalogEntry, catalog: Catalog, copies: Sequence[GroupCatalog], deadline: float
     ) -> bool:
         """Start the failed build of an entry of `catalog` again. False if the catalog has changed meanwhile."""
-        if any(each.state == NAME_TAKEN and each.entry.id == entry.id for copy in copies for each in copy.indexes):
+        if is_name_taken(entry, copies):
             # This removes the expired records with explicit entries, for which the index would fail again.
             await self.catalogs.keys_with_entries(self.coordinator.partitions, entry.name, deadline)
         entry.attempt += 1
@@ -111,17 +117,72 @@ class IndexService:
         self, request: pb2.DropIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.DropIndexResponse:
         self.catalogs.check_enabled()
-        dropped_id, user = 0, self._permissions(author)
+        dropped_id = 0
+        user = self._permissions(author)
         while True:
             catalog, _ = await self.coordinator.reconcile(deadline)
-            entry = next((each for each in catalog.entries if each.name == request.name), None)
+            entry = current_entry(catalog, request.name)
+            if entry is not None and entry.token_id and not entry.is_dropped:
+                dropped_id = 0  # a successor may have replaced the index before this call could drop it
             if user is not None and not dropped_id:
                 check_drop(user, request.name, entry, self._all_permissions())
             if entry is None or entry.is_dropped or dropped_id not in (0, entry.id):
                 return pb2.DropIndexResponse(existed=bool(dropped_id) or entry is not None)
-            entry.is_dropped, dropped_id = True, entry.id
+            dropped_id = entry.id
+            drop_entries(catalog, entry.name)
             if await self.coordinator.replace(catalog, catalog.entries, deadline):
                 self._context.log("index_dropped", index=entry.name)
+
+    async def rebuild(
+        self, request: pb2.RebuildIndexRequest, deadline: float, author: Author | None = None
+    ) -> pb2.RebuildIndexResponse:
+        if (level := self._context.topology_store.topology.feature_level) < REBUILDS_LEVEL:
+            raise not_enabled(REBUILDS_LEVEL, level)
+        user = self._permissions(author)
+        begun: CatalogEntry | None = None
+        while True:
+            catalog, copies = await self.coordinator.reconcile(deadline)
+            current = rebuildable_entry(request.name, catalog, copies, user)
+            successor = successor_entry(catalog, request.name)
+            index = describe_with_successor(current, catalog, copies, user)
+            if begun is not None:
+                if begun.id != (current if successor is None else successor).id:
+                    raise error_for(Reason.CHANGE_REFUSED, f"another request has changed index {request.name!r}")
+                return pb2.RebuildIndexResponse(index=index)
+            sent = changed_definition(current, request)
+            wanted = new_definition(sent, level)
+            check_reads_all(user, wanted.prefix)
+            check_may_constrain(user, wanted.prefix)
+            if successor is not None and not successor.has_failed:
+                if asks_for(sent, definition_of(successor)):
+                    return pb2.RebuildIndexResponse(index=index)
+                message = f"index {request.name!r} is being rebuilt with another definition: wait, or cancel that"
+                raise error_for(Reason.CHANGE_REFUSED, message)
+            check_room_for_successor(user, catalog)
+            if successor is not None:
+                successor.is_dropped = True
+            entry = new_successor(current, wanted, catalog.version + 1)
+            if await self.coordinator.replace(catalog, [*catalog.entries, entry], deadline):
+                self._context.log("index_rebuild_begun", index=entry.name)
+                begun = entry
+
+    async def cancel_rebuild(
+        self, request: pb2.CancelRebuildRequest, deadline: float, author: Author | None = None
+    ) -> pb2.CancelRebuildResponse:
+        self.catalogs.check_enabled()
+        cancelled_id = 0
+        while True:
+            catalog, _ = await self.coordinator.reconcile(deadline)
+            current = current_entry(catalog, request.name)
+            successor = successor_entry(catalog, request.name)
+            if current is None or successor is None or cancelled_id not in (0, successor.id):
+                is_too_late = current is not None and current.id == cancelled_id
+                return pb2.CancelRebuildResponse(existed=bool(cancelled_id) and not is_too_late)
+            check_reads_all(self._permissions(author), current.prefix)
+            cancelled_id = successor.id
+            successor.is_dropped = True
+            if await self.coordinator.replace(catalog, catalog.entries, deadline):
+                self._context.log("index_rebuild_cancelled", index=successor.name)
 
     async def list_definitions(
         self, _request: pb2.ListDefinitionsRequest, deadline: float, user: Permissions | None = None
@@ -129,12 +190,10 @@ class IndexService:
         self.catalogs.check_enabled()
         catalog, copies = await self._known_catalogs(deadline)
         silent = len(self.coordinator.partitions) - len(copies)
+        names = sorted({entry.name for entry in catalog.entries if user is None or may_see(user, entry)})
+        entries = filter(None, (current_entry(catalog, name) for name in names))
         return pb2.ListDefinitionsResponse(
-            indexes=[
-                describe(entry, copies, user, silent)
-                for entry in sorted(catalog.entries, key=lambda each: each.name)
-                if user is None or may_see(user, entry)
-            ]
+            indexes=[describe_with_successor(entry, catalog, copies, user, silent) for entry in entries]
         )
 
     async def _known_catalogs(self, deadline: float) -> tuple[Catalog, Sequence[GroupCatalog]]:
@@ -160,12 +219,43 @@ class IndexService:
         yield from self._context.topology_store.topology.access.permissions().values()
 
 
+def check_not_reserved(name: str) -> None:
+    if public_name(name) != name:
+        raise error_for(Reason.INDEX_NAME_INVALID, f"the ending of {name!r} is reserved for indexes that are rebuilt")
+
+
+def rebuildable_entry(
+    name: str, catalog: Catalog, copies: Sequence[GroupCatalog], user: Permissions | None
+) -> CatalogEntry:
+    """The current entry of a name. Raises ChangeRefused and AccessDenied."""
+    entry = current_entry(catalog, name)
+    if entry is None or entry.is_dropped:
+        raise error_for(Reason.CHANGE_REFUSED, f"no index {format_key(name.encode())} is declared")
+    check_reads_all(user, entry.prefix)
+    if is_name_taken(entry, copies):  # a successor would hide these entries from their queries
+        raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} has explicit entries: remove them, and create it again")
+    return entry
+
+
+def is_name_taken(entry: CatalogEntry, copies: Sequence[GroupCatalog]) -> bool:
+    return any(each.state == NAME_TAKEN and each.entry.id == entry.id for copy in copies for each in copy.indexes)
+
+
 def name_taken(name: str, keys: Sequence[bytes], user: Permissions | None) -> RingholdError:
     """The error for a name under which these records have explicit entries."""
     readable = [key for key in keys if key and (user is None or user.allows(Right.READ, key))]
     where = f"such as one of the record {format_key(readable[0])}" if readable else "which an administrator can find"
     message = f"index {name!r} has explicit entries, {where}: remove them, or choose another name"
     return error_for(Reason.CHANGE_REFUSED, message)
+
+
+def describe_with_successor(
+    entry: CatalogEntry, catalog: Catalog, copies: Sequence[GroupCatalog], user: Permissions | None, silent: int = 0
+) -> pb2.DeclaredIndex:
+    described = describe(entry, copies, user, silent)
+    if (successor := successor_entry(catalog, entry.name)) is not None:
+        described.successor.CopyFrom(describe(successor, copies, user, silent))
+    return described
 
 
 def describe(
@@ -177,9 +267,10 @@ def describe(
     """
     parts = [index for copy in copies for index in copy.indexes if index.entry.id == entry.id]
     described = pb2.DeclaredIndex(
+        id=entry.id,
         definition=pb2.IndexDefinition(
             name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique, rules=rules_of(entry)
-        )
+        ),
     )
     if entry.is_dropped:
         described.state = pb2.INDEX_STATE_DROPPING

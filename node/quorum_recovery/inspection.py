@@ -215,7 +215,7 @@ def _read_transactions(engine: Engine, group: int, state: stored.GroupState) -> 
     return OpenTransactions(
         parts_by_home=dict(Counter(part.home for part in parts.prepared.values())),
         committed_by_group=dict(Counter(part.group for each in parts.decisions.values() for part in each.parts)),
-        unique_indexes=tuple(unique),
+        unique_indexes=tuple(dict.fromkeys(unique)),
     )
 
 

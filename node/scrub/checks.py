@@ -51,6 +51,7 @@ from ..statemachine.index_rows import decode_postponed, is_postponed
 from ..statemachine.instants import decode_preserved
 from ..statemachine.parts import decode_decision, decode_part
 from ..statemachine.records import record_bytes
+from ..statemachine.stored_names import public_name, stored_name
 from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksum
 from ..storage.engine import Engine, EngineView, Row, ViewClosed
@@ -384,11 +385,11 @@ def check_derived(
     catalog: GroupCatalog, key: bytes, value: bytes, derived: Sequence[IndexEntry], cost: Cost
 ) -> Generator[ScrubStep, None, str]:
     """How the derived entries of a record contradict the catalog of its partition (P15). Empty if they do not."""
-    states = {index.entry.name: index.state for index in catalog.indexes}
+    states = {stored_name(index.entry): index.state for index in catalog.indexes}
     by_name: dict[str, set[IndexEntry]] = {}
     for entry in derived:
         by_name.setdefault(entry[0], set()).add(entry)
-    definitions = {definition.name: definition for definition in definitions_in(catalog, MAINTAINED)}
+    definitions = {definition.stored_name: definition for definition in definitions_in(catalog, MAINTAINED)}
     ready = [name for name in definitions if states[name] == READY]
     for name in dict.fromkeys([*by_name, *ready]):
         if states.get(name) != DROPPING:
@@ -404,10 +405,10 @@ def derivation_problem(
 ) -> str:
     """As `check_derived`, for the entries in one index."""
     if definition is None:
-        return f"has a derived entry in index {name}, which is not declared"
+        return f"has a derived entry in index {public_name(name)}, which is not declared"
     try:
         if found != set(cost.run(deriver_of(definition).entries_sliced(key, value))):
-            return f"does not have the entries that the definition of index {name} gives"
+            return f"does not have the entries that the definition of index {definition.name} gives"
     except NotIndexable as error:
         return f"can't be indexed: {error}"
     return ""

@@ -201,6 +201,11 @@ METHODS: Final = {method.name: method for method in (
            check=anybody, takes_user=True, lane="queries"),
     Method(f"{INDEXES}/DropIndex", indexes_pb2.DropIndexRequest, lambda node: node.indexes.drop, kind="change",
            check=rights.check_index_drop, lane="queries"),
+    Method(f"{INDEXES}/RebuildIndex", indexes_pb2.RebuildIndexRequest, lambda node: node.indexes.rebuild,
+           kind="change", check=rights.check_index_rebuild, lane="queries",
+           long_list_reason=Reason.INDEX_DEFINITION_INVALID),
+    Method(f"{INDEXES}/CancelRebuild", indexes_pb2.CancelRebuildRequest, lambda node: node.indexes.cancel_rebuild,
+           kind="change", check=rights.check_index_rebuild, lane="queries"),
 
     administration(f"{BACKUPS}/BeginInstant", backups_pb2.BeginInstantRequest, lambda node: node.backups.begin,
                    kind="change", check=needs(Right.BACKUP)),

@@ -7,8 +7,9 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalInde
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import EngineView
 from ..storage.keyspace import catalog_key, escape
-from .catalog import DROPPED, NAME_TAKEN, READY, decode_catalog
-from .queries import QuerySpec, RowsDamaged
+from .catalog import DROPPED, DROPPING, NAME_TAKEN, READY, decode_catalog
+from .queries import GroupCount, QuerySpec, RowsDamaged
+from .stored_names import stored_name
 
 CATALOGS_CACHED_MAX = 512
 
@@ -22,22 +23,53 @@ class CatalogDiffers(Exception):
 
 
 def declared_in(catalog: GroupCatalog) -> dict[str, LocalIndex]:
-    """By name. In all other states the entries under a name are explicit ones."""
-    return {each.entry.name: each for each in catalog.indexes if each.state not in (NAME_TAKEN, DROPPED)}
+    """By stored name. In all other states the entries under a name are explicit ones."""
+    return {stored_name(each.entry): each for each in catalog.indexes if each.state not in (NAME_TAKEN, DROPPED)}
+
+
+def serving_in(catalog: GroupCatalog) -> dict[str, LocalIndex]:
+    """The index that each name in a query stands for: neither a successor nor a replaced one, if there is a choice."""
+    serving: dict[str, LocalIndex] = {}
+    for index in sorted(
+        declared_in(catalog).values(), key=lambda each: (each.entry.is_successor, each.state == DROPPING)
+    ):
+        serving.setdefault(index.entry.name, index)
+    return serving
 
 
 def check_assumed(view: EngineView, group: int, spec: QuerySpec) -> None:
-    """Raises CatalogDiffers and RowsDamaged. The catalog is read in the same view as the entries."""
-    try:
-        catalog, declared = _decoded(view.get(catalog_key(group)))
-    except (Damaged, ValueError) as error:
-        raise RowsDamaged(group, f"the catalog of indexes can't be read: {error}") from error
+    """Raises CatalogDiffers and RowsDamaged. The catalog is read in the same view as the entries.
+
+    A ready successor passes: a gateway asks for it only after another partition has shown that it serves now.
+    """
+    catalog, declared = _read_catalog(view, group)
     if not spec.declared.keys() <= declared.keys():
         raise CatalogDiffers(catalog)
-    for name, index in declared.items():
-        is_used = name == spec.index or any(edges[0].startswith(escape(name.encode())) for edges in spec.where)
-        if is_used and (index.state != READY or index.entry.id != spec.declared.get(name)):
+    for stored, index in declared.items():
+        if _uses(spec, stored) and (index.state != READY or index.entry.id != spec.declared.get(stored)):
             raise CatalogDiffers(catalog)
+        # Once the replaced index is gone, a gateway that takes the name for an explicit one would find nothing.
+        if index.entry.token_id and index.entry.name not in spec.declared and _uses(spec, index.entry.name):
+            raise CatalogDiffers(catalog)
+
+
+def with_public_names(view: EngineView, count: GroupCount) -> GroupCount:
+    """A count of all indexes, with only those entries that queries can find. Raises RowsDamaged."""
+    catalog, declared = _read_catalog(view, count.group)
+    names = {stored_name(index.entry): name for name, index in serving_in(catalog).items()}
+    found = [each for each in count.indexes if each.name in names or each.name not in declared]
+    return count._replace(indexes=[each._replace(name=names.get(each.name, each.name)) for each in found])
+
+
+def _uses(spec: QuerySpec, stored: str) -> bool:
+    return stored == spec.index or any(edges[0].startswith(escape(stored.encode())) for edges in spec.where)
+
+
+def _read_catalog(view: EngineView, group: int) -> tuple[GroupCatalog, Mapping[str, LocalIndex]]:
+    try:
+        return _decoded(view.get(catalog_key(group)))
+    except (Damaged, ValueError) as error:
+        raise RowsDamaged(group, f"the catalog of indexes can't be read: {error}") from error
 
 
 @lru_cache(maxsize=CATALOGS_CACHED_MAX)

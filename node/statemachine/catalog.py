@@ -5,6 +5,7 @@ docs/internals/declared-indexes.md.
 """
 
 from collections.abc import Container
+from dataclasses import replace
 from functools import lru_cache
 
 from google.protobuf.message import DecodeError
@@ -17,11 +18,17 @@ from ..storage.keyspace import catalog_key
 from .contract import UnknownCommand
 from .encoding import is_valid_derived
 from .staged import StagedBatch
+from .stored_names import stored_name
 
 INDEX_COMMAND = b"\x06"
-"""The first byte of a command that is an IndexCommand. operations.py has the other kinds."""
+"""The first byte of a command that is an IndexCommand. operations.py has the other kinds.
+
+The message follows it. Like a wrapped command, a leader makes it itself, and accepts it from no other node."""
 
 VERSION_MAX = 2**62
+
+REBUILDS_MAX = 8
+"""The entries of a catalog beyond one for each name: successors, and replaced indexes that are still being removed."""
 
 BUILDING, READY, FAILED = LocalIndex.STATE_BUILDING, LocalIndex.STATE_READY, LocalIndex.STATE_FAILED
 NAME_TAKEN, DROPPING, DROPPED = LocalIndex.STATE_NAME_TAKEN, LocalIndex.STATE_DROPPING, LocalIndex.STATE_DROPPED
@@ -31,13 +38,19 @@ DERIVING = (BUILDING, READY)
 """The states in which leaders derive entries, and refuse the records that do not fit. Nobody can query a failed index,
 and its next build visits every record, so a write only takes the record out of it."""
 
-_parse_definition = lru_cache(maxsize=4 * DEFINITIONS_MAX)(IndexDefinition.parse)
-"""Each step of a build reads the whole catalog, on every replica."""
+
+@lru_cache(maxsize=4 * DEFINITIONS_MAX)
+def _parse_definition(
+    name: str, prefix: bytes, fields: tuple[str, ...], unique: bool, rules: int, stored: str
+) -> IndexDefinition:
+    """It is cached, because each step of a build reads the whole catalog, on every replica."""
+    return replace(IndexDefinition.parse(name, prefix, fields, unique, rules), stored_suffix=stored.removeprefix(name))
 
 
 def definition_of(entry: CatalogEntry) -> IndexDefinition:
     """Raises InvalidRequest, but not for an entry of a catalog that was checked."""
-    return _parse_definition(entry.name, entry.prefix, tuple(entry.fields), entry.is_unique, rules_of(entry))
+    fields = tuple(entry.fields)
+    return _parse_definition(entry.name, entry.prefix, fields, entry.is_unique, rules_of(entry), stored_name(entry))
 
 
 def rules_of(entry: CatalogEntry) -> int:
@@ -108,10 +121,15 @@ def parse_catalog(encoded: bytes) -> Catalog:
 def check_catalog(catalog: Catalog) -> None:
     """Raises ValueError if no node makes such a catalog."""
     entries = catalog.entries
-    if len(entries) > DEFINITIONS_MAX or catalog.version >= VERSION_MAX:
+    names = {each.name for each in entries}
+    if len(names) > DEFINITIONS_MAX or len(entries) - len(names) > REBUILDS_MAX or catalog.version >= VERSION_MAX:
         raise ValueError("the catalog is too large")
-    if not len(entries) == len({each.name for each in entries}) == len({each.id for each in entries}):
+    if not len(entries) == len(set(map(stored_name, entries))) == len({each.id for each in entries}):
         raise ValueError("the catalog has a name or an id twice")
+    current = [each.name for each in entries if not each.is_dropped and not each.is_successor]
+    rebuilt = [each.name for each in entries if not each.is_dropped and each.is_successor]
+    if len(set(current)) < len(current) or len(set(rebuilt).intersection(current)) < len(rebuilt):
+        raise ValueError("a name has two indexes, two successors, or only a successor")
     for entry in entries:
         definition_of(entry)
         if not 0 < entry.id <= catalog.version or entry.attempt > catalog.version:

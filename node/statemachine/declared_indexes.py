@@ -44,6 +44,7 @@ from .encoding import (
 )
 from .parts import Parts
 from .staged import StagedBatch
+from .stored_names import stored_name
 
 FAILURES_KEPT_MAX = 5
 """For each index in each partition."""
@@ -62,7 +63,7 @@ class DeclaredIndexes:
         self._row_prefix = keyspace.prefix(keyspace.Kind.ROW, group)
         self._index_prefix = keyspace.prefix(keyspace.Kind.INDEX, group)
         self._derivation: tuple[int, Deriver, frozenset[str]] | None = None
-        self._failed_names: list[str] | None = None
+        self._failed: list[CatalogEntry] | None = None
 
     def derivation(self, engine: Reader) -> tuple[Deriver, frozenset[str]]:
         """What derives entries under the present stamp, and the declared names. Raises Damaged.
@@ -73,16 +74,17 @@ class DeclaredIndexes:
             stored = load_catalog(engine, self._group)
             if not stored.indexes:
                 raise Damaged("the catalog of indexes is missing")
-            names = frozenset(index.entry.name for index in stored.indexes if index.state != NAME_TAKEN)
+            entries = [index.entry for index in stored.indexes if index.state != NAME_TAKEN]
+            names = frozenset(name for entry in entries for name in (entry.name, stored_name(entry)))
             self._derivation = self._state.catalog_stamp, Deriver(definitions_in(stored, DERIVING)), names
         return self._derivation[1:]
 
-    def failed_names(self, engine: Reader) -> list[str]:
+    def failed_entries(self, engine: Reader) -> list[CatalogEntry]:
         """The indexes that have failed here. The engine must have all that was applied. Raises Damaged."""
-        if self._failed_names is None:
+        if self._failed is None:
             indexes = load_catalog(engine, self._group).indexes if self._state.catalog_stamp else ()
-            self._failed_names = [index.entry.name for index in indexes if has_failed(index)]
-        return self._failed_names
+            self._failed = [index.entry for index in indexes if has_failed(index)]
+        return self._failed
 
     def apply(self, command: IndexCommand, staged: StagedBatch) -> None:
         """Raises Damaged."""
@@ -91,7 +93,7 @@ class DeclaredIndexes:
             self._step(stored, command.step, staged)
         elif command.catalog.version >= stored.catalog.version:
             self._adopt(stored, command.catalog, staged)
-        self._failed_names = None
+        self._failed = None
         self._state.has_unfinished_index = next_unfinished(stored) is not None
         self._state.has_unique_index = has_unique_index(stored)
         staged.changes[keyspace.catalog_key(self._group)] = add_checksum(stored.SerializeToString())
@@ -109,24 +111,24 @@ class DeclaredIndexes:
         indexes: dict[str, LocalIndex] = {}
         for index in stored.indexes:
             entry = wanted.get(index.entry.id)
-            if entry is None or entry.is_dropped or entry.name != index.entry.name:
+            name = stored_name(index.entry)
+            if entry is None or entry.is_dropped or stored_name(entry) != name:
                 if index.state in MAINTAINED:
-                    indexes[index.entry.name] = self._begin(index.entry, DROPPING)
+                    indexes[name] = self._begin(index.entry, DROPPING)
                 elif index.state == DROPPING:
-                    indexes[index.entry.name] = index
+                    indexes[name] = index
             elif has_failed(index) and entry.attempt != index.entry.attempt:
                 is_own = index.state == FAILED
-                indexes[entry.name] = self._begin(entry, BUILDING) if is_own else self._declare(entry, staged)
+                indexes[name] = self._begin(entry, BUILDING) if is_own else self._declare(entry, staged)
             elif index.state != DROPPED:
-                indexes[entry.name] = index
+                indexes[name] = index
                 index.entry.attempt = entry.attempt
+                index.entry.is_successor = entry.is_successor
         for entry in catalog.entries:
             # If an earlier index of this name is still being dropped, the catalog is sent again later.
-            if entry.name not in indexes:
+            if (name := stored_name(entry)) not in indexes:
                 is_gone = entry.is_dropped
-                indexes[entry.name] = (
-                    LocalIndex(entry=entry, state=DROPPED) if is_gone else self._declare(entry, staged)
-                )
+                indexes[name] = LocalIndex(entry=entry, state=DROPPED) if is_gone else self._declare(entry, staged)
         adopted = GroupCatalog(catalog=catalog, indexes=indexes.values())
         _share_failures(adopted)
         stored.CopyFrom(adopted)
@@ -135,8 +137,9 @@ class DeclaredIndexes:
 
     def _declare(self, entry: CatalogEntry, staged: StagedBatch) -> LocalIndex:
         """Begin a build, unless the name has entries, which can only be explicit ones, or a part may add some."""
-        found = staged.scan(*keyspace.index_range(self._group, entry.name, keyspace.Bounds(b"", b"")), limit=1)
-        key = key_of_entry(found[0][0]) if found else self._parts.key_with_explicit_entry(entry.name)
+        name = stored_name(entry)
+        found = staged.scan(*keyspace.index_range(self._group, name, keyspace.Bounds(b"", b"")), limit=1)
+        key = key_of_entry(found[0][0]) if found else self._parts.key_with_explicit_entry(name)
         if key is None:
             return self._begin(entry, BUILDING)
         index = LocalIndex(entry=entry, state=NAME_TAKEN, records_failed=1)
@@ -151,7 +154,8 @@ class DeclaredIndexes:
         stamp = self._state.catalog_stamp
         if index is None or (step.stamp, step.id, step.start) != (stamp, index.entry.id, index.position):
             return
-        name, read_max = keyspace.escape(index.entry.name.encode()), staged.bytes_read + STEP_READ_BYTES_MAX
+        name = keyspace.escape(stored_name(index.entry).encode())
+        read_max = staged.bytes_read + STEP_READ_BYTES_MAX
         index.position = step.next
         staged.prefetch([self._row_prefix + record.key for record in step.records])
         for count, record in enumerate(step.records):

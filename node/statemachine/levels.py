@@ -28,6 +28,9 @@ BACKUPS_LEVEL = 2
 FAILED_INDEXES_LEVEL = 3
 """The catalog tells all partitions that an index has failed in one of them."""
 
+REBUILDS_LEVEL = 3
+"""The catalog may have the successor of an index beside it."""
+
 DIVIDED_RANGES_LEVEL = 3
 """A range delete may pause between its records."""
 

@@ -10,6 +10,7 @@ it is: nothing that a client has sent is parsed and encoded again. Numbers are u
     wrapped     WRAPPED (1) | stamp of the catalog (8) | size of the command (4) | command | additions
     step        STEP (1) | zeros (8) | size of the step (4) | TransactionStep | command; it may be wrapped
     addition    position of an operation (4) | kind (1) | size (4) | content
+                For ENTRIES the content has derived entries as a row stores them, and for a REFUSAL its message.
 
 A new kind of operation needs a number, a row of `OPCODES` and a function that encodes it here, and its effect on a
 record in evaluation.py.

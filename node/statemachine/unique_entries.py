@@ -35,6 +35,7 @@ from .operations import (
 from .patches import computed_content
 from .staged import StagedBatch
 from .steps import CANDIDATES_MAX, GRANTS_MAX
+from .stored_names import stored_name
 
 Grants: TypeAlias = Mapping[bytes, Grant]
 """By entry."""
@@ -65,8 +66,8 @@ class UniqueEntries:
         """The escaped names of the unique indexes that writes maintain."""
         if self._cached_names[0] != self._state.catalogs_adopted:
             indexes = load_catalog(staged, self._group).indexes
-            unique = [each.entry for each in indexes if each.entry.is_unique and each.state in MAINTAINED]
-            self._cached_names = self._state.catalogs_adopted, tuple(escape(each.name.encode()) for each in unique)
+            unique = [stored_name(each.entry) for each in indexes if each.entry.is_unique and each.state in MAINTAINED]
+            self._cached_names = self._state.catalogs_adopted, tuple(escape(name.encode()) for name in unique)
         return self._cached_names[1]
 
     def has(self, key: bytes, entry: bytes, staged: StagedBatch) -> bool:

@@ -98,7 +98,8 @@ def test_the_shell_completes_definitions(shared_one):
         client.set("tab/1", "v", {"tab_explicit": "x"})
         completer = ShellCompleter(PROGRAM.parser_for(None), ClusterNames(client, wait_s=60))
         for line, expected in {
-            "index ": ["create", "list", "drop"],
+            "index ": ["create", "list", "rebuild", "drop"],
+            "index rebuild tab": ["tab_declared"],
             "index drop tab": ["tab_declared"],
             "index create i --prefix tab": ["tab/1"],
             "index create i --field a:da": ["a:datetime", "a:date"],

@@ -118,6 +118,12 @@ class IndexDefinition:
     fields: tuple[IndexField, ...]
     unique: bool = False
     rules: int = LATEST_RULES
+    stored_suffix: str = ""
+    """What follows the name in the entries of an index that a rebuild has made. Only nodes know it."""
+
+    @property
+    def stored_name(self) -> str:
+        return self.name + self.stored_suffix
 
     def __post_init__(self) -> None:
         if not 0 < len(self.name.encode(errors="replace")) <= NAME_BYTES_MAX or re.search("[\ud800-\udfff]", self.name):

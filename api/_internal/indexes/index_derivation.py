@@ -193,7 +193,7 @@ def _encode(text: bytes, conversion: Conversion | None) -> bytes | None:
 def _combine(definition: IndexDefinition, columns: Sequence[Sequence[bytes | None]]) -> list[tuple[str, bytes]]:
     """An entry for each combination of the values of the fields, unless its first is null. Raises NotIndexable."""
     if len(columns) == 1 == len(columns[0]) and (only := columns[0][0]) and len(only) <= VALUE_BYTES_MAX:
-        return [(definition.name, only)]  # the most common case: as below, but faster
+        return [(definition.stored_name, only)]  # the most common case: as below, but faster
     values = [value for value in columns[0] if value is not None]
     if (count := len(values) * prod(map(len, columns[1:]))) > ENTRIES_MAX:
         raise _beyond_limit(definition, f"the record has {count} entries, at most {ENTRIES_MAX} are allowed")
@@ -202,7 +202,7 @@ def _combine(definition: IndexDefinition, columns: Sequence[Sequence[bytes | Non
         if len(value) > VALUE_BYTES_MAX:
             raise _beyond_limit(definition, f"a value has {len(value)} bytes, at most {VALUE_BYTES_MAX} are allowed")
         size += len(value)
-        entries.append((name, value))
+        entries.append((definition.stored_name, value))
     if count > 1 and size + count * len(name.encode()) > ENTRIES_BYTES_MAX:
         raise _beyond_limit(definition, f"the entries of the record have more than {ENTRIES_BYTES_MAX} bytes")
     return entries

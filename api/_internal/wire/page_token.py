@@ -22,6 +22,8 @@ FORMAT = 1
 HEADER_BYTES = 9
 CHECKSUM_BYTES = 8
 GROUP_BYTES = 4
+COMPARED_BYTES = 6
+"""A token belongs to a query if their checksums begin with so many equal bytes. The rest is for `share_checksum`."""
 
 
 def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descending: bool) -> bytes:
@@ -32,6 +34,16 @@ def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descen
     """
     parts = (index.encode(), match_kind.encode(), *chain(*bounds), b"\x01" if descending else b"\x00")
     return xxh3_64_digest(b"".join(pack(">I", len(part)) + part for part in parts))
+
+
+def share_checksum(checksum: bytes, rebuilds: int) -> bytes:
+    """The checksum of a query for a client that merges shares. `rebuilds` changes when one of its indexes is replaced.
+
+    Clients merge only shares with equal checksums, and make their tokens from them. So no page has matches of both an
+    index and its successor, and yet the token of one continues in the other.
+    """
+    mark = int.from_bytes(checksum[COMPARED_BYTES:]) ^ rebuilds % 2**16
+    return checksum[:COMPARED_BYTES] + mark.to_bytes(CHECKSUM_BYTES - COMPARED_BYTES)
 
 
 def encode(position: bytes, checksum: bytes) -> bytes:
@@ -62,8 +74,11 @@ def decode_position(token: bytes, checksum: bytes) -> bytes:
         raise invalid_token("the page token is damaged")
     if body[0] != FORMAT:
         raise invalid_token(f"the page token has the unknown format {body[0]}")
-    if body[1:HEADER_BYTES] != checksum:
-        raise invalid_token("the page token belongs to another query: use the same index, bounds and order")
+    if not body.startswith(checksum[:COMPARED_BYTES], 1):
+        raise invalid_token(
+            "the page token belongs to another query: use the same index, bounds and order, or begin again if the "
+            "definition of the index has changed"
+        )
     return body[HEADER_BYTES:]
 
 

@@ -1,15 +1,17 @@
-"""`index create`, `index list` and `index drop`: commands for declared indexes. See docs/guide/declared-indexes.md."""
+"""The commands that create, list, rebuild and drop declared indexes. See docs/guide/declared-indexes.md."""
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated
 
 from ...errors import RingholdError
 from ..declarations import Commands, argument, option
-from ..errors import CommandFailed, ExitCode, error_message, exit_code_of
+from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of
 from ..index_hints import note_unknown_fields
 from ..options import ClientOptions, as_bytes
 from ..output import count_text
-from ..views.indexes import created_view, definitions_view, dropped_view
+from ..views.indexes import cancelled_view, created_view, definitions_view, dropped_view, rebuilt_view
 from .records import PANEL, confirm_or_fail
 
 if TYPE_CHECKING:
@@ -83,6 +85,47 @@ def list_definitions(options: ClientOptions) -> None:
         options.show(definitions_view(client.list_indexes()))
 
 
+@index.subcommand(
+    "rebuild",
+    "ringhold index rebuild by_city --wait",
+    "ringhold index rebuild by_city --field address.city --field name",
+    "ringhold index rebuild by_city --cancel",
+)
+def rebuild_index(
+    options: ClientOptions,
+    name: IndexName,
+    fields: Annotated[
+        list[str] | None, option("--field PATH[:TYPE]", "Replace all fields. Repeat it for a compound index.")
+    ] = None,
+    prefix: Annotated[str | None, option("--prefix P", "Index the records whose keys start with P instead.")] = None,
+    unique: Annotated[bool | None, option("--unique/--no-unique", "Begin or cease to refuse duplicate values.")] = None,
+    wait: Annotated[bool, option("--wait", "Return when queries use the new index.")] = False,
+    cancel: Annotated[bool, option("--cancel", "Give up a rebuild that is running or has failed.")] = False,
+) -> None:
+    """Build an index anew while it serves, and then switch to it.
+
+    The new index has the latest rules, and keeps each part of the definition that no option changes. If its build
+    fails, the old index stays.
+    """
+    if cancel and (fields or prefix is not None or unique is not None or wait):
+        raise UsageError("--cancel takes none of --field, --prefix, --unique and --wait")
+    with options.connect() as client:
+        check_declared(client, name)
+        if cancel:
+            if not client.cancel_rebuild(name):
+                raise CommandFailed(f"index {name} is not being rebuilt", ExitCode.NOT_FOUND)
+            options.show(cancelled_view(name))
+            return
+        new_prefix = None if prefix is None else as_bytes(prefix)
+        begun = client.rebuild_index(name, fields=fields or None, prefix=new_prefix, unique=unique, wait=False)
+        if fields:
+            note_unknown_fields(client, (begun.successor or begun).prefix, fields)
+        ended = wait_for_switch(client, begun) if wait else begun
+    options.show(rebuilt_view(ended))
+    if ended.successor is not None and ended.successor.state == "FAILED":
+        raise CommandFailed("correct or delete these records and repeat this command, or give it up with --cancel")
+
+
 @index.subcommand("drop", "ringhold index drop by_city", "ringhold index drop by_city --yes --wait")
 def drop_index(
     options: ClientOptions,
@@ -92,8 +135,7 @@ def drop_index(
 ) -> None:
     """Remove a declared index, if you confirm it. The records stay."""
     with options.connect() as client:
-        if definition_of(client, name) is None:
-            raise CommandFailed(f"no index {name} is declared (see `ringhold index list`)", ExitCode.NOT_FOUND)
+        check_declared(client, name)
         if not yes:
             confirm_or_fail(f"Drop the index {name}? Its queries will find nothing.", "nothing was dropped")
         client.drop_index(name, wait=False)
@@ -101,6 +143,11 @@ def drop_index(
         if wait and left is not None and left.state == "DROPPING":
             left = wait_for_end(client, left)
     options.show(dropped_view(name, is_complete=left is None or left.state != "DROPPING"))
+
+
+def check_declared(client: "Client", name: str) -> None:
+    if definition_of(client, name) is None:
+        raise CommandFailed(f"no index {name} is declared (see `ringhold index list`)", ExitCode.NOT_FOUND)
 
 
 def definition_of(client: "Client", name: str) -> "DeclaredIndex | None":
@@ -113,16 +160,39 @@ def wait_for_end(client: "Client", first: "DeclaredIndex") -> "DeclaredIndex | N
     from ..progress import index_progress
 
     work, states = ("drop", (first.state,)) if first.state == "DROPPING" else ("build", MAY_BE_BUILDING)
-    continues = f"the {work} of index {first.name} continues (see `ringhold index list`)"
     latest: DeclaredIndex | None = first
+    with waiting_for(work, first.name), index_progress(first) as report:
+        while latest is not None and latest.state in states:
+            report(latest)
+            time.sleep(POLL_S)
+            latest = definition_of(client, first.name)
+    return latest
+
+
+def wait_for_switch(client: "Client", begun: "DeclaredIndex") -> "DeclaredIndex":
+    """Show the progress of a rebuild. Returns the new index, or the old one with its failed successor."""
+    from ...client._core.declared_indexes import rebuilt_index, running_successor
+    from ..progress import index_progress
+
+    wanted = begun.successor or begun
+    latest: DeclaredIndex | None = begun
+    with waiting_for("rebuild", begun.name), index_progress(wanted) as report:
+        while successor := running_successor(latest, wanted.id):
+            report(successor)
+            time.sleep(POLL_S)
+            latest = definition_of(client, begun.name)
+    if latest is not None and latest.successor is not None and latest.successor.id == wanted.id:
+        return latest
+    return rebuilt_index(wanted, latest)
+
+
+@contextmanager
+def waiting_for(work: str, name: str) -> Iterator[None]:
+    """Says that the cluster goes on with the work if the waiting ends early."""
+    continues = f"the {work} of index {name} continues (see `ringhold index list`)"
     try:
-        with index_progress(first) as report:
-            while latest is not None and latest.state in states:
-                report(latest)
-                time.sleep(POLL_S)
-                latest = definition_of(client, first.name)
+        yield
     except KeyboardInterrupt:
         raise CommandFailed(f"stopped waiting; {continues}", ExitCode.INTERRUPTED) from None
     except RingholdError as error:
         raise CommandFailed(f"stopped waiting: {error_message(error)}; {continues}", exit_code_of(error)) from error
-    return latest

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
 
 
 def definition_json(index: "DeclaredIndex") -> Json:
+    from ...client._core.declared_indexes import outdated_text
+
     return {
         "name": index.name,
         "prefix": index.prefix,
@@ -26,6 +28,9 @@ def definition_json(index: "DeclaredIndex") -> Json:
             {"key": key, "reason": reason, "other_key": index.other_keys.get(key)}
             for key, reason in index.failures.items()
         ],
+        "id": index.id,
+        "outdated": outdated_text(index) or None,
+        "successor": index.successor and definition_json(index.successor),
     }
 
 
@@ -38,6 +43,7 @@ def definition_row(index: "DeclaredIndex") -> list[object]:
         index.state,
         *counts,
         *(["unique"] if index.unique else []),
+        *([f"successor={index.successor.state}"] if index.successor else []),
     ]
 
 
@@ -68,15 +74,51 @@ def created_view(index: "DeclaredIndex") -> OutputView:
     )
 
 
+def rebuilt_view(index: "DeclaredIndex") -> OutputView:
+    successor = index.successor
+    if successor is None:
+        sentence = f"index {index.name} is rebuilt"
+    elif successor.state == "FAILED":
+        sentence = f"the rebuild of index {index.name} has failed, and the index stays as it was"
+    else:
+        sentence = f"index {index.name} is being rebuilt; `ringhold index list` shows the progress"
+    return OutputView(
+        table=lambda: stacked(styled(sentence), *failure_lines(successor or index)),
+        json=lambda: definition_json(index),
+        plain=lambda: tab_separated([definition_row(index), *(successor or index).failures.items()]),
+    )
+
+
+def cancelled_view(name: str) -> OutputView:
+    return OutputView(
+        table=lambda: styled(f"the rebuild of index {name} is cancelled"),
+        json=lambda: {"name": name, "cancelled": True},
+        plain=lambda: tab_separated([[name, "CANCELLED"]]),
+    )
+
+
+def outdated_lines(indexes: Sequence["DeclaredIndex"]) -> list["RenderableType"]:
+    from ...client._core.declared_indexes import outdated_text
+
+    lines = [f"{each.name} {text}" for each in indexes if (text := outdated_text(each))]
+    if lines:
+        lines.append("`ringhold index rebuild NAME` brings an index to the latest rules.")
+    return [styled(line, "yellow") for line in lines]
+
+
 def definitions_view(indexes: Sequence["DeclaredIndex"]) -> OutputView:
     def table() -> "RenderableType":
         if not indexes:
             return styled("No index is declared.")
         shown = borderless_table("index", "prefix", "fields", "state")
-        for each in indexes:
-            fields = ", ".join(each.fields) + (" (unique)" if each.unique else "")
-            shown.add_row(*map(styled, (each.name, printable(each.prefix), fields, state_text(each))))
-        return stacked(shown, *(line for each in indexes for line in failure_lines(each)))
+        failures: list[RenderableType] = []
+        for index in indexes:
+            for label, each in ((index.name, index), ("  successor", index.successor)):
+                if each is not None:
+                    fields = ", ".join(each.fields) + (" (unique)" if each.unique else "")
+                    shown.add_row(*map(styled, (label, printable(each.prefix), fields, state_text(each))))
+                    failures += failure_lines(each)
+        return stacked(shown, *failures, *outdated_lines(indexes))
 
     return OutputView(
         table=table,

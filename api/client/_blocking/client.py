@@ -33,7 +33,7 @@ from ...errors import (
     RingholdError,
 )
 from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
-from ...proto.ringhold.v1.indexes_pb2 import DropIndexRequest, ListDefinitionsRequest
+from ...proto.ringhold.v1.indexes_pb2 import CancelRebuildRequest, DropIndexRequest, ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
     DeleteMatchesRequest,
     ListIndexesRequest,
@@ -54,6 +54,9 @@ from .._core.declared_indexes import (
     create_request,
     declared_index_of,
     not_built,
+    rebuild_request,
+    rebuilt_index,
+    running_successor,
 )
 from .._core.pages import Pages
 from .._core.retry_groups import OperationResult
@@ -945,6 +948,39 @@ class Client:
         if index is None or (wait and index.state is not DeclaredIndexState.READY):
             raise not_built(name, index)
         return index
+
+    def rebuild_index(
+        self,
+        name: str,
+        *,
+        fields: Iterable[str] | None = None,
+        prefix: Text | None = None,
+        unique: bool | None = None,
+        wait: bool = True,
+        timeout: Duration | None = None,
+    ) -> DeclaredIndex:
+        """Builds a declared index anew by the latest rules. The old one serves until its successor replaces it.
+
+        `fields`, `prefix` and `unique` stay as they are unless given. With `wait` it returns when queries use the new
+        index, and raises Conflict if some records don't fit; then the old one stays. Raises ChangeRefused if there is
+        no such index, or if it is being rebuilt with another definition.
+        """
+        check_bool("wait", wait)
+        response = self._run(self._core.repeatable_change(rebuild_request(name, prefix, fields, unique), timeout))
+        begun = declared_index_of(response.index)
+        if not wait:
+            return begun
+        wanted = begun.successor or begun
+        index: DeclaredIndex | None = begun
+        pauses = iter(PAUSES_S)
+        while running_successor(index, wanted.id):
+            index = self._index_after_pause(name, pauses, timeout)
+        return rebuilt_index(wanted, index)
+
+    def cancel_rebuild(self, name: str, *, timeout: Duration | None = None) -> bool:
+        """Drops the successor of an index, which is being built or has failed. Returns whether there was one."""
+        response = self._run(self._core.repeatable_change(CancelRebuildRequest(name=checked_name(name)), timeout))
+        return bool(response.existed)
 
     def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Drops a declared index, and returns whether it existed. With `wait` it returns when the name is free."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, 
 from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.keys import prefix_end
-from ...errors import InvalidRequest, Reason, RingholdError, format_key
+from ...errors import ChangeRefused, InvalidRequest, Reason, RingholdError, format_key
 from .._core.declared_indexes import DeclaredIndex
 from .._core.value_codecs import Codec, CodecName, Decoded, Model, codec_of
 from .._core.wire import delete_range_request
@@ -148,20 +148,51 @@ class View(Generic[Decoded]):
             )
         )
 
+    def rebuild_index(
+        self,
+        name: str,
+        *,
+        fields: Iterable[str] | None = None,
+        prefix: Text | None = None,
+        unique: bool | None = None,
+        wait: bool = True,
+        timeout: Duration | None = None,
+    ) -> DeclaredIndex:
+        """Rebuilds a declared index. Raises ChangeRefused unless its prefix is within the view."""
+        if not self._has_index(name, timeout):
+            raise ChangeRefused(Reason.CHANGE_REFUSED, f"no index {name!r} is declared within the view")
+        whole = None if prefix is None else self.key(prefix)
+        return self._index(
+            self.client.rebuild_index(name, fields=fields, prefix=whole, unique=unique, wait=wait, timeout=timeout)
+        )
+
+    def cancel_rebuild(self, name: str, *, timeout: Duration | None = None) -> bool:
+        """Drops the successor of an index whose prefix is within the view, and returns whether there was one."""
+        return self._has_index(name, timeout) and self.client.cancel_rebuild(name, timeout=timeout)
+
     def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Drops a declared index if its prefix is within the view, and returns whether there was such an index."""
-        indexes = self.list_indexes(timeout=timeout)
-        return any(each.name == name for each in indexes) and self.client.drop_index(name, wait=wait, timeout=timeout)
+        return self._has_index(name, timeout) and self.client.drop_index(name, wait=wait, timeout=timeout)
 
     def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Returns the declared indexes whose prefixes are within the view."""
         indexes = self.client.list_indexes(timeout=timeout)
         return [self._index(each) for each in indexes if each.prefix.startswith(self.prefix)]
 
+    def _has_index(self, name: str, timeout: Duration | None) -> bool:
+        indexes = self.list_indexes(timeout=timeout)
+        return any(each.name == name for each in indexes)
+
     def _index(self, index: DeclaredIndex) -> DeclaredIndex:
         failures = {key.removeprefix(self.prefix): reason for key, reason in index.failures.items()}
         others = {key.removeprefix(self.prefix): it.removeprefix(self.prefix) for key, it in index.other_keys.items()}
-        return replace(index, prefix=index.prefix.removeprefix(self.prefix), failures=failures, other_keys=others)
+        return replace(
+            index,
+            prefix=index.prefix.removeprefix(self.prefix),
+            failures=failures,
+            other_keys=others,
+            successor=index.successor and self._index(index.successor),
+        )
 
     def exists(self, key: Text, **options: Unpack[ReadOptions]) -> bool:
         """Returns whether `key` has a record in the view."""

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
-from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, IndexField
+from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, IndexField, why_outdated
 from ...errors import Conflict, Reason, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 
@@ -35,6 +35,9 @@ class DeclaredIndex:
     duplicates among them, `other_keys` has the record with the same value, if the user may read that too.
     The numbers leave out what the user may not read, so during a build `records_total` is 0 unless it may read
     all keys. `rules` is the version of the rules by which its entries are derived.
+
+    The index has a `successor` while it is rebuilt, and after that has failed. `id` tells an index from earlier and
+    later ones of its name.
     """
 
     name: str
@@ -48,6 +51,8 @@ class DeclaredIndex:
     unique: bool = False
     other_keys: Mapping[bytes, bytes] = field(default_factory=dict)
     rules: int = FIRST_RULES
+    id: int = field(default=0, compare=False)
+    successor: "DeclaredIndex | None" = None
 
 
 def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
@@ -60,7 +65,17 @@ def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
     fields = tuple(definition.fields)
     rules = definition.rules or FIRST_RULES
     return DeclaredIndex(
-        definition.name, definition.prefix, fields, state, *counts, failures, definition.unique, other_keys, rules
+        definition.name,
+        definition.prefix,
+        fields,
+        state,
+        *counts,
+        failures,
+        definition.unique,
+        other_keys,
+        rules,
+        id=message.id,
+        successor=declared_index_of(message.successor) if message.HasField("successor") else None,
     )
 
 
@@ -77,17 +92,68 @@ def create_request(
     check_bool("unique", unique)
     if rules is not None and type(rules) is not int:
         raise wrong_type("rules", "an int", rules)
+    texts = field_texts(fields)
+    checked = IndexDefinition.parse(
+        checked_name(name), to_bytes("prefix", prefix), texts, unique, LATEST_RULES if rules is None else rules
+    )
+    definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts, unique=unique, rules=rules)
+    return indexes_pb2.CreateIndexRequest(definition=definition)
+
+
+def field_texts(fields: Iterable[str]) -> list[str]:
     if not isinstance(fields, Iterable):
         raise wrong_type("fields", "a list of str", fields)
     texts = [fields] if isinstance(fields, str) else list(fields)
     for text in texts:
         if not isinstance(text, str):
             raise wrong_type("a field", "a str", text)
-    checked = IndexDefinition.parse(
-        checked_name(name), to_bytes("prefix", prefix), texts, unique, LATEST_RULES if rules is None else rules
-    )
-    definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts, unique=unique, rules=rules)
-    return indexes_pb2.CreateIndexRequest(definition=definition)
+    return texts
+
+
+def rebuild_request(
+    name: str, prefix: Text | None, fields: Iterable[str] | None, unique: bool | None
+) -> indexes_pb2.RebuildIndexRequest:
+    """None keeps a part of the definition. Raises InvalidRequest and TypeError."""
+    request = indexes_pb2.RebuildIndexRequest(name=checked_name(name))
+    if prefix is not None:
+        request.prefix = to_bytes("prefix", prefix)
+    if fields is not None:
+        texts = field_texts(fields)
+        IndexDefinition.parse(name, request.prefix, texts)  # on the wire, an empty list would keep the fields
+        request.fields.extend(texts)
+    if unique is not None:
+        check_bool("unique", unique)
+        request.unique = unique
+    return request
+
+
+def running_successor(index: DeclaredIndex | None, successor_id: int) -> DeclaredIndex | None:
+    """The successor with this id, unless it has replaced the index, has failed or is gone."""
+    successor = index.successor if index else None
+    if successor is None or successor.id != successor_id or successor.state is DeclaredIndexState.FAILED:
+        return None
+    return successor
+
+
+def rebuilt_index(wanted: DeclaredIndex, index: DeclaredIndex | None) -> DeclaredIndex:
+    """`index`, if the rebuild whose successor was `wanted` has succeeded. Raises Conflict."""
+    if index is None or index.state is DeclaredIndexState.DROPPING:
+        raise not_built(wanted.name, None)
+    is_alike = (index.prefix, index.fields, index.unique) == (wanted.prefix, wanted.fields, wanted.unique)
+    if index.id >= wanted.id and is_alike and index.state in (DeclaredIndexState.READY, DeclaredIndexState.UNKNOWN):
+        return index
+    if index.successor is not None and index.successor.id == wanted.id:
+        failure = not_built(wanted.name, index.successor).message
+        raise Conflict(Reason.INDEX_NOT_READY, f"the old index stays, because the successor of {failure}")
+    raise Conflict(Reason.INDEX_NOT_READY, f"the rebuild of index {wanted.name!r} was cancelled or replaced")
+
+
+def outdated_text(index: DeclaredIndex) -> str:
+    """How the answers of an index can differ from those under the latest rules. Empty if they can't."""
+    if index.rules >= LATEST_RULES or index.state is DeclaredIndexState.DROPPING:
+        return ""
+    reasons = why_outdated(IndexDefinition.parse(index.name, index.prefix, index.fields, index.unique, index.rules))
+    return f"has the rules of an earlier release: it {', and '.join(reasons)}" if reasons else ""
 
 
 def definition_text(fields: Iterable[str], prefix: bytes, *, unique: bool) -> str:

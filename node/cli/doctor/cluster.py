@@ -4,8 +4,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
-from ....api.client import ClusterStatus, NodeActivity, NodeStatus
-from ....api.errors import AccessDenied, InvalidRequest, RingholdError
+from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus
+from ....api.client._core.declared_indexes import outdated_text
+from ....api.errors import AccessDenied, InvalidRequest, RingholdError, Unsupported, format_key
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
 
 HEALTH_ADVICE = {
@@ -23,6 +24,7 @@ HEALTH_ADVICE = {
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
     "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",
     "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
+    "INDEX_REBUILD_FAILED": "Correct the records that `ringhold index list` names and rebuild again, or cancel it.",
     "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
 }
 
@@ -34,6 +36,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     try:
         with options.connect() as client:
             status = client.admin.status()
+            of_indexes = list(check_index_rules(client)) if status.health != "NOT_SERVING" else []
             try:
                 activities = {node.name: node for node in client.admin.activity(limit=1).nodes}
             except RingholdError as error:  # an earlier release, or an outage
@@ -50,6 +53,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     nodes = sorted((each for each in status.nodes if each.node.state != "REMOVED"), key=lambda each: each.node.name)
     yield from check_health(status)
     yield check_versions(status, [each for each in nodes if each.reachable])
+    yield from of_indexes
     problems = connection_problems([at for each in nodes for at in (each.node.grpc_address, each.node.http_address)])
     for each in nodes:
         findings = check_node(each, activities.get(each.node.name), problems, silence)
@@ -62,6 +66,21 @@ def check_health(status: ClusterStatus) -> Iterator[Finding]:
     for problem in status.problems:
         advice = HEALTH_ADVICE.get(problem.reason, "See `ringhold status`.")
         yield Finding("failure" if status.health == "NOT_SERVING" else "warning", "health", problem.message, advice)
+
+
+def check_index_rules(client: Client) -> Iterator[Finding]:
+    """Names those indexes with earlier rules that the user may see."""
+    try:
+        indexes = client.list_indexes()
+    except Unsupported:  # feature level 1 has no declared indexes
+        return
+    except RingholdError as error:
+        yield Finding("warning", "indexes", f"their rules are unknown: {error_message(error)}", "Try again.")
+        return
+    for index in indexes:
+        if text := outdated_text(index):
+            advice = "Run `ringhold index rebuild NAME`, which needs feature level 3. The index serves meanwhile."
+            yield Finding("warning", "indexes", f"{format_key(index.name.encode())} {text}", advice)
 
 
 def check_versions(status: ClusterStatus, reachable: Sequence[NodeStatus]) -> Finding:

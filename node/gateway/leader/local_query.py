@@ -1,7 +1,7 @@
 """Answers index queries and scans from the groups of this node, in one engine view that is read in slices (P4, P8)."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Generator, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import NamedTuple, TypeAlias
@@ -14,9 +14,17 @@ from ...replication.pending import NotLeader
 from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_slice
-from ...statemachine.assumed_indexes import check_assumed
-from ...statemachine.queries import GroupCount, QuerySpec, RowsDamaged, count_in_slices, query_in_slices
-from ...storage.engine import ViewClosed
+from ...statemachine.assumed_indexes import check_assumed, with_public_names
+from ...statemachine.queries import (
+    GroupCount,
+    NodeCounts,
+    QuerySpec,
+    ReadTimes,
+    RowsDamaged,
+    count_in_slices,
+    query_in_slices,
+)
+from ...storage.engine import EngineView, ViewClosed
 
 QUERIES_AT_ONCE_MAX = 32
 """Each query keeps an engine view open, and the engine closes the oldest one if there are too many. Others wait."""
@@ -194,8 +202,9 @@ class LocalQueries:
         records = {group: self._replica_set.records[group] for group in groups}
         try:
             times = self._groups.read_times(groups)
-            steps = (count_in_slices if spec.count_only else query_in_slices)(view, groups, spec, times)
-            unchecked = groups if spec.index else ()
+            count = count_all_indexes if spec.all_indexes else count_in_slices
+            steps = (count if spec.count_only else query_in_slices)(view, groups, spec, times)
+            unchecked = groups if spec.index or spec.declared else ()
             while True:
                 try:
                     for group in unchecked:
@@ -216,6 +225,13 @@ class LocalQueries:
                 await next_slice()
         finally:
             view.close()
+
+
+def count_all_indexes(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
+) -> Generator[None, None, NodeCounts]:
+    counts, examined = yield from count_in_slices(view, groups, spec, times)
+    return NodeCounts([with_public_names(view, each) for each in counts], examined)
 
 
 def without(some: Sequence[int], groups: Sequence[int]) -> list[int]:

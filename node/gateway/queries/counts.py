@@ -56,7 +56,8 @@ class Counts:
         """Their number, or their numbers by value."""
         spec = replace(plan.spec, count_only=True)
         if request.shares:
-            share, checksum = kv_pb2.GetByIndexResponse(), count_checksum(spec, request, plan)
+            share = kv_pb2.GetByIndexResponse()
+            checksum = page_token.share_checksum(count_checksum(spec, request, plan), plan.rebuilds)
             return await fill_share(share, self._coverage, topology, spec, request.shares, checksum, deadline)
         leading: list[int] = []
         if request.count_by_value:
@@ -124,7 +125,9 @@ class Counts:
 
 def count_checksum(spec: QuerySpec, request: PageRequest, plan: Plan | None) -> bytes:
     kind = "indexes" if spec.all_indexes else "values" if spec.counted_fields else "count" + segment_name(request)
-    return page_token.query_checksum(spec.index, kind, *(plan.identity() if plan else [spec.bounds]), descending=False)
+    if plan is None:
+        return page_token.query_checksum(spec.index, kind, spec.bounds, descending=False)
+    return page_token.query_checksum(plan.index_name, kind, *plan.identity(), descending=False)
 
 
 def decode_count_position(position: bytes, groups: Sequence[int]) -> tuple[Sequence[int], bytes]:

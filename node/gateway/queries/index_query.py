@@ -59,6 +59,7 @@ async def index_page(
     )
     response = kv_pb2.GetByIndexResponse(is_compound=plan.definition is not None and len(plan.definition.fields) > 1)
     if request.shares:
+        checksum = page_token.share_checksum(checksum, plan.rebuilds)
         return await fill_share(response, coverage, topology, spec, request.shares, checksum, deadline)
     whole = GatheredPage(is_stale(request.consistency))
     now = coverage.router.clock.now

@@ -3,7 +3,7 @@
 Each partition checks what was assumed, so a page never mixes partitions that disagree, and the cache needs no expiry.
 """
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import NamedTuple, TypeVar
@@ -14,15 +14,17 @@ from ....api._internal.indexes.selections import SELECTION_LEVEL
 from ....api._internal.wire.page_token import check_intact
 from ....api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
 from ....api.limits import MIB
-from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
+from ....api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
-from ...statemachine.assumed_indexes import CatalogDiffers, declared_in
+from ...statemachine.assumed_indexes import CatalogDiffers, serving_in
 from ...statemachine.catalog import READY, definition_of
 from ...statemachine.levels import not_enabled
 from ...statemachine.queries import Edges, QuerySpec
+from ...statemachine.stored_names import with_rebuilt_id
 from ...storage.keyspace import Bounds, entry_range
+from ..records import is_stale
 from .coverage import Coverage
 from .selections import check_combinations, check_lengths, invalid, selected_ranges
 
@@ -38,18 +40,40 @@ NOTHING = Bounds(b"\x00", b"\x00")
 NO_RIGHTS = Permissions("", {Right.READ: ()})
 
 
+class KnownIndex(NamedTuple):
+    """A declared index. Page tokens are bound to `token_id`, which a rebuild with the same fields does not change."""
+
+    id: int
+    token_id: int
+    definition: IndexDefinition
+
+
 class Plan(NamedTuple):
-    """The selection of a request as a query, the groups to ask, and the definition of its index if it is declared."""
+    """The selection of a request as a query, the groups to ask, and the definition of its index if it is declared.
+
+    The query has stored names. `declared` has its declared indexes, by the names in the request.
+    """
 
     spec: QuerySpec
     groups: Sequence[int]
     definition: IndexDefinition | None
+    declared: Mapping[str, KnownIndex]
+
+    @property
+    def index_name(self) -> str:
+        return self.definition.name if self.definition else self.spec.index
+
+    @property
+    def rebuilds(self) -> int:
+        """A number that grows whenever an index of the query is replaced and `identity` stays the same."""
+        return sum([each.id - each.token_id for each in self.declared.values()])
 
     def identity(self) -> list[Edges]:
         """What the page tokens of the query are bound to."""
         spec = self.spec
-        ids = [(name.encode(), b"%d" % number) for name, number in spec.declared.items()]
-        return [spec.bounds, *spec.where, *spec.ranges, *ids, *([(spec.hash_tag,)] if spec.hash_tag else [])]
+        ids = [(name.encode(), b"%d" % each.token_id) for name, each in self.declared.items()]
+        where = [with_rebuilt_id(edges, 0) for edges in spec.where] if ids else spec.where
+        return [spec.bounds, *where, *spec.ranges, *ids, *([(spec.hash_tag,)] if spec.hash_tag else [])]
 
 
 class Planner:
@@ -57,7 +81,7 @@ class Planner:
 
     def __init__(self, coverage: Coverage) -> None:
         self._coverage = coverage
-        self._known: dict[str, tuple[int, IndexDefinition]] = {}
+        self._known: dict[str, KnownIndex] = {}
 
     async def run(
         self,
@@ -70,9 +94,11 @@ class Planner:
         """Return the answer to a plan that all partitions agree with. Raises INDEX_NOT_READY, and as `answer`."""
         self._check(request, topology)
         names = [request.index, *(each.index for each in request.where)]
-        for _ in range(PLANS_MAX):
-            known = self._known
-            declared = {name: known[name][0] for name in names if name in known}
+        plans_left = PLANS_MAX
+        newest_version = 0
+        while plans_left:
+            plans_left -= 1
+            declared = {name: self._known[name] for name in names if name in self._known}
             try:
                 try:
                     return await answer(self._plan(request, topology, declared))
@@ -80,16 +106,25 @@ class Planner:
                     is_by_definition = error.reason in (Reason.QUERY_INVALID, Reason.BAD_PAGE_TOKEN)
                     if is_by_definition and topology.feature_level >= SELECTION_LEVEL:
                         # The request may be valid by definitions that this gateway does not know yet.
-                        where = [entry_range(name, NOTHING) for name in names[1:]]
-                        probe = QuerySpec(request.index, NOTHING, False, 1, 1, False, where=where, declared=declared)
+                        probe = probe_of(names, declared)
                         await self._coverage.gather(asked_groups(request, topology)[:1], probe, request, deadline)
                     raise
             except CatalogDiffers as differs:
-                indexes = declared_in(differs.catalog)
-                self._known = {name: (each.entry.id, definition_of(each.entry)) for name, each in indexes.items()}
-                for name in names:
-                    if name in indexes and indexes[name].state != READY:
-                        raise not_ready(indexes[name], user) from None
+                version = differs.catalog.catalog.version
+                indexes = serving_in(differs.catalog)
+            self._known = {name: known_index(each.entry) for name, each in indexes.items()}
+            learned = [self._known[name] for name in names if name in indexes]
+            is_rebuilt = any(each.definition.stored_suffix for each in (*declared.values(), *learned))
+            for name in names:
+                if name in indexes and indexes[name].state != READY:
+                    raise not_ready(indexes[name], user)
+            if is_rebuilt and version > newest_version:  # a switch is no disagreement, however many a query meets
+                newest_version = version
+                plans_left = PLANS_MAX
+            elif is_rebuilt and is_stale(request.consistency):
+                # One replica has dropped the old index, and another lacks the new one. All leaders have that.
+                request.ClearField("consistency")
+                plans_left = PLANS_MAX
         raise error_for(Reason.INDEX_NOT_READY, "an index of the query is being created or dropped")
 
     async def declaration(self, name: str, topology: Topology, deadline: float) -> tuple[int, IndexDefinition] | None:
@@ -98,7 +133,7 @@ class Planner:
 
         async def confirm(plan: Plan) -> tuple[int, IndexDefinition] | None:
             await self._coverage.gather(plan.groups, replace(plan.spec, bounds=NOTHING, limit=1), request, deadline)
-            return None if plan.definition is None else (plan.spec.declared[name], plan.definition)
+            return None if plan.definition is None else (plan.declared[name].id, plan.definition)
 
         return await self.run(request, topology, deadline, confirm, NO_RIGHTS)
 
@@ -128,20 +163,21 @@ class Planner:
         if b"}" in request.hash_tag or len(request.hash_tag) > limits.key_bytes_max:
             raise invalid("a hash tag is the part of a key between its braces, without them")
 
-    def _plan(self, request: kv_pb2.GetByIndexRequest, topology: Topology, declared: dict[str, int]) -> Plan:
+    def _plan(self, request: kv_pb2.GetByIndexRequest, topology: Topology, declared: Mapping[str, KnownIndex]) -> Plan:
         limits = self._coverage.limits
-        definitions = {name: self._known[name][1] for name in declared}
+        definitions = {name: each.definition for name, each in declared.items()}
         ranges = selected_ranges(request, definitions.get(request.index), limits) or [NOTHING]
         where: list[Edges] = []
         for each in request.where:
             allowed = selected_ranges(each, definitions.get(each.index), limits) or [NOTHING]
-            where.append(tuple(chain.from_iterable(entry_range(each.index, bounds) for bounds in allowed)))
+            stored = stored_name_in(declared, each.index)
+            where.append(tuple(chain.from_iterable(entry_range(stored, bounds) for bounds in allowed)))
         if where or len(ranges) > 1:
             check_combinations(len(ranges) + sum(len(edges) // 2 - 1 for edges in where))
             if sum(map(len, chain(*ranges, *where))) > EDGE_BYTES_MAX:
                 raise invalid("the combinations of values in the query are too large: use fewer or shorter values")
         spec = QuerySpec(
-            index=request.index,
+            index=stored_name_in(declared, request.index),
             bounds=Bounds(ranges[0].start, ranges[-1].end),
             descending=False,
             limit=limits.page_examined_max if where else limits.page_counted_max,
@@ -150,10 +186,29 @@ class Planner:
             where=where,
             ranges=ranges if len(ranges) > 1 else (),
             hash_tag=request.hash_tag,
-            declared=declared,
+            declared=assumed_ids(declared),
             fields=tuple(request.fields),
         )
-        return Plan(spec, asked_groups(request, topology), definitions.get(request.index))
+        return Plan(spec, asked_groups(request, topology), definitions.get(request.index), declared)
+
+
+def known_index(entry: CatalogEntry) -> KnownIndex:
+    return KnownIndex(entry.id, entry.token_id or entry.id, definition_of(entry))
+
+
+def stored_name_in(declared: Mapping[str, KnownIndex], name: str) -> str:
+    return declared[name].definition.stored_name if name in declared else name
+
+
+def assumed_ids(declared: Mapping[str, KnownIndex]) -> dict[str, int]:
+    return {each.definition.stored_name: each.id for each in declared.values()}
+
+
+def probe_of(names: Sequence[str], declared: Mapping[str, KnownIndex]) -> QuerySpec:
+    """A query that finds nothing, but makes a partition check what is assumed of these indexes."""
+    index, *others = (stored_name_in(declared, name) for name in names)
+    where = [entry_range(name, NOTHING) for name in others]
+    return QuerySpec(index, NOTHING, False, 1, 1, False, where=where, declared=assumed_ids(declared))
 
 
 def asked_groups(request: kv_pb2.GetByIndexRequest, topology: Topology) -> Sequence[int]:

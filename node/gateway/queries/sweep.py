@@ -90,7 +90,7 @@ class Sweep:
             bounds = bounds_after(bounds, position.last_key, descending=False)
         # A condition that has no room only lets more keys through: the deletion of each tests them all.
         where = [selected_entries(spec), *spec.where][:FILTERS_MAX]
-        scan = replace(spec, index=NO_INDEX, bounds=bounds, where=where, ranges=(), hash_tag=b"", declared={})
+        scan = replace(spec, index=NO_INDEX, bounds=bounds, where=where, ranges=(), hash_tag=b"")
         page = await self._read([self._plan.groups[position.done]], scan)
         keys = [key for key, _ in page.matches if not spec.hash_tag or hashed_part(key) == spec.hash_tag != key]
         if not page.more:

@@ -1,4 +1,4 @@
-"""Binds the watches of an index to its definition, and finds those whose index was dropped or declared since.
+"""Binds the watches of an index to its definition, and finds those whose index was dropped, rebuilt or declared since.
 
 A running watch learns of that a little late, and may get tokens until then. They are bound to the id of the index,
 which is never used again, so none of them continues a watch that has missed a change.
@@ -93,7 +93,7 @@ class WatchedIndexes:
                 index=selection.index_name, equals=selection.value, infer_types=watcher.unresolved.infer_types
             )
             stored = tuple(equal_values(query, definition, self._limits))
-            watcher.selection = selection._replace(index_id=index_id, stored=stored)
+            watcher.selection = selection._replace(index_id=index_id, stored=stored, stored_name=definition.stored_name)
         if not self._fits_token(watcher):
             raise foreign_token()
         watcher.unresolved = None
@@ -109,6 +109,6 @@ def by_index(watchers: Iterable[Watcher]) -> dict[str, list[Watcher]]:
 
 def index_changed(watcher: Watcher) -> RingholdError:
     name = watcher.selection.index_name
-    change = "was dropped, or is built again" if watcher.selection.index_id else "was declared"
+    change = "was dropped or rebuilt" if watcher.selection.index_id else "was declared"
     message = f"the watch has ended, because index {format_key(name.encode())} {change}"
     return error_for(Reason.INDEX_NOT_READY, message, {"index": name})

@@ -108,6 +108,13 @@ def check_index_creation(permissions: Permissions, request: indexes_pb2.CreateIn
     require(permissions, Right.READ, request.definition.prefix)
 
 
+def check_index_rebuild(
+    permissions: Permissions, request: indexes_pb2.RebuildIndexRequest | indexes_pb2.CancelRebuildRequest
+) -> None:
+    """The service checks the rights for the prefixes, which it finds in the catalog."""
+    require(permissions, Right.INDEX, request.name.encode())
+
+
 def check_index_drop(permissions: Permissions, request: indexes_pb2.DropIndexRequest) -> None:
     """Only a user with the right for some name may drop any index. indexes/rights.py has the rest."""
     if not permissions.prefixes[Right.INDEX]:

@@ -1,4 +1,4 @@
-"""The routes that create, list and drop declared indexes.
+"""The routes that create, list, rebuild and drop declared indexes.
 
 They share no path with the queries of an index, or with the deletion of its matches.
 """
@@ -9,6 +9,7 @@ from msgspec import Meta
 
 from ....api._internal.documents.json_forms import json_bytes, parse_bytes
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, LATEST_RULES
+from ....api.client._core.declared_indexes import declared_index_of, outdated_text
 from ....api.proto.ringhold.v1 import indexes_pb2
 from ..methods import INDEXES
 from . import models
@@ -40,6 +41,14 @@ class DefinitionJson(models.RequestModel, kw_only=True):
     rules: Annotated[int, Meta(ge=FIRST_RULES, le=LATEST_RULES)] | None = None
 
 
+class RebuildJson(models.RequestModel, kw_only=True):
+    """The changes of a definition. What is left out stays as it is."""
+
+    fields: Annotated[list[str], Meta(min_length=1, max_length=FIELDS_MAX)] | None = None
+    prefix: models.Bytes | None = None
+    unique: bool | None = None
+
+
 class IndexFailureJson(models.AnswerModel, kw_only=True):
     """A record that a build could not index. `other_key` has the same value, if the user may read it."""
 
@@ -49,8 +58,13 @@ class IndexFailureJson(models.AnswerModel, kw_only=True):
 
 
 class DeclaredIndexJson(models.AnswerModel, kw_only=True):
-    """A definition with its state. `failures` has the first of the `records_failed` that the user may read."""
+    """A definition with its state. `failures` has the first of the `records_failed` that the user may read.
 
+    The index has a `successor` while it is rebuilt, and after that has failed. The successor keeps its `id` when it
+    replaces the index. `outdated` says how its answers can differ from those under the latest rules.
+    """
+
+    id: int
     name: str
     prefix: models.Written
     fields: list[str]
@@ -61,6 +75,8 @@ class DeclaredIndexJson(models.AnswerModel, kw_only=True):
     records_total: int
     records_failed: int
     failures: list[IndexFailureJson]
+    outdated: str | None
+    successor: "DeclaredIndexJson | None"
 
 
 class DeclaredIndexesJson(models.AnswerModel, kw_only=True):
@@ -76,8 +92,16 @@ class DroppedIndexJson(models.AnswerModel, kw_only=True):
     existed: bool
 
 
+class CancelledRebuildJson(models.AnswerModel, kw_only=True):
+    """Whether the index had a successor."""
+
+    name: str
+    existed: bool
+
+
 def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
     return DeclaredIndexJson(
+        id=index.id,
         name=index.definition.name,
         prefix=json_bytes(index.definition.prefix),
         fields=list(index.definition.fields),
@@ -95,6 +119,8 @@ def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
             )
             for each in index.failures
         ],
+        outdated=outdated_text(declared_index_of(index)) or None,
+        successor=declared_index_json(index.successor) if index.HasField("successor") else None,
     )
 
 
@@ -130,8 +156,33 @@ async def drop_index(call: RestCall, given: DefinitionParameters) -> DroppedInde
     return DroppedIndexJson(name=name, existed=(await call.run(indexes_pb2.DropIndexRequest(name=name))).existed)
 
 
+async def rebuild_index(call: RestCall, given: DefinitionParameters) -> DeclaredIndexJson:
+    """Rebuild a declared index, also with another definition.
+
+    A successor is built in the background by the latest rules. The index serves until the successor replaces it.
+    """
+    body = decode_json(call.body or b"{}", RebuildJson, "the body")
+    request = indexes_pb2.RebuildIndexRequest(
+        name=index_name(given.name),
+        prefix=None if body.prefix is None else parse_bytes(body.prefix),
+        fields=body.fields,
+    )
+    if body.unique is not None:
+        request.unique = body.unique
+    return declared_index_json((await call.run(request)).index)
+
+
+async def cancel_rebuild(call: RestCall, given: DefinitionParameters) -> CancelledRebuildJson:
+    """Drop the successor of a declared index, and keep the index."""
+    name = index_name(given.name)
+    response = await call.run(indexes_pb2.CancelRebuildRequest(name=name))
+    return CancelledRebuildJson(name=name, existed=response.existed)
+
+
 ROUTES: Final = (
     Route("GET", "/v1/definitions", "ListDefinitions", list_definitions, service=INDEXES),
     Route("PUT", "/v1/definitions/{name}", "CreateIndex", create_index, service=INDEXES, body=DefinitionJson),
     Route("DELETE", "/v1/definitions/{name}", "DropIndex", drop_index, service=INDEXES),
+    Route("POST", "/v1/rebuilds/{name}", "RebuildIndex", rebuild_index, service=INDEXES, body=RebuildJson),
+    Route("DELETE", "/v1/rebuilds/{name}", "CancelRebuild", cancel_rebuild, service=INDEXES),
 )

@@ -8,10 +8,29 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CatalogRequest, ClaimsRequest, Request
-from ringhold.api.proto.ringhold.v1.indexes_pb2 import CreateIndexRequest, DropIndexRequest, ListDefinitionsRequest
+from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
+    CancelRebuildRequest,
+    CreateIndexRequest,
+    DropIndexRequest,
+    ListDefinitionsRequest,
+    RebuildIndexRequest,
+)
 from ringhold.node.gateway.routing.failures import PEER_ERRORS
+from ringhold.node.node import RunningNode
 
 CALLS_MAX = 6
+
+
+async def rebuild_or_cancel(node: RunningNode, choices: Choices, name: str, deadline: float) -> None:
+    match choices.byte() % 3:
+        case 0:
+            await node.indexes.rebuild(RebuildIndexRequest(name=name, fields=[choices.pick("ab")]), deadline)
+        case 1:
+            request = choices.message(RebuildIndexRequest)
+            request.name = request.name or name
+            await node.indexes.rebuild(request, deadline)
+        case _:
+            await node.indexes.cancel_rebuild(CancelRebuildRequest(name=choices.text() or name), deadline)
 
 
 @virtual_time
@@ -26,7 +45,7 @@ async def check(data: bytes) -> None:
                 break
             name, deadline = choices.pick("ab"), node._clock.now() + 1
             with suppress(*PEER_ERRORS):
-                match choices.byte() % 6:
+                match choices.byte() % 9:
                     case 0:
                         definition = {"name": name, "fields": [name]}
                         await node.indexes.create(CreateIndexRequest(definition=definition), deadline)
@@ -39,6 +58,8 @@ async def check(data: bytes) -> None:
                     case 4:
                         request = CatalogRequest(group=choices.byte() % 3, catalog=catalog(choices).SerializeToString())
                         await node.indexes.catalogs.serve(Request(catalog=request, timeout_ms=100))
+                    case 6 | 7 | 8:
+                        await rebuild_or_cancel(node, choices, name, deadline)
                     case _ if name == "b":
                         node.claim_audit.lookup.serve(Request(claims=choices.message(ClaimsRequest)))
                     case _:

@@ -22,6 +22,8 @@ def catalog(choices: Choices) -> Catalog:
     for _ in range(choices.byte() % 3):
         name, number = choices.pick("ab"), choices.byte()
         made.entries.add(id=1 + number % 3, name=name, fields=[name], attempt=number >> 7, is_dropped=number % 5 == 4)
+        made.entries[-1].token_id = number % 7 // 4
+        made.entries[-1].is_successor = number % 7 == 6
     return made
 
 

@@ -52,6 +52,7 @@ OPERATIONS = [
 ]
 BODIES: Mapping[str, Any] = {
     "Set": 1,
+    "RebuildIndex": {"prefix": "1", "fields": ["a.b"], "unique": True},
     "CreateIndex": {"prefix": {"base64": "MQ=="}, "fields": ["a.b", "c:date"]},
     "Batch": {"operations": OPERATIONS},
     "Transact": {"when": [{"key": "k", "exists": False}], "then": OPERATIONS[:2], "otherwise": OPERATIONS[3:]},

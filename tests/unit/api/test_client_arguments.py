@@ -48,6 +48,8 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "count": {},
     "count_matches": {"name": "i"},
     "create_index": {"name": "i", "fields": ["a"]},
+    "rebuild_index": {"name": "i"},
+    "cancel_rebuild": {"name": "i"},
     "drop_index": {"name": "i"},
     "list_indexes": {},
     "count_by_value": {"name": "i"},

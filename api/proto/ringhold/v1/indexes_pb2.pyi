@@ -46,20 +46,24 @@ class IndexFailure(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ..., other_key: _Optional[bytes] = ...) -> None: ...
 
 class DeclaredIndex(_message.Message):
-    __slots__ = ("definition", "state", "records_done", "records_total", "records_failed", "failures")
+    __slots__ = ("definition", "state", "records_done", "records_total", "records_failed", "failures", "id", "successor")
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     RECORDS_DONE_FIELD_NUMBER: _ClassVar[int]
     RECORDS_TOTAL_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FAILED_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    SUCCESSOR_FIELD_NUMBER: _ClassVar[int]
     definition: IndexDefinition
     state: IndexState
     records_done: int
     records_total: int
     records_failed: int
     failures: _containers.RepeatedCompositeFieldContainer[IndexFailure]
-    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., state: _Optional[_Union[IndexState, str]] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[IndexFailure, _Mapping]]] = ...) -> None: ...
+    id: int
+    successor: DeclaredIndex
+    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., state: _Optional[_Union[IndexState, str]] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[IndexFailure, _Mapping]]] = ..., id: _Optional[int] = ..., successor: _Optional[_Union[DeclaredIndex, _Mapping]] = ...) -> None: ...
 
 class CreateIndexRequest(_message.Message):
     __slots__ = ("definition",)
@@ -90,6 +94,36 @@ class DropIndexRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class DropIndexResponse(_message.Message):
+    __slots__ = ("existed",)
+    EXISTED_FIELD_NUMBER: _ClassVar[int]
+    existed: bool
+    def __init__(self, existed: bool = ...) -> None: ...
+
+class RebuildIndexRequest(_message.Message):
+    __slots__ = ("name", "prefix", "fields", "unique")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    UNIQUE_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    prefix: bytes
+    fields: _containers.RepeatedScalarFieldContainer[str]
+    unique: bool
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ...) -> None: ...
+
+class RebuildIndexResponse(_message.Message):
+    __slots__ = ("index",)
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    index: DeclaredIndex
+    def __init__(self, index: _Optional[_Union[DeclaredIndex, _Mapping]] = ...) -> None: ...
+
+class CancelRebuildRequest(_message.Message):
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
+
+class CancelRebuildResponse(_message.Message):
     __slots__ = ("existed",)
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     existed: bool

@@ -6,7 +6,7 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2 as ringhold_dot_api_dot_p
 
 
 class IndexesStub(object):
-    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Creating and dropping also need a leader
+    """Indexes creates, lists, rebuilds and drops declared indexes. It needs feature level 2. All changes also need a leader
     in every partition.
     """
 
@@ -31,10 +31,20 @@ class IndexesStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexResponse.FromString,
                 )
+        self.RebuildIndex = channel.unary_unary(
+                '/ringhold.v1.Indexes/RebuildIndex',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.RebuildIndexRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.RebuildIndexResponse.FromString,
+                )
+        self.CancelRebuild = channel.unary_unary(
+                '/ringhold.v1.Indexes/CancelRebuild',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CancelRebuildRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CancelRebuildResponse.FromString,
+                )
 
 
 class IndexesServicer(object):
-    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Creating and dropping also need a leader
+    """Indexes creates, lists, rebuilds and drops declared indexes. It needs feature level 2. All changes also need a leader
     in every partition.
     """
 
@@ -64,6 +74,24 @@ class IndexesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def RebuildIndex(self, request, context):
+        """RebuildIndex begins to build a successor of an index by the latest rules. The index serves until the successor is
+        complete, and is then replaced by it. A request for the successor that is being built changes nothing, one for
+        another is refused, and a FAILED successor is replaced. It needs feature level 3, RIGHT_INDEX for the name,
+        RIGHT_READ for the old and the new prefix, and RIGHT_WRITE for the new one.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CancelRebuild(self, request, context):
+        """CancelRebuild drops the successor of an index, and keeps the index. It is idempotent, and needs RIGHT_INDEX for the
+        name and RIGHT_READ for the prefix of the index.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_IndexesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -82,6 +110,16 @@ def add_IndexesServicer_to_server(servicer, server):
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexResponse.SerializeToString,
             ),
+            'RebuildIndex': grpc.unary_unary_rpc_method_handler(
+                    servicer.RebuildIndex,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.RebuildIndexRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.RebuildIndexResponse.SerializeToString,
+            ),
+            'CancelRebuild': grpc.unary_unary_rpc_method_handler(
+                    servicer.CancelRebuild,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CancelRebuildRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CancelRebuildResponse.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'ringhold.v1.Indexes', rpc_method_handlers)
@@ -90,7 +128,7 @@ def add_IndexesServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Indexes(object):
-    """Indexes creates, lists and drops declared indexes. It needs feature level 2. Creating and dropping also need a leader
+    """Indexes creates, lists, rebuilds and drops declared indexes. It needs feature level 2. All changes also need a leader
     in every partition.
     """
 
@@ -142,5 +180,39 @@ class Indexes(object):
         return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Indexes/DropIndex',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.DropIndexResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def RebuildIndex(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Indexes/RebuildIndex',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.RebuildIndexRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.RebuildIndexResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def CancelRebuild(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Indexes/CancelRebuild',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CancelRebuildRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_indexes__pb2.CancelRebuildResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

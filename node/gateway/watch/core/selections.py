@@ -24,8 +24,8 @@ INDEXED_PREFIX_BYTES_MAX = 64
 class Selection(NamedTuple):
     """A key, a prefix, or a value in an `index`.
 
-    For a declared index it has its id, and the `stored` values that the value stands for. Those of a compound index may
-    have only leading fields.
+    For a declared index it has its id, its stored name, and the `stored` values that the value stands for. Those of a
+    compound index may have only leading fields.
     """
 
     match: Literal["key", "prefix", "index"]
@@ -33,13 +33,14 @@ class Selection(NamedTuple):
     index_name: str = ""
     index_id: int = 0
     stored: tuple[bytes, ...] = ()
+    stored_name: str = ""
 
     def includes(self, change: StoredChange) -> bool:
         if self.index_id:
             return any(
                 value.startswith(self.stored) if value.startswith(COMPOUND) else value in self.stored
                 for name, value in change.derived
-                if name == self.index_name
+                if name == self.stored_name
             )
         if self.match == "index":
             return (self.index_name, self.value) in entries_of(change)
@@ -131,7 +132,9 @@ def positions_in(token: bytes, groups: Sequence[int], topology: Topology) -> dic
 
 
 def foreign_token() -> InvalidRequest:
-    message = "the token belongs to another key, prefix, index entry or cluster, or its index was created or dropped"
+    message = (
+        "the token belongs to another key, prefix, index entry or cluster, or its index was created, rebuilt or dropped"
+    )
     return InvalidRequest(Reason.BAD_WATCH_TOKEN, message)
 
 
@@ -175,7 +178,7 @@ class WatcherIndex:
 def indexed_as(selection: Selection) -> list[tuple[str, bytes, str]]:
     if selection.match == "index":
         values = dict.fromkeys(map(first_field, selection.stored or [selection.value]))
-        return [("index", value, selection.index_name) for value in values]
+        return [("index", value, selection.stored_name or selection.index_name) for value in values]
     size = INDEXED_PREFIX_BYTES_MAX if selection.match == "prefix" else None
     return [(selection.match, selection.value[:size], "")]
 

@@ -30,6 +30,7 @@ ADVICE: Final = {
     Reason.DISK_FULL: "Free some space on that disk, enlarge it, or add a node.",
     "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",
     "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
+    "INDEX_REBUILD_FAILED": "Correct the records that `ringhold index list` names and rebuild again, or cancel it.",
     "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
     Reason.NO_HEALTHY_REPLICA: "Bring a disk back, or recover with `ringhold recover`.",
     "NO_LEADER": "This is normal for two seconds after a failure. If it lasts, start the missing nodes.",

@@ -10,7 +10,7 @@ from .....api._internal.indexes.index_values import IndexValue, UntypedText
 from .....api._internal.indexes.selections import require_select
 from .....api.cli.errors import UsageError
 from .....api.cli.index_values import conditions_of, leading_values
-from .....api.client._core.declared_indexes import create_request, declared_index_of
+from .....api.client._core.declared_indexes import create_request, declared_index_of, outdated_text
 from .....api.client._core.wire import query_request
 from .....api.errors import Reason, Unsupported
 from .....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
@@ -77,7 +77,7 @@ async def find(visit: Visit) -> RenderedPage:
 
 async def list_indexes(visit: Visit) -> RenderedPage:
     answer = await visit.run(indexes_pb2.ListDefinitionsRequest())
-    return page("indexes", indexes=list(map(declared_index_of, answer.indexes)))
+    return page("indexes", indexes=list(map(declared_index_of, answer.indexes)), outdated=outdated_text)
 
 
 async def create_index(visit: Visit) -> RenderedPage | web.Response:
@@ -93,9 +93,21 @@ async def drop_index(visit: Visit) -> web.Response:
     return visit.redirect(link("indexes", done="dropped"))
 
 
+async def rebuild_index(visit: Visit) -> web.Response:
+    await visit.run(indexes_pb2.RebuildIndexRequest(name=visit.text("name")))
+    return visit.redirect(link("indexes", done="rebuilding"))
+
+
+async def cancel_rebuild(visit: Visit) -> web.Response:
+    response = await visit.run(indexes_pb2.CancelRebuildRequest(name=visit.text("name")))
+    return visit.redirect(link("indexes", done="changed" if response.existed else "unchanged"))
+
+
 ROUTES: Final = (
     PageRoute("GET", "query", find),
     PageRoute("GET", "indexes", list_indexes),
     PageRoute("POST", "indexes", create_index),
     PageRoute("POST", "indexes/drop", drop_index, section="indexes"),
+    PageRoute("POST", "indexes/rebuild", rebuild_index, section="indexes"),
+    PageRoute("POST", "indexes/cancel", cancel_rebuild, section="indexes"),
 )

@@ -1,0 +1,63 @@
+"""The entries that one name has in the catalog, and how a rebuild changes them.
+
+A name has one current entry, at most one successor, and dropped entries until the partitions have removed them. See
+docs/internals/declared-indexes.md.
+"""
+
+from collections import Counter
+from collections.abc import Collection
+
+from ...api._internal.indexes.index_definitions import IndexDefinition
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
+from ...api.proto.ringhold.v1 import indexes_pb2
+from ..statemachine.catalog import READY, definition_of, entry_of
+
+
+def current_entry(catalog: Catalog, name: str) -> CatalogEntry | None:
+    """The index that queries of the name use. If that is dropped, one of those that still occupy the name."""
+    entries = [each for each in catalog.entries if each.name == name]
+    return min(entries, key=lambda each: (each.is_successor and not each.is_dropped, each.is_dropped), default=None)
+
+
+def successor_entry(catalog: Catalog, name: str) -> CatalogEntry | None:
+    successors = (each for each in catalog.entries if each.is_successor and not each.is_dropped)
+    return next((each for each in successors if each.name == name), None)
+
+
+def drop_entries(catalog: Catalog, name: str) -> None:
+    for entry in catalog.entries:
+        if entry.name == name:
+            entry.is_dropped = True
+
+
+def changed_definition(current: CatalogEntry, request: indexes_pb2.RebuildIndexRequest) -> indexes_pb2.IndexDefinition:
+    """What a request leaves out stays as it is, so that a change of the fields can't end a constraint by accident."""
+    return indexes_pb2.IndexDefinition(
+        name=current.name,
+        prefix=request.prefix if request.HasField("prefix") else current.prefix,
+        fields=request.fields or current.fields,
+        unique=request.unique if request.HasField("unique") else current.is_unique,
+    )
+
+
+def new_successor(current: CatalogEntry, wanted: IndexDefinition, index_id: int) -> CatalogEntry:
+    successor = entry_of(wanted, index_id)
+    successor.is_successor = True
+    # With the same fields, a position in the old index is the same position in the new one.
+    keeps_order = wanted.prefix == current.prefix and wanted.fields == definition_of(current).fields
+    successor.token_id = (current.token_id or current.id) if keeps_order else index_id
+    return successor
+
+
+def complete_successors(catalog: Catalog, copies: Collection[GroupCatalog]) -> list[CatalogEntry]:
+    """The successors that are ready in the `copies` of all partitions."""
+    ready = Counter(index.entry.id for copy in copies for index in copy.indexes if index.state == READY)
+    successors = [each for each in catalog.entries if each.is_successor and not each.is_dropped]
+    return [each for each in successors if ready[each.id] == len(copies)]
+
+
+def switch_to(successor: CatalogEntry, catalog: Catalog) -> None:
+    """Make an entry of `catalog` the current one of its name, and drop the old one in the same version."""
+    drop_entries(catalog, successor.name)
+    successor.is_dropped = False
+    successor.is_successor = False
