@@ -347,12 +347,45 @@ class CreateIndex(QuietQuery):
         forget_index_watches(model, self.name)
         if model.definitions.setdefault(self.name, self.definition) != self.definition:
             return Refused("CHANGE_REFUSED")
-        if model.has_duplicates() or not all(
-            model.is_indexable(key, each.value) for key, each in model.records.items()
-        ):
+        if not fits_its_indexes(model):
             del model.definitions[self.name]
             return Refused("INDEX_NOT_READY")
         return "READY"
+
+
+@dataclass(frozen=True, repr=False)
+class RebuildIndex(QuietQuery):
+    """A successor that fails stays, and must have no effect on later calls. Without a definition, that stays too."""
+
+    weight = 0.7
+    seconds_max = 20.0
+
+    name: str
+    definition: Definition | None
+
+    @classmethod
+    def draw(cls, palette: Palette) -> Self:
+        name = palette.dice.choice(palette.indexes)
+        return cls(name, palette.dice.maybe(0.7, DEFINITIONS[name]))
+
+    async def send(self, session: Session) -> Any:
+        end_index_watches(session, self.name)
+        changes = self.definition._asdict() if self.definition else {}
+        return str((await session.client.rebuild_index(self.name, **changes)).state.value)
+
+    def expect(self, model: Model, world: World) -> Any:
+        forget_index_watches(model, self.name)
+        if (old := model.definitions.get(self.name)) is None:
+            return Refused("CHANGE_REFUSED")
+        model.definitions[self.name] = self.definition or old
+        if not fits_its_indexes(model):
+            model.definitions[self.name] = old
+            return Refused("INDEX_NOT_READY")
+        return "READY"
+
+
+def fits_its_indexes(model: Model) -> bool:
+    return not model.has_duplicates() and all(model.is_indexable(key, it.value) for key, it in model.records.items())
 
 
 @dataclass(frozen=True, repr=False)
@@ -474,6 +507,6 @@ def forget_index_watches(model: Model, name: str) -> None:
 QUERY_CALLS = (
     *(Scan, Count, DeleteRange),
     *(Find, CountMatches, CountByValue, DeleteMatches),
-    *(ListIndexes, CreateIndex, DropIndex),
+    *(ListIndexes, CreateIndex, RebuildIndex, DropIndex),
     *(Watch, ReadWatches),
 )

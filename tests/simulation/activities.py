@@ -416,9 +416,12 @@ class Documents(Activity):
 
         def unfinished() -> object:
             catalogs = {group: self._ledger.catalog_at(group, inf) for group in GROUPS}
-            ids = {frozenset(each.id for each in catalog.values()) for catalog in catalogs.values()}
+            ids = {frozenset((name, each.id) for name, each in catalog.items()) for catalog in catalogs.values()}
             states = {each.state for catalog in catalogs.values() for each in catalog.values()}
-            return catalogs if len(ids) > 1 or states & {BUILDING, DROPPING, DROPPED} else None
+            must_switch = any(
+                it.is_successor and it.state == READY for each in catalogs.values() for it in each.values()
+            )
+            return catalogs if len(ids) > 1 or must_switch or states & {BUILDING, DROPPING, DROPPED} else None
 
         await self._simulator._wait_until_none(unfinished, HEALING_S_MAX, "without faults the indexes are")
         self.check_replicas()
@@ -449,6 +452,8 @@ class Documents(Activity):
     def _check_backup(self, backup: Backup) -> Iterator[str]:
         """It has the definition of each index that was ready throughout, and no duplicate in a unique one."""
         names = {each.name for each in backup.begun.definitions}
+        if len(names) < len(backup.begun.definitions):
+            yield "a backup has two definitions of one name"
         for name in self.administrator.names:
             meanings = {each for group in GROUPS for each in self._ledger.meanings_since(group, name, backup.invoked)}
             if len(meanings) == 1 and meanings.pop().state == READY:

@@ -32,7 +32,7 @@ from ringhold import (
 )
 from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api.client._core.calls import Call
-from ringhold.api.client._core.declared_indexes import create_request
+from ringhold.api.client._core.declared_indexes import create_request, rebuild_request
 from ringhold.api.client._core.pages import Pages
 from ringhold.api.client._core.wire import query_request
 from ringhold.api.client.operations import branch_of, comparison_of
@@ -40,6 +40,7 @@ from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
 from ringhold.node.statemachine.catalog import READY
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.statemachine.steps import CANDIDATES_MAX
+from ringhold.node.statemachine.stored_names import public_name
 
 from .backup_workload import Backup
 from .impatience import GIVE_UP_CHANCE, patience_s
@@ -51,6 +52,7 @@ from .index_checker import (
     check_counts,
     check_matches,
     expected_matches,
+    is_always_ready,
     is_steady,
 )
 from .index_ledger import GROUPS, KEYS, TAGS, Deletion, Ledger, Meanings, RecordState, Write, group_of, must_be_refused
@@ -476,7 +478,7 @@ class DocumentClient(WorkloadClient):
         rival = next((each for each in together if each.key == other), None)
         held = self._new_values(rival) if rival else [each.value for each in self._states_since(other, write.invoked)]
         is_shared = entries(other, held) & entries(write.key, self._new_values(write))
-        return bool(is_shared) and any(name in catalog for catalog in catalogs)
+        return bool(is_shared) and any(name in map(public_name, catalog) for catalog in catalogs)
 
     def _new_values(self, write: Write) -> list[bytes]:
         """What a write would have made of the states of its record since the first attempt."""
@@ -574,7 +576,8 @@ class DocumentClient(WorkloadClient):
             self._check_failure(error, Incomplete)
             return
         self._trace.count(f"query: {error.reason}")
-        if is_steady(self._ledger, query, began):
+        must_succeed = is_steady if error.reason == "BAD_PAGE_TOKEN" else is_always_ready
+        if must_succeed(self._ledger, query, began):
             self._report(query, [f"its indexes are ready, but the answer is {error!r}"])
 
     async def _count_by_value(self) -> None:
@@ -632,7 +635,7 @@ class DocumentClient(WorkloadClient):
 
 
 class IndexAdministrator(DocumentClient):
-    """Creates, repairs and drops the indexes with these `names`, while its own writes race with that."""
+    """Creates, repairs, rebuilds and drops the indexes with these `names`, while its own writes race with that."""
 
     _may_give_up = False
 
@@ -657,12 +660,22 @@ class IndexAdministrator(DocumentClient):
             if not definition.unique and self._rng.random() < 0.3:
                 await self._send_batch([self._set_of(self._rng.choice(self._keys), each) for each in UNINDEXABLE])
             await self._race(name, self.create(name, definition))
+        elif self._draw.has("rebuilds") and self._rng.random() < 0.6:
+            await self._race(name, self._rebuild_or_cancel(index))
         elif index.state == indexes_pb2.INDEX_STATE_FAILED and chance < 0.8:
             self._trace.count("failed build tried again")
             await self.repair(name, definition_in(index))
             await self._race(name, self.create(name, definition_in(index)))
         elif chance > (0.85 if index.state == indexes_pb2.INDEX_STATE_BUILDING or name == "email" else 0.55):
             await self._race(name, self.drop(name))
+
+    async def _rebuild_or_cancel(self, index: indexes_pb2.DeclaredIndex) -> None:
+        name = index.definition.name
+        if index.HasField("successor") and self._rng.random() < 0.25:
+            await self._change(name, indexes_pb2.CancelRebuildRequest(name=name))
+            return
+        changes = self.new_definition(name) if self._rng.random() < 0.5 else (None, None, None)
+        await self._change(name, rebuild_request(name, *changes))
 
     async def _race(self, name: str, change: Any) -> None:
         async def write() -> None:
@@ -738,7 +751,9 @@ class IndexAdministrator(DocumentClient):
         answer = await self._outcome(name.encode(), self._core.repeatable_change(request, self._settings.timeout_s))
         if not isinstance(answer, RingholdError):
             return answer
-        if not has_reason(answer, "CHANGE_REFUSED"):
+        if has_reason(answer, "FEATURE_NOT_ENABLED") and self._draw.has("previous_level"):
+            assert isinstance(request, indexes_pb2.RebuildIndexRequest), answer
+        elif not has_reason(answer, "CHANGE_REFUSED"):
             self._check_failure(answer, InDoubt)
         elif name != CONTESTED and "explicit" in answer.message:
             self._report(name, [f"it never had explicit entries, but the answer is {answer!r}"])

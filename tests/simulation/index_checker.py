@@ -108,6 +108,15 @@ def is_steady(ledger: Ledger, query: IndexQuery, moment: float) -> bool:
     )
 
 
+def is_always_ready(ledger: Ledger, query: IndexQuery, moment: float) -> bool:
+    """Whether at most a rebuild has happened to its indexes since a moment."""
+    states = (
+        {meaning.state for group in GROUPS for meaning in ledger.meanings_since(group, each.name, moment)}
+        for each in query.selections
+    )
+    return all(each in ({READY}, {EXPLICIT.state}) for each in states)
+
+
 class Expected(NamedTuple):
     """The matches that have existed during a whole call, and at some moment of it, with their first fields."""
 

@@ -12,14 +12,25 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import lru_cache
+from math import inf
 from operator import itemgetter
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from ringhold import encode_index_value
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
-from ringhold.node.statemachine.catalog import DERIVING, DROPPED, FAILED, MAINTAINED, NAME_TAKEN, load_catalog
+from ringhold.node.statemachine.catalog import (
+    DERIVING,
+    DROPPED,
+    DROPPING,
+    FAILED,
+    MAINTAINED,
+    NAME_TAKEN,
+    READY,
+    load_catalog,
+)
 from ringhold.node.statemachine.encoding import DERIVED, UNCHANGED, decode_indexes, decode_row, value_of
 from ringhold.node.statemachine.operations import RESTORE
+from ringhold.node.statemachine.stored_names import public_name, stored_name
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
@@ -42,11 +53,15 @@ WRITE_NUMBER = re.compile(rb"#(\d+)")
 
 
 class Meaning(NamedTuple):
-    """What the name of an index stands for in a partition. Without a definition, for explicit entries."""
+    """What the name of an index stands for in a partition. Without a definition, for explicit entries.
+
+    A rebuild with the same definition keeps the `id`, because no query may notice it.
+    """
 
     id: int = 0
     definition: Definition | None = None
     state: int = 0
+    is_successor: bool = False
 
 
 EXPLICIT = Meaning()
@@ -117,6 +132,8 @@ class Ledger:
         self._records: dict[bytes, list[tuple[int, RecordState]]] = defaultdict(lambda: [(0, RecordState())])
         self._catalogs: dict[int, list[tuple[int, Meanings]]] = {group: [(0, {})] for group in GROUPS}
         """Each state follows the index of the log entry that has made it."""
+        self._switched_to: set[str] = set()
+        """The stored names of the successors that have replaced their index in some partition."""
         self._last_indexes = dict.fromkeys(GROUPS, 0)
         self._last_index_command = dict.fromkeys(GROUPS, (0, 0))
         self._changes: list[Change] = []
@@ -150,8 +167,18 @@ class Ledger:
 
     def meanings_since(self, group: int, name: str, moment: float) -> set[Meaning]:
         """As queries see them: the entries under a name that was taken or is dropped are explicit ones."""
-        found = {catalog.get(name, EXPLICIT) for catalog in self.catalogs_since(group, moment)}
-        return {EXPLICIT if each.state in (NAME_TAKEN, DROPPED) else each for each in found}
+        found = set()
+        for catalog in self.catalogs_since(group, moment):
+            named = {
+                stored: each
+                for stored, each in catalog.items()
+                if public_name(stored) == name and each.state not in (NAME_TAKEN, DROPPED)
+            }
+            current = [each for each in named.values() if not each.is_successor and each.state != DROPPING]
+            found.update(current or named.values() or [EXPLICIT])
+            switched = [each for stored, each in named.items() if stored in self._switched_to and each.state == READY]
+            found.update(each._replace(is_successor=False) for each in switched)
+        return found
 
     def partial_transactions(self) -> Iterator[str]:
         """When no part is left, each has applied one whole branch or nothing, whatever its caller has learnt."""
@@ -253,6 +280,11 @@ class Ledger:
         for name, meaning in after.items():
             if meaning != before.get(name):
                 self._count(f"index in a partition: {state_name(meaning.state)}")
+            if before.get(name, EXPLICIT).is_successor and not meaning.is_successor and name not in self._switched_to:
+                self._switched_to.add(name)
+                self._count("index replaced by its successor")
+                if any(self.catalog_at(each, inf).get(name, EXPLICIT).state != READY for each in GROUPS):
+                    self.report(f"{name!r} serves before it is ready in all partitions")
 
     def _record_changed(self, index: int, change: Change, *, is_restore: bool) -> None:
         version, key, content, part_id = change
@@ -321,8 +353,11 @@ def group_of(key: bytes) -> int:
 
 def meanings_in(catalog: GroupCatalog) -> Meanings:
     return {
-        each.entry.name: Meaning(
-            each.entry.id, Definition(each.entry.prefix, tuple(each.entry.fields), each.entry.is_unique), each.state
+        stored_name(each.entry): Meaning(
+            each.entry.token_id or each.entry.id,
+            Definition(each.entry.prefix, tuple(each.entry.fields), each.entry.is_unique),
+            each.state,
+            each.entry.is_successor,
         )
         for each in catalog.indexes
     }
@@ -342,6 +377,7 @@ def entries_in(name: str, meaning: Meaning, key: bytes, state: RecordState) -> d
 
 def must_be_refused(catalog: Meanings, key: bytes, state: RecordState) -> bool:
     """Whether a record has an explicit entry under a declared name, or does not fit a definition."""
-    return any(name in catalog and catalog[name].state != NAME_TAKEN for name, _ in state.explicit) or any(
+    declared = {public_name(stored) for stored, each in catalog.items() if each.state != NAME_TAKEN}
+    return any(name in declared for name, _ in state.explicit) or any(
         each.state in DERIVING and entries_under(each.definition, key, state.value) is None for each in catalog.values()
     )

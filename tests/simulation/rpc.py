@@ -197,6 +197,8 @@ class ClientService:
             "CreateIndex": (indexes_pb2.CreateIndexRequest, node.indexes.create),
             "ListDefinitions": (indexes_pb2.ListDefinitionsRequest, node.indexes.list_definitions),
             "DropIndex": (indexes_pb2.DropIndexRequest, node.indexes.drop),
+            "RebuildIndex": (indexes_pb2.RebuildIndexRequest, node.indexes.rebuild),
+            "CancelRebuild": (indexes_pb2.CancelRebuildRequest, node.indexes.cancel_rebuild),
             "BeginInstant": (backups_pb2.BeginInstantRequest, node.backups.begin),
             "ReadInstant": (backups_pb2.ReadInstantRequest, node.backups.read),
             "KeepInstant": (backups_pb2.KeepInstantRequest, node.backups.keep),

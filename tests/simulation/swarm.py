@@ -60,6 +60,7 @@ FEATURES: Mapping[str, Feature] = {
     "moves": Feature(0.6),
     "previous_level": Feature(0.25),
     "raised_level": Feature(0.6, needs=("previous_level",)),
+    "rebuilds": Feature(0.5, needs=("documents",)),
     # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
     "first_level": Feature(0.08),
 }

@@ -11,6 +11,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Claim, GroupCatal
 from ringhold.node.gateway.transactions.claims import group_of_claim
 from ringhold.node.statemachine.catalog import MAINTAINED, READY
 from ringhold.node.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, decode_indexes, decode_row
+from ringhold.node.statemachine.stored_names import stored_name
 from ringhold.node.storage.checksums import decode_message, verify_checksum
 from ringhold.node.storage.keyspace import Kind, catalog_key, escape, prefix, row_key
 
@@ -85,14 +86,18 @@ class TransactionLedger:
         if stored := changes.get(catalog_key(group)):
             indexes = decode_message(GroupCatalog, stored).indexes
             self.indexes[group] = {
-                each.entry.name: each for each in indexes if each.entry.is_unique and each.state in MAINTAINED
+                stored_name(each.entry): each for each in indexes if each.entry.is_unique and each.state in MAINTAINED
             }
         for key in self._users[group]:
             (self._write_locked.add if locks.writers([key]) else self._write_locked.discard)(key)
             if row_key(group, key) in changes:
                 self._user_changed(key, (stored := changes[row_key(group, key)]) and verify_checksum(stored))
             for name, index in self.indexes[group].items():
-                if index.state == READY and name in self._fields[key] and name not in dict(self.entries[key]):
+                if (
+                    index.state == READY
+                    and index.entry.name in self._fields[key]
+                    and name not in dict(self.entries[key])
+                ):
                     self.report(f"{key!r} has no entry in the index {name}, which is ready")
         if self._users[group]:
             self._check_unique()
