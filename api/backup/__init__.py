@@ -23,9 +23,12 @@ from .errors import (
     DestinationTaken,
     InvalidBackupOptions,
     RestoreRefused,
+    RestoreSuperseded,
+    RestoreUnfinished,
     WrongBackupKey,
 )
-from .restore_plans import RestoreOptions, RestorePlan, plan_restore
+from .restore_options import RestoreOptions
+from .restore_plans import RestorePlan, plan_restore
 from .restoring import RestoreCounts, run_restore
 from .retention import BackupState, ListedBackup, list_backups, prunable_backups, remove_backups
 from .workers import BackupEvents
@@ -51,6 +54,8 @@ __all__ = [
     "RestoreOptions",
     "RestorePlan",
     "RestoreRefused",
+    "RestoreSuperseded",
+    "RestoreUnfinished",
     "WrongBackupKey",
     "create_backup",
     "list_backups",

@@ -1,93 +1,155 @@
-"""Finds out whether a cluster would take all records of a backup, before a restore changes anything."""
+"""Finds out whether a cluster would take the records of a backup, before a restore changes anything."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from math import prod
 
 from .._internal.indexes.index_definitions import IndexDefinition
 from .._internal.indexes.index_derivation import Deriver, NotIndexable
-from ..client import Client
+from .._internal.indexes.index_values import COMPOUND, split_fields
+from .._internal.wire.commands import NEW_UNIQUE_VALUES_MAX
+from ..client import AnyOf, Client, DeclaredIndex
 from ..errors import InvalidRequest, format_key
-from ..proto.ringhold.v1.backups_pb2 import RestoreRecordsRequest
-from .contents import ArchivedRecord
+from ..proto.ringhold.v1.backups_pb2 import BackupRecord
+from .contents import ArchivedIndex
 from .errors import RestoreRefused
+from .patience import Patience
 from .seen_values import SeenValues
 
+COMBINATIONS_MAX = 64
+"""In one query, within the limit of the nodes."""
 
-def add_record(request: RestoreRecordsRequest, record: ArchivedRecord, clock_ms: int) -> int:
-    """Add a record of a segment whose clock showed `clock_ms`. Returns its size in the request."""
-    added = request.records.add(
-        key=record.key, value=record.value, version=record.version, create_version=record.create_version
-    )
-    if record.expires_ms:
-        added.ttl_ms = max(1, record.expires_ms - clock_ms)
-    for name, value in record.entries:
-        added.indexes.add(name=name, value=value)
-    return added.ByteSize()
+MEASURES: Sequence[Callable[[BackupRecord], int]] = (
+    lambda record: len(record.key),
+    lambda record: len(record.value),
+    lambda record: record.ttl_ms,
+    lambda record: record.ByteSize(),
+)
+ENTRY_MEASURES: Sequence[Callable[[BackupRecord], int]] = (
+    lambda record: len(record.indexes),
+    lambda record: max(len(each.name.encode()) for each in record.indexes),
+    lambda record: max(len(each.value) for each in record.indexes),
+)
 
 
-class Admissibility:
-    """`observe` gets every record, and then `check_limits` asks the cluster. Both raise RestoreRefused.
+class LimitCheck:
+    """The limits are settings of the nodes. So these judge the records that are the largest in some respect."""
 
-    The limits are settings of the nodes. So these judge the records that are the largest in some respect.
-    """
+    def __init__(self) -> None:
+        self._largest: dict[Callable[[BackupRecord], int], BackupRecord] = {}
 
-    def __init__(self, client: Client) -> None:
-        self._client = client
-        declared = [each for each in client.list_indexes() if each.state != "DROPPING"]
-        self._declared_names = {each.name for each in declared}
-        self._unique_names = {each.name for each in declared if each.unique}
-        self._seen = SeenValues()
-        self._deriver = Deriver(
-            IndexDefinition.parse(each.name, each.prefix, each.fields, rules=each.rules) for each in declared
-        )
-        self._key = self._value = self._entries = self._entry_name = self._entry_value = self._size = self._ttl = 0
-        self._largest: dict[str, tuple[ArchivedRecord, int]] = {}
+    def observe(self, records: Sequence[BackupRecord]) -> None:
+        with_entries = [each for each in records if each.indexes]
+        for measures, measured in ((MEASURES, records), (ENTRY_MEASURES, with_entries)):
+            for measure in measures if measured else ():
+                self._largest[measure] = max([self._largest.get(measure, measured[0]), *measured], key=measure)
 
-    def close(self) -> None:
-        self._seen.close()
-
-    def observe(self, record: ArchivedRecord, clock_ms: int) -> None:
-        key, value, entries, largest = len(record.key), len(record.value), len(record.entries), self._largest
-        size, found = key + value, (record, clock_ms)
-        if key > self._key:
-            self._key, largest["key"] = key, found
-        if value > self._value:
-            self._value, largest["value"] = value, found
-        if entries > self._entries:
-            self._entries, largest["entries"] = entries, found
-        if record.expires_ms - clock_ms > self._ttl:
-            self._ttl, largest["ttl"] = record.expires_ms - clock_ms, found
-        for name, entry in record.entries:
-            size += (name_size := len(name.encode())) + len(entry)
-            if name_size > self._entry_name:
-                self._entry_name, largest["entry name"] = name_size, found
-            if len(entry) > self._entry_value:
-                self._entry_value, largest["entry value"] = len(entry), found
-        if size > self._size:
-            self._size, largest["size"] = size, found
-        if self._declared_names:
-            self._check_indexes(record)
-
-    def _check_indexes(self, record: ArchivedRecord) -> None:
-        try:
-            for name, _ in record.entries:
-                if name in self._declared_names:
-                    raise NotIndexable(f"index {name!r} is declared, so it takes no explicit entries")
-            for name, value in self._deriver.entries(record.key, record.value):
-                if name in self._unique_names and not self._seen.add(name, value):
-                    raise NotIndexable(f"index {name!r} is unique, and another record of the backup has the same value")
-        except NotIndexable as error:
-            raise RestoreRefused(
-                f"the cluster would reject {format_key(record.key)}: {error}. Remove the index with "
-                "`ringhold index drop`"
-            ) from error
-
-    def check_limits(self) -> None:
-        """Raises RingholdError too."""
-        for record, clock_ms in dict.fromkeys(self._largest.values()):
-            request = RestoreRecordsRequest()
-            add_record(request, record, clock_ms)
+    def ask(self, client: Client) -> None:
+        """Raises RestoreRefused and RingholdError."""
+        for record in {each.key: each for each in self._largest.values()}.values():
             try:
-                self._client.admin.backups.check(request.records)
+                client.admin.backups.check([record])
             except InvalidRequest as error:
                 raise RestoreRefused(
                     f"the cluster would reject {format_key(record.key)}: {error.message}. Raise the limit in the "
                     "settings of all nodes"
                 ) from error
+
+
+class IndexCheck:
+    """Derives the entries of each record, as leaders will.
+
+    A record that does not fit one of the cluster's `enforced` indexes raises RestoreRefused, and so does an explicit
+    entry under the name of an `idle` one. Otherwise an `idle` or a `new` index that it does not fit is noted in
+    `unfit`, with the reason.
+    """
+
+    def __init__(
+        self, *, enforced: Sequence[DeclaredIndex], idle: Sequence[DeclaredIndex], new: Sequence[ArchivedIndex]
+    ) -> None:
+        self.unfit: dict[str, str] = {}
+        self._idle_names = {each.name for each in idle}
+        self._new_names = {each.name for each in new}
+        self._names = self._new_names | {each.name for each in (*enforced, *idle)}
+        # The cluster's own come first, so that a new index gives way if a record has too many unique values.
+        definitions = [*map(definition_of, enforced), *map(definition_of, new), *map(definition_of, idle)]
+        self._derivers = [(each, Deriver([each])) for each in definitions]
+        self._seen = SeenValues()
+
+    def close(self) -> None:
+        self._seen.close()
+
+    def observe(self, records: Sequence[BackupRecord]) -> dict[str, dict[bytes, bytes]]:
+        """Returns the values of the records in each unique index, each with the key of its record."""
+        unique_values: dict[str, dict[bytes, bytes]] = {}
+        for record in records if self._names else ():
+            for entry in record.indexes:
+                if entry.name in self._names:
+                    problem = f"index {entry.name!r} is declared, so it takes no explicit entries"
+                    if entry.name in self._idle_names:
+                        raise refusal(record.key, problem)
+                    self._unfit(entry.name, record.key, problem)
+            self._derive(record.key, record.value, unique_values)
+        return unique_values
+
+    def _derive(self, key: bytes, document: bytes, unique_values: dict[str, dict[bytes, bytes]]) -> None:
+        claims = 0
+        for index, deriver in self._derivers:
+            name = index.name
+            if name in self.unfit or not key.startswith(index.prefix):
+                continue
+            try:
+                entries = deriver.entries(key, document)
+            except NotIndexable as error:
+                self._unfit(name, key, str(error))
+                continue
+            if not index.unique:
+                continue
+            claims += len(entries)
+            if claims > NEW_UNIQUE_VALUES_MAX:
+                self._unfit(name, key, f"with index {name!r} it has more unique values than one write can claim")
+            for _, value in entries:
+                if not self._seen.add(name, value):
+                    problem = f"index {name!r} is unique, and another record of the backup has the same value"
+                    self._unfit(name, key, problem)
+                unique_values.setdefault(name, {})[value] = key
+
+    def _unfit(self, name: str, key: bytes, problem: str) -> None:
+        if name not in self._new_names and name not in self._idle_names:
+            raise refusal(key, problem)
+        self.unfit.setdefault(name, f"{format_key(key)}: {problem}")
+
+
+def refusal(key: bytes, problem: str) -> RestoreRefused:
+    return RestoreRefused(
+        f"the cluster would reject {format_key(key)}: {problem}. Remove the index with `ringhold index drop`"
+    )
+
+
+def definition_of(index: DeclaredIndex | ArchivedIndex) -> IndexDefinition:
+    return IndexDefinition.parse(index.name, index.prefix, index.fields, index.unique, index.rules)
+
+
+def holders_of(client: Client, patience: Patience, index: str, keys: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
+    """`keys` has the key that wants each value. Returns such keys, each with another one that has the value now."""
+
+    def ask(fields: Sequence[set[bytes | None]]) -> list[tuple[bytes, bytes]]:
+        matches = client.find(index, tuple(AnyOf(*values) for values in fields), with_records=False)
+        return [(keys[each.index_value], each.key) for each in matches if each.index_value in keys]
+
+    return [(key, holder) for query in queries_for(keys) for key, holder in patience.call(ask, query) if key != holder]
+
+
+def queries_for(values: Iterable[bytes]) -> Iterator[list[set[bytes | None]]]:
+    """The choices for each field of queries that cover the values. A query finds all combinations of its choices."""
+    query: list[set[bytes | None]] = []
+    for value in sorted(values):
+        fields: Sequence[bytes | None] = split_fields(value) if value.startswith(COMPOUND) else [value]
+        alone = [{field} for field in fields]
+        together = [old | new for old, new in zip(query or alone, alone, strict=True)]
+        if prod(map(len, together)) > COMBINATIONS_MAX:
+            yield query
+            query = alone
+        else:
+            query = together
+    if query:
+        yield query

@@ -3,7 +3,7 @@
 Each segment is sorted by key in all of them. So they are merged with one chunk of each in memory.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import chain, groupby
 from operator import attrgetter
@@ -54,35 +54,35 @@ class BackupChain:
         layers = [chain.from_iterable(link.chunks(segment)) for link in self.links]
         return (each for each in newest_of_each_key(layers) if each.version)
 
-    def verify(
-        self, prefix: bytes, events: BackupEvents, observe: Callable[[ArchivedRecord, int], None] | None = None
-    ) -> int:
-        """Read every chunk, and return the number of records under `prefix`. Raises BackupError.
+    def verify(self, prefix: bytes, events: BackupEvents) -> int:
+        """Read every chunk, and return the number of records under `prefix`. Raises BackupError."""
+        return sum(each.key.startswith(prefix) for _, records in self.verified_segments(events) for each in records)
 
-        `observe` gets each of these records, with the clock of its segment.
-        """
-        manifest, segments = self.inventory.manifest, self.inventory.segments
-        damaged = f"backup {manifest.id} is damaged"
-        done = selected = 0
-        for number, segment in enumerate(segments):
+    def verified_segments(self, events: BackupEvents) -> Iterator[tuple[int, Iterator[ArchivedRecord]]]:
+        """Each segment with its records. The backup is verified when all were read. Raises BackupError."""
+        manifest = self.inventory.manifest
+        done = 0
+        for number, segment in enumerate(self.inventory.segments):
             events.progress("verifying", done, manifest.records)
-            count = 0
-            for record in self.records(number):
-                count += 1
-                if partition_of(record.key, len(segments)) != number:
-                    raise BackupDamaged(f"{damaged}: segment {number} has a key of another one")
-                if not 0 < record.create_version <= record.version <= segment.revision:
-                    raise BackupDamaged(f"{damaged}: segment {number} has a record with impossible versions")
-                if record.key.startswith(prefix):
-                    selected += 1
-                    if observe is not None:
-                        observe(record, segment.clock_ms)
-            if count != segment.records:
-                raise BackupDamaged(f"{damaged}: segment {number} has {count} records instead of {segment.records}")
-            done += count
+            yield number, self._verified_records(number)
+            done += segment.records
         if done != manifest.records:
-            raise BackupDamaged(f"{damaged}: it has {done} records instead of {manifest.records}")
-        return selected
+            raise BackupDamaged(f"backup {manifest.id} is damaged: it has {done} records instead of {manifest.records}")
+
+    def _verified_records(self, number: int) -> Iterator[ArchivedRecord]:
+        segments = self.inventory.segments
+        segment = segments[number]
+        damaged = f"backup {self.inventory.manifest.id} is damaged"
+        count = 0
+        for record in self.records(number):
+            count += 1
+            if partition_of(record.key, len(segments)) != number:
+                raise BackupDamaged(f"{damaged}: segment {number} has a key of another one")
+            if not 0 < record.create_version <= record.version <= segment.revision:
+                raise BackupDamaged(f"{damaged}: segment {number} has a record with impossible versions")
+            yield record
+        if count != segment.records:
+            raise BackupDamaged(f"{damaged}: segment {number} has {count} records instead of {segment.records}")
 
 
 def newest_of_each_key(layers: Sequence[Iterable[ArchivedRecord]]) -> Iterable[ArchivedRecord]:

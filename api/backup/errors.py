@@ -39,6 +39,14 @@ class RestoreRefused(BackupError):
     """The cluster has something that the restore would replace, or lacks something that it needs. It is unchanged."""
 
 
+class RestoreSuperseded(BackupError):
+    """A restore has stopped, because another one has taken over its position, or somebody has deleted it."""
+
+
+class RestoreUnfinished(BackupError):
+    """No backup was made, because the cluster has only a part of the records of a restore."""
+
+
 class BackupStopped(BackupError):
     """A backup or a restore has ended early by the client's `error`. `advice` says how to continue."""
 

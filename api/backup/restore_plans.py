@@ -1,60 +1,49 @@
 """Checks a backup and the cluster that shall get it, and says what a restore would do. It changes nothing."""
 
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
-from hashlib import sha256
 
-import msgspec
+from msgspec.structs import replace
 
-from .._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRules, Right
-from .._internal.arguments import Text, to_bytes
+from ...ring.hashing import hashed_part
+from .._internal.access_rules import AccessOperation, Right
+from .._internal.arguments import to_bytes
 from .._internal.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES, LATEST_RULES_LEVEL
-from ..client import Client
-from ..errors import KeyNotFound
-from .admissibility import Admissibility
+from .._internal.restore_positions import RestorePosition, position_in, position_key
+from ..client import Client, DeclaredIndex
+from ..errors import Reason, format_key
+from .admissibility import IndexCheck, LimitCheck, holders_of
 from .chains import BackupChain
-from .contents import Amount, ArchivedIndex, BackupId
+from .contents import ArchivedIndex, ArchivedRecord
 from .destination import BackupDestination
 from .errors import RestoreRefused
+from .patience import Patience
+from .restore_options import RestoreOptions, check_options
+from .restored_access import missing_access
+from .saved_positions import count_records, has_records
+from .selection import Selection, missing_among
 from .workers import BackupEvents
 
-POSITION_PREFIX = b"ringhold-restore/"
 RESTORE_FEATURE_LEVEL = 2
+IDLE_FAILED_INDEX_LEVEL = 3
+"""From this feature level on, an index that has failed refuses no record."""
+
+CLOCK_SKEW_MS_MAX = 60_000
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class RestoreOptions:
-    """By default the newest backup is restored whole, and the cluster must have no records.
+@dataclass(slots=True)
+class Survey:
+    """The selected records of a backup are `expired`, `present` or `wanted`. Some of the wanted are `with_ttl`."""
 
-    With a `prefix`, that holds for these keys only, and no users are restored. `overwrite` first deletes all records
-    of the cluster or under the prefix, also those that the backup lacks. `resume` continues an unfinished restore.
-    """
+    wanted: int = 0
+    with_ttl: int = 0
+    expired: int = 0
+    present: int = 0
 
-    backup_id: str | None = None
-    prefix: Text = b""
-    overwrite: bool = False
-    with_users: bool = True
-    resume: bool = False
-    bytes_per_s_max: int | None = None
-
-
-class RestorePosition(msgspec.Struct):
-    """How far a restore has come. It is a record of the cluster until the end, so any machine can resume.
-
-    The segments below `next_segment` are written, except that those in `last_keys` are only up to that key.
-    `new_indexes` are those that the cluster did not have; with `indexes_last` they are created after the records.
-    """
-
-    backup_id: BackupId
-    new_indexes: list[str]
-    indexes_last: bool = False
-    next_segment: Amount = 0
-    last_keys: dict[Amount, bytes] = {}
-    records: Amount = 0
-    renumbered: Amount = 0
-    kept: Amount = 0
-    rejected: Amount = 0
-    first_rejections: list[str] = []
+    @property
+    def total(self) -> int:
+        return self.wanted + self.expired + self.present
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,10 +59,12 @@ class RestorePlan:
     access: list[AccessOperation]
     position: RestorePosition
     is_resumed: bool
-
-
-def position_key(prefix: bytes) -> bytes:
-    return POSITION_PREFIX + sha256(prefix).hexdigest()[:16].encode()
+    selection: Selection
+    survey: Survey
+    unfit_indexes: frozenset[str]
+    """The indexes that would refuse a record of the backup, so that they are built after the records."""
+    declared: Sequence[DeclaredIndex]
+    """The indexes of the cluster against which the records were checked."""
 
 
 def plan_restore(
@@ -83,115 +74,288 @@ def plan_restore(
     events: BackupEvents | None = None,
 ) -> RestorePlan:
     """Check the cluster, and read the whole backup as `verify_backup` does. Raises BackupError and RingholdError."""
-    options, events = options or RestoreOptions(), events or BackupEvents()
-    prefix = to_bytes("prefix", options.prefix)
-    caller = check_may_restore(client)
-    saved = saved_position(client, prefix, options)
-    if options.resume:
-        events.note(f"resuming after {saved.records} records" if saved else "nothing to resume")
-    chain = BackupChain(destination, destination.finished(saved.backup_id if saved else options.backup_id))
-    if saved is None and not options.overwrite and any(client.scan(prefix=prefix, keys_only=True, limit=1)):
-        where = "has records under this prefix" if prefix else "is not empty"
-        raise RestoreRefused(f"the cluster {where}. To delete them and restore the backup, add --overwrite")
-    indexes = [each for each in chain.inventory.indexes if each.prefix.startswith(prefix)]
-    new_indexes = missing_indexes(client, indexes)
-    access = missing_access(client, chain.inventory.access, caller) if options.with_users and not prefix else []
-    if saved is None:
-        with closing(Admissibility(client)) as admissibility:
-            records = chain.verify(prefix, events, admissibility.observe)
-        admissibility.check_limits()
-    else:  # it was admitted at its start, and the indexes that it has created since may still give way to its records
-        records = chain.verify(prefix, events)
-    if prefix and not records:  # with --overwrite a misspelt prefix would only delete
-        raise RestoreRefused(f"backup {chain.inventory.manifest.id} has no record under this prefix")
-    return RestorePlan(
-        chain=chain,
-        options=options,
-        prefix=prefix,
-        records=records,
-        deleted=client.count(prefix=prefix) if saved is None and options.overwrite else 0,
-        indexes=indexes,
-        access=access,
-        position=saved or RestorePosition(chain.inventory.manifest.id, new_indexes),
-        is_resumed=saved is not None,
-    )
+    options = options or RestoreOptions()
+    check_options(options)
+    return RestorePlanner(client=client, options=options, events=events or BackupEvents()).plan(destination)
 
 
-def check_may_restore(client: Client) -> str:
-    """Returns the user of the client. The nodes check the same, but only after `overwrite` has deleted records."""
-    caller = client.whoami()
-    if caller.user and all(grant.right is not Right.ADMIN for grant in caller.grants):
-        raise RestoreRefused(f"a restore needs the right admin, which user {caller.user} does not have")
-    if client.admin.status().feature_level < RESTORE_FEATURE_LEVEL:
-        raise RestoreRefused(f"a restore needs feature level {RESTORE_FEATURE_LEVEL}: run `ringhold cluster upgrade`")
-    return caller.user
+class RestorePlanner:
+    """For one plan. Its methods raise RestoreRefused, and the errors of the client and of the destination."""
 
+    def __init__(self, *, client: Client, options: RestoreOptions, events: BackupEvents) -> None:
+        self._client = client
+        self._options = options
+        self._events = events
+        self._patience = Patience(options.retry_for_s, events.note)
+        self._prefix = to_bytes("prefix", options.prefix)
+        self._to_prefix = to_bytes("to_prefix", options.to_prefix)
+        self._target = self._to_prefix or self._prefix
+        self._warned: set[str] = set()
 
-def saved_position(client: Client, prefix: bytes, options: RestoreOptions) -> RestorePosition | None:
-    """The position to continue at; None if the restore starts from the beginning."""
-    if options.overwrite and not options.resume:
-        return None
-    key = position_key(prefix)
-    try:
-        saved = msgspec.msgpack.decode(client.get(key).value, type=RestorePosition)
-    except KeyNotFound:
-        return None
-    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
-        raise RestoreRefused(f"the record {key.decode()} is not the position of a restore: delete it") from error
-    if not options.resume or options.backup_id not in (None, saved.backup_id):
-        raise RestoreRefused(
-            f"the restore of backup {saved.backup_id} into this cluster is unfinished, or still running: continue it "
-            "with --resume, or start again with --overwrite"
-        )
-    return saved
-
-
-def missing_indexes(client: Client, indexes: list[ArchivedIndex]) -> list[str]:
-    if any(each.rules > FIRST_RULES for each in indexes) and client.admin.status().feature_level < LATEST_RULES_LEVEL:
-        raise RestoreRefused(
-            f"the indexes of the backup need feature level {LATEST_RULES_LEVEL}: run `ringhold cluster upgrade`"
-        )
-    present = {each.name: each for each in client.list_indexes()}
-    for index in indexes:
-        other = present.get(index.name)
-        if other is None:
-            continue
-        # Later rules will do: a program may have declared its indexes before an old backup is restored.
-        is_alike = (other.prefix, other.fields, other.unique) == (index.prefix, index.fields, index.unique)
-        if not is_alike or other.rules < index.rules:
+    def plan(self, destination: BackupDestination) -> RestorePlan:
+        client = self._client
+        options = self._options
+        call = self._patience.call
+        caller = self._check_caller()
+        level = self._check_cluster()
+        saved = self._saved_position()
+        chain = BackupChain(destination, destination.finished(saved.backup_id if saved else options.backup_id))
+        position = self._with_options(saved or RestorePosition(chain.inventory.manifest.id, []))
+        is_resumed = saved is not None and not saved.is_deleting
+        keeps_records = is_resumed or position.only_missing
+        if not keeps_records and not options.overwrite and call(has_records, client, self._target):
+            where = "has records under this prefix" if self._target else "is not empty"
             raise RestoreRefused(
-                f"the cluster has another index {index.name} than the backup: remove it with `ringhold index drop`"
+                f"the cluster {where}. To keep them, add --only-missing. To delete them and restore the backup, add "
+                "--overwrite"
             )
-    if (total := len(present.keys() | {each.name for each in indexes})) > DEFINITIONS_MAX:
-        raise RestoreRefused(
-            f"the cluster would have {total} declared indexes, and at most {DEFINITIONS_MAX} are allowed: remove some "
-            "with `ringhold index drop`"
+        listed = call(client.list_indexes)
+        declared = [each for each in listed if each.state != "DROPPING"]
+        indexes = self._indexes_to_restore(chain.inventory.indexes, declared, position, level)
+        # An index that an earlier attempt has created is still new: it may give way to the records.
+        own = [each for each in declared if each.name not in position.new_indexes]
+        new = [each for each in indexes if all(each.name != other.name for other in own)]
+        position.new_indexes = [each.name for each in new]
+        access: list[AccessOperation] = []
+        if position.with_users and not self._target:
+            access = call(missing_access, client, chain.inventory.access, caller)
+        selection = Selection(
+            inventory=chain.inventory, prefix=self._prefix, to_prefix=self._to_prefix, ttl=position.ttl
         )
-    return [each.name for each in indexes if each.name not in present or present[each.name].state == "DROPPING"]
+        idle = [each for each in own if each.state == "FAILED" and level >= IDLE_FAILED_INDEX_LEVEL]
+        enforced = [each for each in own if each not in idle]
+        # A resumed restore has passed these checks, and must reach its end whatever clients have written since.
+        contested = [] if is_resumed else self._contested_indexes(enforced)
+        if not is_resumed:
+            call(self._check_names_are_free, {*position.new_indexes} - {each.name for each in listed})
+        with closing(IndexCheck(enforced=enforced, idle=idle, new=new)) as index_check:
+            survey = self._survey(chain, selection, position, index_check, contested)
+        if self._target and not survey.total:  # with --overwrite a misspelt prefix would only delete
+            raise RestoreRefused(f"backup {chain.inventory.manifest.id} has no record under this prefix")
+        unfit = {each.name: index_check.unfit[each.name] for each in indexes if each.name in index_check.unfit}
+        self._warn_of_plan(selection, enforced, unfit)
+        return RestorePlan(
+            chain=chain,
+            options=options,
+            prefix=self._prefix,
+            records=survey.wanted,
+            deleted=call(count_records, client, self._target) if options.overwrite and not is_resumed else 0,
+            indexes=indexes,
+            access=access,
+            position=position,
+            is_resumed=is_resumed,
+            selection=selection,
+            survey=survey,
+            unfit_indexes=frozenset(unfit),
+            declared=declared,
+        )
+
+    def _check_caller(self) -> str:
+        """Returns the user of the client. The nodes check the same, but only after `overwrite` has deleted records."""
+        caller = self._patience.call(self._client.whoami)
+        if caller.user and all(grant.right is not Right.ADMIN for grant in caller.grants):
+            raise RestoreRefused(f"a restore needs the right admin, which user {caller.user} does not have")
+        return caller.user
+
+    def _check_cluster(self) -> int:
+        """Returns the feature level."""
+        status = self._patience.call(self._client.admin.status)
+        if status.feature_level < RESTORE_FEATURE_LEVEL:
+            raise RestoreRefused(
+                f"a restore needs feature level {RESTORE_FEATURE_LEVEL}: run `ringhold cluster upgrade`"
+            )
+        for problem in status.problems:
+            if (
+                problem.reason == Reason.DISK_FULL and status.health == "NOT_SERVING"
+            ):  # it would serve only the deletion
+                raise RestoreRefused(f"{problem.message}. Add space, or delete records, before a restore")
+        return status.feature_level
+
+    def _saved_position(self) -> RestorePosition | None:
+        """The position to continue at; None if the restore starts from the beginning."""
+        options = self._options
+        if options.overwrite and not options.resume:
+            return None
+        key = position_key(self._target)
+        record = self._patience.call(lambda: self._client.get(key, default=None))
+        if record is None:
+            if options.resume:
+                self._events.note("nothing to resume")
+            return None
+        saved = position_in(key, record.value)
+        if saved is None:
+            raise RestoreRefused(f"the record {key.decode()} is not the position of a restore: delete it")
+        if not saved.to_prefix:
+            saved.prefix = self._target  # 0.2.0 has not saved it
+        is_same_restore = (
+            options.backup_id in (None, saved.backup_id)
+            and options.ttl in (None, saved.ttl)
+            and (self._prefix, self._to_prefix) == (saved.prefix, saved.to_prefix)
+            and not (options.overwrite and saved.only_missing)
+        )
+        if not options.resume or not is_same_restore:
+            flags = f"--ttl {saved.ttl} --only-missing" if saved.only_missing else f"--ttl {saved.ttl}"
+            raise RestoreRefused(
+                f"the restore of {saved.describe()} ({flags}) is unfinished, or still running: continue it with these "
+                f"options and --resume, or give it up with `ringhold delete {key.decode()}`"
+            )
+        self._events.note(f"resuming after {saved.records} records")
+        return saved
+
+    def _with_options(self, position: RestorePosition) -> RestorePosition:
+        """A resumed restore keeps the precautions of its first attempt, even if their options are forgotten."""
+        return replace(
+            position,
+            prefix=self._prefix,
+            to_prefix=self._to_prefix,
+            only_missing=self._options.only_missing or position.only_missing,
+            with_users=self._options.with_users and position.with_users,
+            ttl=self._options.ttl or position.ttl,
+            is_deleting=False,
+        )
+
+    def _indexes_to_restore(
+        self,
+        archived: Sequence[ArchivedIndex],
+        declared: Sequence[DeclaredIndex],
+        position: RestorePosition,
+        level: int,
+    ) -> list[ArchivedIndex]:
+        present = {each.name: each for each in declared}
+        indexes = []
+        for index in archived:
+            if self._to_prefix or not index.prefix.startswith(self._prefix):
+                continue
+            if index.rules > FIRST_RULES and level < LATEST_RULES_LEVEL:
+                raise RestoreRefused(
+                    f"the indexes of the backup need feature level {LATEST_RULES_LEVEL}: run `ringhold cluster upgrade`"
+                )
+            differs = f"the cluster has another index {index.name} than the backup"
+            if index.name not in present or stands_for(present[index.name], index):
+                indexes.append(index)
+            elif position.only_missing:
+                self._events.note(f"warning: {differs}, and keeps its own")
+            else:
+                raise RestoreRefused(f"{differs}: remove it with `ringhold index drop`")
+        if (total := len(present.keys() | {each.name for each in indexes})) > DEFINITIONS_MAX:
+            raise RestoreRefused(
+                f"the cluster would have {total} declared indexes, and at most {DEFINITIONS_MAX} are allowed: remove "
+                "some with `ringhold index drop`"
+            )
+        return indexes
+
+    def _stays(self, key: bytes) -> bool:
+        return not (self._options.overwrite and key.startswith(self._target))
+
+    def _check_names_are_free(self, names: set[str]) -> None:
+        """No index can be declared while a record has an explicit entry under its name."""
+        for name in sorted(names.intersection(self._client.index_sizes())) if names else ():
+            for match in self._client.find(name, with_records=False):
+                if self._stays(match.key):
+                    raise RestoreRefused(
+                        f"the backup declares index {name!r}, and the record {format_key(match.key)} of the cluster "
+                        "has an explicit entry under that name: remove such entries"
+                    )
+
+    def _contested_indexes(self, enforced: Sequence[DeclaredIndex]) -> list[str]:
+        """The unique indexes in which a record that stays may have the value of a restored one."""
+        names = []
+        for index in enforced:
+            lies_within = index.prefix.startswith(self._target)
+            has_rivals = self._options.only_missing if lies_within else self._target.startswith(index.prefix)
+            if not index.unique or not has_rivals:
+                continue
+            if index.state in ("BUILDING", "FAILED"):
+                raise RestoreRefused(
+                    f"the unique index {index.name!r} is {index.state}, so the records can't be checked against it: "
+                    "wait until it is ready, or remove it with `ringhold index drop`"
+                )
+            names.append(index.name)
+        return names
+
+    def _survey(
+        self,
+        chain: BackupChain,
+        selection: Selection,
+        position: RestorePosition,
+        index_check: IndexCheck,
+        contested: Sequence[str],
+    ) -> Survey:
+        """Verify the backup, and check each record that would be written."""
+        survey = Survey()
+        limit_check = LimitCheck()
+        for segment, archived in chain.verified_segments(self._events):
+            for batch in selection.batches(self._noting_positions(archived)):
+                live = wanted = selection.to_write(segment, batch)
+                if position.only_missing:
+                    wanted = self._patience.call(missing_among, self._client, live)
+                survey.expired += len(batch) - len(live)
+                survey.present += len(live) - len(wanted)
+                survey.wanted += len(wanted)
+                survey.with_ttl += sum(1 for each in wanted if each.ttl_ms)
+                limit_check.observe(wanted)
+                unique_values = index_check.observe(wanted)
+                for name in contested:
+                    self._check_values_are_free(name, unique_values.get(name, {}))
+                if self._to_prefix:
+                    self._warn_of_copies(selection, batch)
+        self._patience.call(limit_check.ask, self._client)
+        return survey
+
+    def _noting_positions(self, records: Iterator[ArchivedRecord]) -> Iterator[ArchivedRecord]:
+        for record in records:
+            if other := position_in(record.key, record.value):
+                during = f"it was made during the restore of {other.describe()}"
+                self._warn_once("position", f"this backup may lack records: {during}")
+            yield record
+
+    def _check_values_are_free(self, index: str, keys_by_value: dict[bytes, bytes]) -> None:
+        for key, holder in holders_of(self._client, self._patience, index, keys_by_value):
+            if not self._stays(holder):
+                continue
+            problem = (
+                f"the cluster would reject {format_key(key)}: the record {format_key(holder)} has its value in the "
+                f"unique index {index!r}"
+            )
+            if self._options.only_missing:
+                self._warn_once(f"taken in {index}", problem)
+            elif self._to_prefix:
+                raise RestoreRefused(f"{problem}. Choose a --to-prefix that the index does not cover")
+            else:
+                raise RestoreRefused(f"{problem}. Change that record, or restore the others with --only-missing")
+
+    def _warn_of_copies(self, selection: Selection, batch: Sequence[ArchivedRecord]) -> None:
+        for record in batch:
+            copy = selection.target_key(record.key)
+            if hash_tag_of(copy) != hash_tag_of(record.key):
+                example = f"{format_key(record.key)} becomes {format_key(copy)}"
+                self._warn_once("tags", f"--to-prefix changes hash tags, which decide on partitions: {example}")
+            for name, _ in record.entries[:1]:
+                example = f"{name!r} becomes {selection.entry_prefix + name!r}"
+                self._warn_once("entries", f"the copies have their explicit entries under other names: {example}")
+
+    def _warn_of_plan(self, selection: Selection, enforced: Sequence[DeclaredIndex], unfit: dict[str, str]) -> None:
+        note = self._events.note
+        for name, reason in unfit.items():
+            note(f"warning: index {name!r} is built after the records, and may fail, because of {reason}")
+        for index in enforced:
+            if self._to_prefix and self._to_prefix.startswith(index.prefix):
+                note(f"warning: index {index.name!r} covers --to-prefix, so its queries will find the copies")
+        if selection.ttl == "elapsed" and selection.age_ms() < -CLOCK_SKEW_MS_MAX:
+            note("warning: by the clock of this machine the backup is made in the future, so no time has elapsed")
+
+    def _warn_once(self, topic: str, warning: str) -> None:
+        if topic not in self._warned:
+            self._warned.add(topic)
+            self._events.note(f"warning: {warning}")
 
 
-def missing_access(client: Client, rules: AccessRules, caller: str) -> list[AccessOperation]:
-    """The roles, users and tokens to add, in an order in which the rules are valid after each of them.
+def stands_for(present: DeclaredIndex, index: ArchivedIndex) -> bool:
+    """Later rules will do: a program may have declared its indexes before an old backup is restored."""
+    is_alike = (present.prefix, present.fields, present.unique) == (index.prefix, index.fields, index.unique)
+    return is_alike and present.rules >= index.rules
 
-    Nothing that the cluster has is changed, so nobody loses a right, however far the restore gets. Two different users
-    or roles of one name are not merged, because the tokens of one would get the rights of the other.
-    """
-    if rules.users and not caller:
-        raise RestoreRefused(
-            "the backup has users, and this cluster has none, so they would lock you out. Create an administrator "
-            f"with `ringhold user create NAME --role {ADMIN_ROLE.name}` and restore with its token, or add --no-users"
-        )
-    present = client.admin.list_access()
-    roles, users = {each.name: each for each in present.roles}, {each.name: each for each in present.users}
-    different = [f"role {each.name}" for each in rules.roles if roles.get(each.name, each) != each]
-    different += [f"user {each.name}" for each in rules.users if {*users.get(each.name, each).roles} != {*each.roles}]
-    if different:
-        raise RestoreRefused(
-            f"{different[0]} has other rights in the cluster than in the backup: delete it there, or add --no-users"
-        )
-    tokens = {each.id for each in present.tokens}
-    return [
-        *(each for each in rules.roles if each.name not in roles),
-        *(each for each in rules.users if each.name not in users),
-        *(each for each in rules.tokens if each.id not in tokens),
-    ]
+
+def hash_tag_of(key: bytes) -> bytes | None:
+    hashed = hashed_part(key)
+    return None if hashed == key else hashed

@@ -1,43 +1,41 @@
 """Writes a backup into a cluster: the definitions of indexes, the records, and at last the users.
 
-Every step can be repeated, so a resumed restore runs all of them, and skips only the records before its position.
+Every step can be repeated, so a resumed restore runs all of them. It reports only what it has seen itself (P20).
 """
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from copy import deepcopy
 from hashlib import sha256
 from threading import Lock
 from typing import NamedTuple
-
-import msgspec
 
 from .._internal.access_rules import User
 from .._internal.wire.changes import OPERATIONS_MAX
 from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
-from ..errors import Conflict, InvalidRequest, Reason, RingholdError, format_key
-from ..limits import MIB
-from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse
-from .admissibility import add_record
-from .contents import ArchivedIndex, BackupManifest
-from .errors import BackupError, BackupInterrupted, BackupStopped
-from .restore_plans import RestorePlan, position_key
+from ..errors import ChangeRefused, Conflict, Reason, RingholdError
+from .admissibility import definition_of
+from .batch_writer import BatchWriter
+from .contents import ArchivedIndex, ArchivedRecord, BackupManifest
+from .errors import BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded
+from .patience import Patience
+from .restore_plans import RestorePlan
+from .saved_positions import PositionRecord, count_records, delete_records
+from .selection import size_of
 from .workers import BackupEvents, SegmentWorkers
 
-BATCH_RECORDS = 1_000
-BATCH_BYTES = 1 * MIB
-"""A batch ends with the record that reaches this size."""
-
 SAVE_POSITION_S = 2.0
-REJECTIONS_NAMED = 3
+DROP_POLL_S = 0.2
 HOW_TO_CONTINUE = "the restore is unfinished: add --resume to continue it"
 
 
 class RestoreCounts(NamedTuple):
     """Of the `records`, those `renumbered` have a higher version, because the cluster may have used theirs before.
 
-    Not among them are those whose key a client wrote during the restore, which `kept` its record, and those that a
-    declared index of the cluster has `rejected`.
+    Not among them are those whose key `kept` a record of the cluster, those that had `expired`, and those that a
+    declared index has `rejected`. At least `vanished` of them were deleted again before the end of the restore.
     """
 
     manifest: BackupManifest
@@ -47,14 +45,19 @@ class RestoreCounts(NamedTuple):
     rejected: int
     indexes: int
     users: int
+    with_ttl: int = 0
+    expired: int = 0
+    vanished: int = 0
+    failed_indexes: tuple[str, ...] = ()
 
-
-class RecordsDoNotFit(Exception):
-    """An index of the backup rejects records of the backup, so its build had failed there, or was going to."""
+    @property
+    def is_complete(self) -> bool:
+        """Whether every record is there, and every index is as it was (P20)."""
+        return not (self.rejected or self.vanished or self.failed_indexes)
 
 
 def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None = None) -> RestoreCounts:
-    """Carry out a plan. Returns when the records are committed, and the indexes are ready.
+    """Carry out a plan. Returns when the records are committed and the indexes are built: see `is_complete` then.
 
     Raises BackupError. An error of the client becomes BackupStopped, and Ctrl-C BackupInterrupted.
     """
@@ -64,156 +67,208 @@ def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None =
         raise BackupStopped(error, HOW_TO_CONTINUE) from error
     except KeyboardInterrupt as error:
         raise BackupInterrupted(f"interrupted; {HOW_TO_CONTINUE}") from error
+    except (RestoreRefused, RestoreSuperseded):
+        raise
     except BackupError as error:
         raise type(error)(f"{error}; {HOW_TO_CONTINUE}") from error
 
 
 class BackupRestorer:
+    """`plan.position` stays where this attempt has begun, while a copy of it advances."""
+
     def __init__(self, *, client: Client, plan: RestorePlan, events: BackupEvents) -> None:
         self._client = client
         self._plan = plan
         self._events = events
-        self._position = plan.position
-        self._position_key = position_key(plan.prefix)
+        self._patience = Patience(plan.options.retry_for_s, events.note)
+        self._writer = BatchWriter(client=client, plan=plan, patience=self._patience)
+        self._record = PositionRecord(client, plan.selection.target)
+        self._position = deepcopy(plan.position)
         self._lock = Lock()
-        """Keeps the keys and the counts of the position in step."""
+        """Guards the position."""
         self._save_at = 0.0
 
     def run(self) -> RestoreCounts:
-        client, plan, position = self._client, self._plan, self._position
+        admin = self._client.admin
+        plan = self._plan
+        call = self._patience.call
+        tally = self._writer.tally
+        self._check_plan_holds()
         if plan.options.overwrite and not plan.is_resumed:
-            self._events.progress("deleting", 0, plan.deleted)
-            if plan.deleted:
-                self._end_skipped_versions()  # of an unfinished restore
-            client.delete(self._position_key)  # of an earlier restore, whose records are about to go
-            client.delete_range(prefix=plan.prefix)
+            self._delete()
         # The id is the same in each attempt, also after one that ended before it could save its position.
-        restore_id = sha256(position.backup_id.encode()).digest()[:REQUEST_ID_BYTES]
-        client.admin.backups.prepare_restore([each.revision for each in plan.chain.inventory.segments], restore_id)
-        self._save_position()
-        try:
-            self._write_records()
-        except RecordsDoNotFit:
-            position.indexes_last = True
-            self._save_position()
-            self._write_records()
-        self._wait_for_indexes()
-        for first in range(0, len(plan.access), OPERATIONS_MAX):
-            client.admin.change_access(*plan.access[first : first + OPERATIONS_MAX])
+        restore_id = sha256(plan.position.backup_id.encode()).digest()[:REQUEST_ID_BYTES]
+        call(admin.backups.prepare_restore, plan.selection.revisions, restore_id)
+        call(self._save_position)
+        self._declare_indexes()
+        self._in_threads(self._write_rest, self._unfinished_segments())
+        # What earlier attempts wrote may have been deleted since. Such a key must not get its version a second time.
         self._end_skipped_versions()
-        # Last, because after a deletion a partition gives new versions to the records that it restores.
-        client.delete(self._position_key)
-        for rejection in position.first_rejections:
+        self._in_threads(self._write_again, range(min(plan.position.next_segment, len(plan.chain.inventory.segments))))
+        assert tally.total == plan.survey.total, "a record of the backup was not counted once"
+        failed_indexes = self._wait_for_indexes()
+        for first in range(0, len(plan.access), OPERATIONS_MAX):
+            call(admin.change_access, *plan.access[first : first + OPERATIONS_MAX])
+        vanished = self._count_vanished()
+        call(self._record.remove)
+        for rejection in tally.first_rejections:
             self._events.note(rejection)
-        counts = position.records, position.renumbered, position.kept, position.rejected
-        users = sum(isinstance(each, User) for each in plan.access)
-        return RestoreCounts(plan.chain.inventory.manifest, *counts, len(plan.indexes), users)
+        renumbered = min(tally.records, plan.position.renumbered + tally.renumbered)
+        return RestoreCounts(
+            manifest=plan.chain.inventory.manifest,
+            records=tally.records,
+            renumbered=tally.records if plan.selection.to_prefix else renumbered,
+            kept=tally.kept,
+            rejected=tally.rejected,
+            indexes=len(plan.indexes) - len(failed_indexes),
+            users=sum(isinstance(each, User) for each in plan.access),
+            with_ttl=tally.with_ttl,
+            expired=tally.expired,
+            vanished=vanished,
+            failed_indexes=failed_indexes,
+        )
+
+    def _check_plan_holds(self) -> None:
+        """A long time may have passed since the plan. An index that is being dropped still occupies its name."""
+        while True:
+            declared = self._patience.call(self._client.list_indexes)
+            if all(each.state != "DROPPING" for each in declared):
+                break
+            self._events.progress("waiting for dropped indexes", 0, 0)
+            time.sleep(DROP_POLL_S)
+        checked = {*map(definition_of, self._plan.declared), *map(definition_of, self._early_indexes())}
+        for index in declared:
+            if definition_of(index) not in checked:
+                raise RestoreRefused(f"index {index.name!r} was declared while the backup was checked: try again")
+
+    def _delete(self) -> None:
+        call = self._patience.call
+        self._events.progress("deleting", 0, self._plan.deleted)
+        # In an unused cluster, an early position would take the version 1 from a record of the backup.
+        if self._plan.deleted or call(self._client.exists, self._record.key):
+            self._end_skipped_versions()  # of an unfinished restore
+            self._position.is_deleting = True
+            call(self._save_position)
+        call(delete_records, self._client, self._plan.selection.target)
+        self._position.is_deleting = False
 
     def _end_skipped_versions(self) -> None:
         """A later restore of this backup has the same id, and must not give a deleted key its version again."""
-        self._client.admin.backups.prepare_restore([0])
+        self._patience.call(self._client.admin.backups.prepare_restore, [0])
 
-    def _write_records(self) -> None:
-        position = self._position
-        # An index that exists before its records needs no build.
+    def _early_indexes(self) -> list[ArchivedIndex]:
+        names = {*self._position.new_indexes} - self._plan.unfit_indexes
+        return [each for each in self._plan.indexes if each.name in names]
+
+    def _declare_indexes(self) -> None:
+        """An index that exists before its records needs no build."""
+        for name in sorted(self._plan.unfit_indexes.intersection(self._position.new_indexes)):
+            self._patience.call(self._client.drop_index, name)  # an earlier attempt may have created it
+        for index in self._early_indexes():
+            # The present records get their unique values first. Otherwise a restored one could fail the build.
+            # If the index fails for another reason, `_wait_for_indexes` tries again and reports it.
+            self._create(index, wait=index.unique)
+
+    def _create(self, index: ArchivedIndex, *, wait: bool) -> RingholdError | None:
+        """Returns the error if the index can't be declared or built. That must not keep the restore from its end."""
+        try:
+            self._patience.call(
+                self._client.create_index,
+                index.name,
+                prefix=index.prefix,
+                fields=index.fields,
+                unique=index.unique,
+                rules=self._rules_of(index),
+                wait=wait,
+            )
+        except (Conflict, ChangeRefused) as error:
+            if error.reason not in (Reason.INDEX_NOT_READY, Reason.CHANGE_REFUSED):
+                raise
+            return error
+        return None
+
+    def _rules_of(self, index: ArchivedIndex) -> int:
+        """An index that the cluster has keeps its rules, which may be later ones."""
+        return next((each.rules for each in self._plan.declared if each.name == index.name), index.rules)
+
+    def _wait_for_indexes(self) -> tuple[str, ...]:
+        """Returns the names of those that are not as they were."""
+        failed = []
         for index in self._plan.indexes:
-            if index.name not in position.new_indexes:
+            self._events.progress("indexing", self._writer.tally.total, self._plan.survey.total)
+            error = self._create(index, wait=True)
+            if error is None:
                 continue
-            if position.indexes_last:
-                self._client.drop_index(index.name)
+            # By P15, an index that can't take a record of the backup was not ready in the original either. A unique
+            # one may have been, with a duplicate of 0.2.0, and programs rely on it without ever querying it.
+            had_failed = index.name in self._plan.unfit_indexes and self._rules_of(index) == index.rules
+            if had_failed and not index.unique and error.reason == Reason.INDEX_NOT_READY:
+                self._events.note(f"warning: as in the original, {error.message}")
             else:
-                self._create(index, wait=False)
+                self._events.note(error.message)
+                failed.append(index.name)
+        return tuple(failed)
+
+    def _count_vanished(self) -> int:
+        """A lower bound, which new records of clients can hide. With `only_missing`, the present ones would."""
+        if self._position.only_missing:
+            return 0
+        tally = self._writer.tally
+        self._events.progress("counting", tally.total, self._plan.survey.total)
+        present = self._patience.call(count_records, self._client, self._plan.selection.target)
+        return max(0, tally.records - tally.with_ttl - present)
+
+    def _in_threads(self, work: Callable[[int, SegmentWorkers], None], segments: Iterable[int]) -> None:
         workers = SegmentWorkers(self._plan.options.bytes_per_s_max)
         try:
-            workers.run(lambda segment: self._write_segment(segment, workers), self._segments(), self._tick)
+            workers.run(lambda segment: work(segment, workers), segments, self._tick)
         except KeyboardInterrupt:
-            self._save_position()
+            with suppress(RingholdError):  # an older position only makes the next attempt longer
+                self._save_position()
             raise
 
-    def _create(self, index: ArchivedIndex, *, wait: bool) -> None:
-        rules = index.rules if index.name in self._position.new_indexes else None  # the cluster's own may be later
-        self._client.create_index(
-            index.name, prefix=index.prefix, fields=index.fields, unique=index.unique, rules=rules, wait=wait
-        )
-
-    def _segments(self) -> Iterator[int]:
-        position, count = self._position, len(self._plan.chain.inventory.segments)
-        yield from [segment for segment in position.last_keys if segment < count]
+    def _unfinished_segments(self) -> Iterator[int]:
+        position = self._position
+        count = len(self._plan.chain.inventory.segments)
+        yield from [segment for segment in position.last_keys if segment < min(count, position.next_segment)]
         for segment in range(position.next_segment, count):
             with self._lock:
-                position.last_keys[segment], position.next_segment = b"", segment + 1
+                position.last_keys[segment] = b""
+                position.next_segment = segment + 1
             yield segment
 
     def _tick(self) -> None:
-        self._events.progress("restoring", self._position.records, self._plan.records)
+        self._events.progress("restoring", self._writer.tally.total, self._plan.survey.total)
+        self._patience.report()
         if time.monotonic() >= self._save_at:
-            self._save_position()
+            self._patience.call(self._save_position)
 
     def _save_position(self) -> None:
         with self._lock:
-            encoded = msgspec.msgpack.encode(self._position)  # not JSON, from which an index might derive entries
-        self._client.set(self._position_key, encoded)
+            position = deepcopy(self._position)
+        position.renumbered += self._writer.tally.renumbered
+        self._record.save(position)
         self._save_at = time.monotonic() + SAVE_POSITION_S
 
-    def _write_segment(self, segment: int, workers: SegmentWorkers) -> None:
-        prefix, after = self._plan.prefix, self._position.last_keys[segment]
-        clock_ms = self._plan.chain.inventory.segments[segment].clock_ms
-        request, count, size = RestoreRecordsRequest(), 0, 0
-        for each in self._plan.chain.records(segment):
-            if each.key <= after or not each.key.startswith(prefix) or each.key == self._position_key:
-                continue
-            count, size = count + 1, size + add_record(request, each, clock_ms)
-            if count == BATCH_RECORDS or size >= BATCH_BYTES:
-                workers.pace(size)
-                self._write_batch(segment, request.records[:])
-                request, count, size = RestoreRecordsRequest(), 0, 0
-        if count:
-            workers.pace(size)
-            self._write_batch(segment, request.records[:])
+    def _write_rest(self, segment: int, workers: SegmentWorkers) -> None:
+        """The records of a segment that no earlier attempt has passed."""
+        plan = self._plan
+        rest = (each for each in plan.chain.records(segment) if not plan.position.has_passed(segment, each.key))
+        for batch in plan.selection.batches(rest):
+            self._write_batch(segment, workers, batch)
+            with self._lock:
+                self._position.last_keys[segment] = batch[-1].key
+                self._position.records += len(batch)
         with self._lock:
             del self._position.last_keys[segment]
 
-    def _write_batch(self, segment: int, batch: Sequence[BackupRecord]) -> None:
-        position = self._position
-        try:
-            answer: RestoreRecordsResponse = self._client.admin.backups.restore(batch)
-        except InvalidRequest as error:
-            if len(batch) == 1 or error.reason not in (Reason.BATCH_TOO_LARGE, Reason.MESSAGE_TOO_LARGE):
-                raise
-            self._write_batch(segment, batch[: len(batch) // 2])  # the nodes have lower limits than the defaults
-            self._write_batch(segment, batch[len(batch) // 2 :])
-            return
-        if answer.failures:
-            self._retry_alone(batch, answer)
-        with self._lock:
-            position.last_keys[segment] = batch[-1].key
-            position.records += answer.restored + answer.renumbered + answer.unchanged
-            position.renumbered += answer.renumbered
-            position.kept += answer.conflicts
-            position.rejected += len(answer.failures)
-            for failure in answer.failures[: REJECTIONS_NAMED - len(position.first_rejections)]:
-                position.first_rejections.append(f"{format_key(failure.key)} was not restored: {failure.reason}")
+    def _write_again(self, segment: int, workers: SegmentWorkers) -> None:
+        """The other records of a segment. The nodes store only those that are missing."""
+        plan = self._plan
+        passed = (each for each in plan.chain.records(segment) if plan.position.has_passed(segment, each.key))
+        for batch in plan.selection.batches(passed):
+            self._write_batch(segment, workers, batch)
 
-    def _retry_alone(self, batch: Sequence[BackupRecord], answer: RestoreRecordsResponse) -> None:
-        """Update `answer`. A node also rejects a record if those before it have too many entries for one command."""
-        position, failed = self._position, {each.key for each in answer.failures}
-        del answer.failures[:]
-        for record in [each for each in batch if each.key in failed]:
-            alone = self._client.admin.backups.restore([record])
-            if alone.failures and position.new_indexes and not position.indexes_last:
-                raise RecordsDoNotFit
-            answer.restored += alone.restored
-            answer.renumbered += alone.renumbered
-            answer.unchanged += alone.unchanged
-            answer.conflicts += alone.conflicts
-            answer.failures.extend(alone.failures)
-
-    def _wait_for_indexes(self) -> None:
-        for index in self._plan.indexes:
-            self._events.progress("indexing", self._position.records, self._plan.records)
-            try:
-                self._create(index, wait=True)
-            except Conflict as error:
-                if error.reason != Reason.INDEX_NOT_READY:
-                    raise
-                self._events.note(f"warning: {error.message}")
+    def _write_batch(self, segment: int, workers: SegmentWorkers, batch: list[ArchivedRecord]) -> None:
+        workers.pace(sum(map(size_of, batch)))
+        self._writer.write(segment, batch)

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, NEW_UNIQUE_VALUES_MAX
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     FATE_ABORT,
     FATE_OTHERWISE,
@@ -31,7 +31,7 @@ CLAIMS_PER_PART_MAX = 32
 PROBES_PER_PART_MAX = 16
 """A prepare reads their rows without a pause (P12)."""
 
-GRANTS_MAX = 1_024
+GRANTS_MAX = NEW_UNIQUE_VALUES_MAX
 CANDIDATES_MAX = 4
 """The new entries of one command, and its keys that may compete for one. They bound attempts and claims."""
 

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from ringhold import Admin, Client
-from ringhold.api.backup import creating, restoring, workers
+from ringhold.api.backup import creating, restoring, selection, workers
 from ringhold.api.backup.destination import BackupFiles
 from ringhold.api.client._blocking.backups import BackupCalls
 from ringhold.node.cli.app import main
@@ -53,7 +53,7 @@ def after_step(patch: pytest.MonkeyPatch, name: str, action: Callable[[], object
     """Run `action` once, right after the step. Chunks and batches are small, and positions are saved often."""
     patch.setattr(creating, "CHUNK_BYTES", 4_000)
     patch.setattr(creating, "SAVE_INTERVAL_S", 0)
-    patch.setattr(restoring, "BATCH_RECORDS", 100)
+    patch.setattr(selection, "BATCH_RECORDS", 100)
     patch.setattr(restoring, "SAVE_POSITION_S", 0)
     patch.setattr(workers, "TICK_S", 0.002)
     step, calls = (CREATE_STEPS | RESTORE_STEPS)[name], count(1)

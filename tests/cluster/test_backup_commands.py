@@ -25,7 +25,7 @@ from support.transcripts import check_transcript
 
 from ringhold import AccessDenied, Client, DeleteUser, Grant, Right, Role
 from ringhold.api import backup
-from ringhold.api.backup import creating, restoring, workers
+from ringhold.api.backup import creating, restoring, selection, workers
 from ringhold.api.backup.stores import FolderStore
 from ringhold.api.bulk import ExportInterrupted, export_file, exporting
 
@@ -126,7 +126,11 @@ def test_the_first_format_is_restored_with_its_users(run, target, tmp_path):
         assert root.count() == 0
         root.admin.change_access(DeleteUser("shop"))
 
-        assert as_json(run, *restore)["users"] == 1
+        assert b"would add user shop (users)" in run("backup", *restore, "--dry-run").out
+        before = root.admin.list_access().tokens
+        summary = as_json(run, *restore)
+        added = [{"id": each.id, "user": each.user} for each in root.admin.list_access().tokens if each not in before]
+        assert (summary["users"], summary["added"]) == (1, {"roles": ["users"], "users": ["shop"], "tokens": added})
         found = [
             [each.key.hex(), each.value.hex(), each.version, each.create_version, entries_in_hex(each)]
             for each in root.scan()
@@ -236,26 +240,6 @@ def test_records_with_many_derived_entries_are_all_restored(client, tmp_path):
     assert (counts.records, counts.rejected, client.count(prefix="{wide}")) == (40, 0, 40)
 
 
-def test_records_that_fail_an_index_are_restored(client, run, tmp_path):
-    """The index then fails as it had. If it is the cluster's own, the restore is refused and deletes nothing."""
-    client.set("odd/1", '{"day": "soon"}')
-    run("index", "create", "day", "--prefix", "odd/", "--field", "day:date", "--wait")
-    as_json(run, "create", tmp_path)
-    restore = ("backup", "restore", str(tmp_path), "--prefix", "odd/", "--overwrite", "--yes")
-    ended = run(*restore)
-    assert (ended.code, "would reject 'odd/1'" in ended.err, client.exists("odd/1")) == (1, True, True), ended.err
-    client.drop_index("day")
-    destination, options = backup.BackupDestination(tmp_path), backup.RestoreOptions(prefix="odd/", overwrite=True)
-    plan, notes = replace(backup.plan_restore(client, destination, options), indexes=[]), []
-    plan.position.new_indexes.clear()
-    client.create_index("day", prefix="odd/", fields=["day:date"], wait=False)  # too late for the plan
-    assert backup.run_restore(client, plan, backup.BackupEvents(note=notes.append)).rejected == 1
-    assert "'odd/1' was not restored" in notes[0]
-    client.drop_index("day")
-    ended = run(*restore)
-    assert (ended.code, "can't take 1 of the records" in ended.err, client.exists("odd/1")) == (0, True, True)
-
-
 @pytest.mark.parametrize("damaged", ["manifest", "00003-000000.chunk"])
 def test_no_increment_builds_on_damage(client, run, tmp_path, damaged):
     """The command says so, and makes a full backup."""
@@ -304,10 +288,10 @@ def test_an_interrupted_increment_is_resumed_at_its_instant(client, tmp_path, mo
 
 
 def test_an_interrupted_restore_is_resumed(client, tmp_path, monkeypatch):
-    """From the same backup, even if there is a newer one by then, and after the batches that it has written."""
+    """From the same backup, even if there is a newer one by then, and with the batches that it has written last."""
     destination, expected = backup.BackupDestination(tmp_path), list(client.scan())
     backup.create_backup(client, destination)
-    monkeypatch.setattr(restoring, "BATCH_RECORDS", 100)
+    monkeypatch.setattr(selection, "BATCH_RECORDS", 100)
     monkeypatch.setattr(workers, "SEGMENTS_IN_FLIGHT", 1)
     batches = interrupt_after(monkeypatch, restoring.BackupRestorer, "_write_batch", 4)
     with pytest.raises(backup.BackupInterrupted, match="--resume"):
@@ -317,7 +301,8 @@ def test_an_interrupted_restore_is_resumed(client, tmp_path, monkeypatch):
         backup.plan_restore(client, destination)
     counts = backup.run_restore(client, backup.plan_restore(client, destination, backup.RestoreOptions(resume=True)))
     assert_same_records(expected, client, with_versions=False)
-    assert counts.records == len(expected) == sum(len(batch) for *_, batch in batches)
+    assert counts.records == len(expected) == sum(len(batch) for *_, batch in batches[4:])
+    assert batches[-1][-1] == batches[3][-1]
 
 
 def test_a_consistent_export_has_one_instant(client, run, tmp_path, monkeypatch):
@@ -329,10 +314,8 @@ def test_a_consistent_export_has_one_instant(client, run, tmp_path, monkeypatch)
             for each in map(json.loads, text.splitlines())
         )
 
-    for selection in (("--prefix", "user/00001"), ("--from", "user/000500", "--to", "user/000507")):
-        assert (
-            lines(run("export", "-", "--consistent", *selection).out) == lines(run("export", "-", *selection).out) != []
-        )
+    for keys in (("--prefix", "user/00001"), ("--from", "user/000500", "--to", "user/000507")):
+        assert lines(run("export", "-", "--consistent", *keys).out) == lines(run("export", "-", *keys).out) != []
     expected, file = lines(run("export", "-", "--prefix", "user/").out), tmp_path / "all.jsonl"
     monkeypatch.setattr(exporting, "CHECKPOINT_INTERVAL_BYTES", 1)
     interrupt_after(monkeypatch, exporting, "json_lines", 1)

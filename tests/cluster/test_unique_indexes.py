@@ -12,7 +12,7 @@ import pytest
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes, wait_until
 
-from ringhold import AsyncClient, ChangeRefused, Client, Conflict, DuplicateValue, Index, Patch, Set
+from ringhold import AsyncClient, ChangeRefused, Client, DuplicateValue, Index, Patch, Set
 from ringhold.api import backup
 
 
@@ -152,9 +152,9 @@ def test_a_restore_brings_back_swapped_values_and_the_index(client, run, tmp_pat
     assert run("backup", "create", str(tmp_path), "--timeout", "60").code == 0
     destination = backup.BackupDestination(tmp_path)
     client.transact().then(Set("u/1", value("y")), Set("u/2", value("x"))).commit()
-    rejected, (note,) = restore(client, destination, "u/1")
-    assert (rejected, "'u/1' was not restored: the record 'u/2' has this value" in note) == (1, True)
-    client.set("u/1", value("y"))
+    with pytest.raises(backup.RestoreRefused, match="would reject 'u/1': the record 'u/2' has its value"):
+        restore(client, destination, "u/1")
+    assert values_in(client) == {"u/1": "y", "u/2": "x"}
     assert (restore(client, destination), values_in(client)) == ((0, []), {"u/1": "x", "u/2": "y"})
     client.drop_index("u")
     client.create_index("u", prefix="u/", fields=["e"])
@@ -209,18 +209,3 @@ def test_a_backup_taken_during_swaps_is_unique_in_another_cluster(client, tmp_pa
             other.delete(key)
             other.set(key + "/heir", value(e))
             assert [each.key.decode() for each in other.find("u", e)] == [key + "/heir"]
-
-
-def test_a_backup_with_duplicates_loses_none_of_them(client, run, tmp_path):
-    """The index fails as it had. If the cluster has it already, the restore is refused and deletes nothing."""
-    values = {"u/1": "x", "u/2": "x", "u/3": "y"}
-    client.batch([Set(key, value(e)) for key, e in values.items()])
-    with pytest.raises(Conflict, match="has the same value"):
-        declare(client)
-    assert run("backup", "create", str(tmp_path), "--timeout", "60").code == 0
-    with pytest.raises(backup.RestoreRefused, match="'u' is unique"):
-        restore(client, destination := backup.BackupDestination(tmp_path))
-    assert values_in(client) == values
-    client.drop_index("u")
-    rejected, (note,) = restore(client, destination)
-    assert (rejected, "can't take 1 of the records" in note, values_in(client)) == (0, True, values)

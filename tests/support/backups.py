@@ -17,6 +17,7 @@ from ringhold.api.backup.contents import (
     INVENTORY,
     MANIFEST,
     RECORD_ENCODER,
+    ArchivedIndex,
     ArchivedRecord,
     BackupInventory,
     BackupOrigin,
@@ -45,6 +46,7 @@ def handmade_backup(
     revision: int = 100,
     age_s: float = 0,
     origin: BackupOrigin | None = None,
+    indexes: Sequence[ArchivedIndex] = (),
 ) -> str:
     """Write a backup with one segment, whose state has `records`. Returns its id."""
     files = destination.backup(next_id([each.id for each in destination.backups()]))
@@ -53,7 +55,7 @@ def handmade_backup(
     created_ms = now_ms() - int(1000 * age_s)
     manifest = BackupManifest(files.id, parent, created_ms, destination.key is not None, records, size, origin)
     segment = BackupSegment(chunks=len(chunks), records=records, revision=revision)
-    files.write_document(INVENTORY, BackupInventory(manifest, (), AccessRules(), (segment,)))
+    files.write_document(INVENTORY, BackupInventory(manifest, tuple(indexes), AccessRules(), (segment,)))
     files.write_document(MANIFEST, manifest)
     return files.id
 

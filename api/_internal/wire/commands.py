@@ -9,6 +9,9 @@ REQUEST_ID_BYTES = 16
 MUTATIONS_PER_COMMAND_MAX = 96
 """A command is applied without a pause, so its size bounds the time for which it blocks the event loop."""
 
+NEW_UNIQUE_VALUES_MAX = 1_024
+"""The values of unique indexes that the records of one command may gain."""
+
 COMMAND_NUMBER_BYTES_MAX = 4
 """The maximum length of the suffix that `command_id` adds: a slash and at most three digits."""
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from enum import StrEnum
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
@@ -46,14 +47,30 @@ class CreateFlags(NamedTuple):
     ] = False
 
 
+class TtlChoice(StrEnum):
+    REMAINING = "remaining"
+    ELAPSED = "elapsed"
+
+
 class RestoreFlags(NamedTuple):
-    """They are fields of `RestoreOptions`."""
+    """The flags that become `RestoreOptions`."""
 
     backup_id: ChosenBackup = None
     prefix: Annotated[str | None, option("--prefix P", "Restore only the keys that start with P, and no users.")] = None
+    to_prefix: Annotated[
+        str | None, option("--to-prefix Q", "Restore copies beside the records, with Q in place of P in their keys.")
+    ] = None
+    only_missing: Annotated[bool, option("--only-missing", "Keep all records that the cluster has.")] = False
     overwrite: Annotated[
-        bool, option("--overwrite", "First delete all records, or all under the prefix, if you confirm it.")
+        bool, option("--overwrite", "First delete all records, or all under P (or Q), if you confirm it.")
     ] = False
+    ttl: Annotated[
+        TtlChoice | None,
+        option("--ttl", "With elapsed, the time since the backup counts against TTLs. Default: remaining."),
+    ] = None
+    retry_for: Annotated[
+        str, option("--retry-for TIME", "Wait so long for a cluster that is overloaded or has a fault.")
+    ] = "5m"
     resume: Annotated[bool, option("--resume", "Continue a restore that was interrupted, if there is one.")] = False
     bytes_per_s_max: RateLimit = None
 
@@ -110,7 +127,8 @@ def list_backups(place: Destination, output: Output = OutputFormat.TABLE) -> Non
 
 @group.subcommand(
     "restore",
-    "ringhold backup restore /var/backups/ringhold",
+    "ringhold backup restore /var/backups/ringhold --ttl elapsed",
+    "ringhold backup restore /var/backups/ringhold --prefix order/ --only-missing",
     "ringhold backup restore s3://backups/shop --key-file backup.key --prefix order/ --overwrite",
 )
 def restore_backup(
@@ -126,14 +144,27 @@ def restore_backup(
     """Fill an empty cluster, or one prefix of a running one, from a backup.
 
     The whole backup is verified before anything changes. The cluster may have any size, engine and number of
-    partitions. It keeps its own users, and gets those of the backup in addition.
+    partitions. It keeps its own users, and gets those of the backup in addition. The exit code is 0 only if every
+    record and index is back.
     """
     from ... import backup
 
     if flags.prefix == "":  # probably a variable that is not set
         raise UsageError("--prefix is empty; omit it to restore all keys")
-    prefix = as_bytes(flags.prefix or "")
-    wanted = backup.RestoreOptions(**flags._asdict() | {"prefix": prefix}, with_users=not no_users)
+    if flags.to_prefix == "":
+        raise UsageError("--to-prefix is empty; omit it to restore the records under their own keys")
+    wanted = backup.RestoreOptions(
+        backup_id=flags.backup_id,
+        prefix=as_bytes(flags.prefix or ""),
+        to_prefix=as_bytes(flags.to_prefix or ""),
+        overwrite=flags.overwrite,
+        only_missing=flags.only_missing,
+        ttl=None if flags.ttl is None else flags.ttl.value,
+        with_users=not no_users,
+        resume=flags.resume,
+        bytes_per_s_max=flags.bytes_per_s_max,
+        retry_for_s=parse_duration(flags.retry_for).total_seconds(),
+    )
     with opened(place, key_file) as destination, options.connect() as client:
         with shown_events() as events:
             plan = backup.plan_restore(client, destination, wanted, events)
@@ -144,8 +175,8 @@ def restore_backup(
             confirm_or_fail(f"This will {views.plan_text(plan)}. Continue?", "nothing was restored")
         with shown_events() as events:
             counts = backup.run_restore(client, plan, events)
-    options.show(views.restored_view(counts))
-    if counts.rejected:
+    options.show(views.restored_view(plan, counts))
+    if not counts.is_complete:
         raise typer.Exit(ExitCode.FAILURE)
 
 

@@ -5,12 +5,13 @@ from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
+from ..._internal.access_rules import Role, Token, User
+from ...errors import format_key
 from ..output import (
     Json,
     OutputView,
     borderless_table,
     count_text,
-    number_view,
     size_text,
     stacked,
     styled,
@@ -63,28 +64,86 @@ def plan_text(plan: "RestorePlan") -> str:
     manifest = plan.chain.inventory.manifest
     steps = [f"delete {count_text(plan.deleted, 'record')}"] if plan.deleted else []
     steps += [f"restore {count_text(plan.records, 'record')} as of {created_text(manifest)} from backup {manifest.id}"]
+    if plan.selection.to_prefix:
+        steps[-1] += f" under {format_key(plan.selection.to_prefix)}"
     steps += [f"add {len(plan.access)} of its users, roles and tokens"] if plan.access else []
     return ", then ".join(steps)
 
 
 def planned_view(plan: "RestorePlan") -> OutputView:
-    fields = {"id": plan.chain.inventory.manifest.id, "records": plan.records, "deleted": plan.deleted, "dry_run": True}
-    return number_view(plan.records, f"would {plan_text(plan)}", fields)
+    survey = plan.survey
+    fields = {
+        "id": plan.chain.inventory.manifest.id,
+        "records": plan.records,
+        "deleted": plan.deleted,
+        "kept": survey.present,
+        "expired": survey.expired,
+        "with_ttl": survey.with_ttl,
+        "dry_run": True,
+    }
+    remarks = remarks_text({"present and kept": survey.present, "expired since the backup": survey.expired})
+    lines = [f"would {plan_text(plan)}{remarks}", *ttl_lines(plan, survey.with_ttl)]
+    lines += [f"would declare index {name!r}" for name in plan.position.new_indexes]
+    lines += [f"would add {each}" for each in access_lines(plan)]
+    return summary_view(plan, plan.records, lines, fields)
 
 
-def restored_view(counts: "RestoreCounts") -> OutputView:
+def restored_view(plan: "RestorePlan", counts: "RestoreCounts") -> OutputView:
     fields = {name: value for name, value in counts._asdict().items() if name != "manifest"}
     parts = [count_text(counts.records, "record")]
     parts += [f"{counts.indexes} declared {'index' if counts.indexes == 1 else 'indexes'}"] if counts.indexes else []
     parts += [count_text(counts.users, "user")] if counts.users else []
     remarks = {
         "with new versions": counts.renumbered,
-        "left as clients wrote them meanwhile": counts.kept,
+        "present and kept" if plan.position.only_missing else "left as clients wrote them meanwhile": counts.kept,
+        "expired since the backup": counts.expired,
         "rejected by an index": counts.rejected,
+        "deleted again meanwhile, which --only-missing brings back": counts.vanished,
     }
-    sentence = f"restored backup {counts.manifest.id}: {', '.join(parts)}"
-    sentence += "".join(f"; {count_text(count, 'record')} {what}" for what, count in remarks.items() if count)
-    return number_view(counts.records, sentence, {"id": counts.manifest.id, **fields})
+    done = "restored" if counts.is_complete else "incompletely restored"
+    lines = [f"{done} backup {counts.manifest.id}: {', '.join(parts)}{remarks_text(remarks)}"]
+    lines += [f"index {name!r} has failed: correct its records and create it again" for name in counts.failed_indexes]
+    lines += ttl_lines(plan, counts.with_ttl)
+    lines += [f"added {each}" for each in access_lines(plan)]
+    return summary_view(
+        plan, counts.records, lines, {"id": counts.manifest.id, **fields, "complete": counts.is_complete}
+    )
+
+
+def summary_view(plan: "RestorePlan", records: int, lines: Sequence[str], fields: Json) -> OutputView:
+    added = {
+        "roles": [each.name for each in plan.access if isinstance(each, Role)],
+        "users": [each.name for each in plan.access if isinstance(each, User)],
+        "tokens": [{"id": each.id, "user": each.user} for each in plan.access if isinstance(each, Token)],
+    }
+    return OutputView(
+        table=lambda: stacked(*map(styled, lines)),
+        json=lambda: {**fields, "ttl": plan.selection.ttl, "added": added},
+        plain=lambda: tab_separated([[str(records)]]),
+    )
+
+
+def remarks_text(counts: dict[str, int]) -> str:
+    return "".join(f"; {count_text(count, 'record')} {what}" for what, count in counts.items() if count)
+
+
+def ttl_lines(plan: "RestorePlan", with_ttl: int) -> list[str]:
+    if not with_ttl:
+        return []
+    records = count_text(with_ttl, "record")
+    if plan.selection.ttl == "elapsed":
+        return [f"{records} with a TTL: --ttl elapsed deducts the time since the backup"]
+    return [f"{records} with a TTL as it was in the backup: --ttl elapsed leaves out what has expired since"]
+
+
+def access_lines(plan: "RestorePlan") -> list[str]:
+    """All are named, because any of them may have been revoked since the backup."""
+    lines = [f"role {each.name}" for each in plan.access if isinstance(each, Role)]
+    lines += [
+        f"user {each.name} ({', '.join(each.roles) or 'no role'})" for each in plan.access if isinstance(each, User)
+    ]
+    lines += [f"token {each.id} of user {each.user}" for each in plan.access if isinstance(each, Token)]
+    return lines
 
 
 def listed_json(backup: "ListedBackup") -> Json:

@@ -1,0 +1,72 @@
+"""The record that a cluster has while a restore is unfinished. See docs/internals/backup.md.
+
+The restore continues from it, nodes report it in their health, and a backup finds it in its instant.
+"""
+
+import re
+from hashlib import sha256
+from typing import Annotated, Literal, TypeAlias
+
+import msgspec
+
+from ..errors import format_key
+
+POSITION_PREFIX = b"ringhold-restore/"
+POSITION_KEY = re.compile(POSITION_PREFIX + rb"[0-9a-f]{16}")
+
+TtlMode: TypeAlias = Literal["remaining", "elapsed"]
+Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
+
+
+class RestorePosition(msgspec.Struct):
+    """What a restore was asked to do, and how far it has come.
+
+    The segments below `next_segment` are written, except that those in `last_keys` are only up to that key.
+    """
+
+    backup_id: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f-]{28}\Z")]
+    new_indexes: list[str]
+    """The indexes of the backup that the cluster did not have."""
+    next_segment: Count = 0
+    last_keys: dict[Count, bytes] = {}
+    records: Count = 0
+    renumbered: Count = 0
+    # Version 0.2.0 has written none of the following fields.
+    prefix: bytes = b""
+    to_prefix: bytes = b""
+    only_missing: bool = False
+    with_users: bool = True
+    ttl: TtlMode = "remaining"
+    is_deleting: bool = False
+    writer: bytes = b""
+    """Random bytes of the process that has saved the position."""
+
+    def has_passed(self, segment: int, key: bytes) -> bool:
+        return segment < self.next_segment and key <= self.last_keys.get(segment, key)
+
+    def encode(self) -> bytes:
+        return msgspec.msgpack.encode(self)  # not JSON, from which an index might derive entries
+
+    def describe(self) -> str:
+        """
+        >>> RestorePosition("1", [], prefix=b"a/", to_prefix=b"b/").describe()
+        "backup 1 with --prefix 'a/' --to-prefix 'b/'"
+        """
+        flags = {"--prefix": self.prefix, "--to-prefix": self.to_prefix}
+        given = " ".join(f"{flag} {format_key(value)}" for flag, value in flags.items() if value)
+        return f"backup {self.backup_id} with {given}" if given else f"backup {self.backup_id}"
+
+
+def position_key(target: bytes) -> bytes:
+    """The key of the position of a restore that writes under the prefix `target`."""
+    return POSITION_PREFIX + sha256(target).hexdigest()[:16].encode()
+
+
+def position_in(key: bytes, value: bytes) -> RestorePosition | None:
+    """None if the record is no position."""
+    if not POSITION_KEY.fullmatch(key):
+        return None
+    try:
+        return msgspec.msgpack.decode(value, type=RestorePosition)
+    except (ValueError, RecursionError):
+        return None

@@ -1,0 +1,104 @@
+"""Writes the batches of a restore in parts that the cluster can take now, and counts what became of each record."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from threading import Lock
+
+from ..client import Client
+from ..errors import InvalidRequest, format_key
+from ..proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsResponse
+from .contents import ArchivedRecord
+from .patience import PASSING_ERRORS, Patience
+from .restore_plans import RestorePlan
+from .selection import BATCH_RECORDS, TOO_LARGE, missing_among
+from .workers import pause_work
+
+REJECTIONS_NAMED = 3
+SHRINKING = 4
+GROWTH = 1.1
+"""A part that has failed is divided by SHRINKING, and each success lets the next part grow by GROWTH."""
+
+
+@dataclass(slots=True)
+class Tally:
+    """As in RestoreCounts."""
+
+    records: int = 0
+    renumbered: int = 0
+    with_ttl: int = 0
+    kept: int = 0
+    expired: int = 0
+    rejected: int = 0
+    first_rejections: list[str] = field(default_factory=list)
+
+    @property
+    def total(self) -> int:
+        return self.records + self.kept + self.expired + self.rejected
+
+
+class BatchWriter:
+    """The threads of a restore share it."""
+
+    def __init__(self, *, client: Client, plan: RestorePlan, patience: Patience) -> None:
+        self.tally = Tally()
+        self._client = client
+        self._plan = plan
+        self._patience = patience
+        self._lock = Lock()
+        self._part_records = float(BATCH_RECORDS)
+
+    def write(self, segment: int, batch: Sequence[ArchivedRecord]) -> None:
+        """Raises RingholdError."""
+        sent: set[bytes] = set()
+        while batch:
+            pause_work(0)  # so that Ctrl-C does not wait for hundreds of small parts
+            batch = batch[self._patience.call(self._write_part, segment, batch, sent) :]
+
+    def _write_part(self, segment: int, batch: Sequence[ArchivedRecord], sent: set[bytes]) -> int:
+        """Write the first records of a batch, and return their number. It counts them all, or none."""
+        part = batch[: int(self._part_records)]
+        live = wanted = self._plan.selection.to_write(segment, part)
+        try:
+            if self._plan.position.only_missing:
+                # An attempt without an answer may have written a record, which was missing all the same.
+                sent.update(each.key for each in missing_among(self._client, live))
+                wanted = [each for each in live if each.key in sent]
+            answer = self._send(wanted) if wanted else RestoreRecordsResponse()
+        except InvalidRequest as error:
+            if len(part) == 1 or error.reason not in TOO_LARGE:
+                raise
+            self._shrink(len(part))
+            return 0
+        except PASSING_ERRORS:
+            self._shrink(len(part))  # a part that takes longer than the timeout would never succeed
+            raise
+        with self._lock:
+            self._part_records = min(self._part_records * GROWTH, BATCH_RECORDS)
+            tally = self.tally
+            tally.records += answer.restored + answer.renumbered + answer.unchanged
+            tally.renumbered += answer.renumbered
+            tally.with_ttl += sum(1 for each in wanted if each.ttl_ms)
+            tally.kept += len(live) - len(wanted) + answer.conflicts
+            tally.expired += len(part) - len(live)
+            tally.rejected += len(answer.failures)
+            for failure in answer.failures[: REJECTIONS_NAMED - len(tally.first_rejections)]:
+                tally.first_rejections.append(f"{format_key(failure.key)} was not restored: {failure.reason}")
+        return len(part)
+
+    def _shrink(self, failed_records: int) -> None:
+        with self._lock:
+            self._part_records = max(1, min(self._part_records, failed_records / SHRINKING))
+
+    def _send(self, records: Sequence[BackupRecord]) -> RestoreRecordsResponse:
+        """A node also rejects a record if those before it have too many entries, so only a rejection alone counts."""
+        answer = self._client.admin.backups.restore(records)
+        failed = {each.key for each in answer.failures}
+        del answer.failures[:]
+        for record in [each for each in records if each.key in failed] if failed else ():
+            alone = self._client.admin.backups.restore([record])
+            answer.restored += alone.restored
+            answer.renumbered += alone.renumbered
+            answer.unchanged += alone.unchanged
+            answer.conflicts += alone.conflicts
+            answer.failures.extend(alone.failures)
+        return answer

@@ -1,0 +1,48 @@
+"""What a restore can be asked to do, and which options go together."""
+
+from dataclasses import dataclass
+from typing import get_args
+
+from .._internal.arguments import Text, to_bytes
+from .._internal.restore_positions import POSITION_PREFIX, TtlMode
+from .errors import InvalidBackupOptions
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RestoreOptions:
+    """By default the newest backup is restored whole, and the cluster must have no records."""
+
+    backup_id: str | None = None
+    prefix: Text = b""
+    """Restores only these keys, and no users. The cluster may have other keys."""
+    to_prefix: Text = b""
+    """Restores copies, in whose keys it replaces `prefix`, and neither users nor declared indexes."""
+    overwrite: bool = False
+    """First deletes all records of the cluster or under the prefix that is written, also those the backup lacks."""
+    only_missing: bool = False
+    """Keeps all records that the cluster has."""
+    ttl: TtlMode | None = None
+    """With "elapsed", the time since the backup counts against TTLs. The default is "remaining": it does not."""
+    with_users: bool = True
+    resume: bool = False
+    """Continues an unfinished restore of the same prefixes, with the options that it had."""
+    bytes_per_s_max: int | None = None
+    retry_for_s: float = 300.0
+    """For so long a call is repeated while the cluster is overloaded or has a fault."""
+
+
+def check_options(options: RestoreOptions) -> None:
+    """Raises InvalidBackupOptions."""
+    to_prefix = to_bytes("to_prefix", options.to_prefix)
+    if options.overwrite and options.only_missing:
+        raise InvalidBackupOptions("--overwrite deletes the records that --only-missing keeps: choose one")
+    if to_prefix and to_bytes("prefix", options.prefix).startswith(to_prefix):
+        raise InvalidBackupOptions("--to-prefix covers the original keys too: choose one that lies beside them")
+    if to_prefix.startswith(POSITION_PREFIX):
+        raise InvalidBackupOptions(f"{POSITION_PREFIX.decode()} has the positions of restores: choose another prefix")
+    if options.ttl not in (None, *get_args(TtlMode)):
+        raise InvalidBackupOptions(f"--ttl is remaining or elapsed, not {options.ttl!r}")
+    if options.bytes_per_s_max is not None and options.bytes_per_s_max < 1:
+        raise InvalidBackupOptions("--bytes-per-s-max is at least 1")
+    if not options.retry_for_s >= 0:
+        raise InvalidBackupOptions("--retry-for is at least 0")

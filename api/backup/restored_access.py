@@ -1,0 +1,49 @@
+"""The roles, users and tokens of a backup that a restore adds to a cluster."""
+
+from collections.abc import Sequence
+
+from .._internal.access_rules import ADMIN_ROLE, HASH_BYTES, AccessOperation, AccessRules, InvalidAccessRules, Token
+from ..client import AccessList, Client
+from .errors import RestoreRefused
+
+
+def missing_access(client: Client, rules: AccessRules, caller: str) -> list[AccessOperation]:
+    """The roles, users and tokens to add, in an order in which the rules are valid after each of them.
+
+    Nothing that the cluster has is changed, so nobody loses a right, however far the restore gets. Two different users
+    or roles of one name are not merged, because the tokens of one would get the rights of the other.
+    """
+    if rules.users and not caller:
+        raise RestoreRefused(
+            "the backup has users, and this cluster has none, so they would lock you out. Create an administrator "
+            f"with `ringhold user create NAME --role {ADMIN_ROLE.name}` and restore with its token, or add --no-users"
+        )
+    present = client.admin.list_access()
+    roles, users = {each.name: each for each in present.roles}, {each.name: each for each in present.users}
+    different = [f"role {each.name}" for each in rules.roles if roles.get(each.name, each) != each]
+    different += [f"user {each.name}" for each in rules.users if {*users.get(each.name, each).roles} != {*each.roles}]
+    if different:
+        raise RestoreRefused(
+            f"{different[0]} has other rights in the cluster than in the backup: delete it there, or add --no-users"
+        )
+    tokens = {each.id for each in present.tokens}
+    missing: list[AccessOperation] = [
+        *(each for each in rules.roles if each.name not in roles),
+        *(each for each in rules.users if each.name not in users),
+        *(each for each in rules.tokens if each.id not in tokens),
+    ]
+    check_room(present, missing)
+    return missing
+
+
+def check_room(present: AccessList, missing: Sequence[AccessOperation]) -> None:
+    """Raises RestoreRefused if the rules of the cluster and of the backup are too large together."""
+    # Nodes list only the first bytes of a hash, and only its size matters here.
+    tokens = [
+        Token(bytes.fromhex(each.id).ljust(HASH_BYTES), each.user, each.expires_at_ms, each.description)
+        for each in present.tokens
+    ]
+    try:
+        AccessRules().changed([*present.roles, *present.users, *tokens, *missing])
+    except InvalidAccessRules as error:
+        raise RestoreRefused(f"with those of the backup, {error}, or add --no-users") from error

@@ -1,0 +1,88 @@
+"""Saves the position of a restore in the cluster, and tells positions from the records among which they lie."""
+
+import secrets
+
+from msgspec.structs import replace
+
+from .._internal.keys import prefix_end
+from .._internal.restore_positions import POSITION_PREFIX, RestorePosition, position_in, position_key
+from ..client import Client
+from ..errors import ConditionNotMet
+from .errors import RestoreSuperseded
+
+WRITER_BYTES = 16
+
+
+class PositionRecord:
+    """The first `save` takes the record over. Later calls raise RestoreSuperseded if somebody else has changed it.
+
+    Whoever did that may have deleted the restored records too. A call can be repeated after a RingholdError.
+    """
+
+    def __init__(self, client: Client, target: bytes) -> None:
+        self.key = position_key(target)
+        self._client = client
+        self._writer = secrets.token_bytes(WRITER_BYTES)
+        self._is_taken = False
+        self._may_be_removed = False
+
+    def save(self, position: RestorePosition) -> None:
+        # Always on a condition, so that an attempt which arrives late can't bring a removed position back.
+        encoded = replace(position, writer=self._writer).encode()
+        while True:
+            try:
+                if version := self._version():
+                    self._client.set(self.key, encoded, if_version=version)
+                else:
+                    self._client.set(self.key, encoded, if_absent=True)
+            except ConditionNotMet:
+                continue
+            self._is_taken = True
+            return
+
+    def remove(self) -> None:
+        while version := self._version():
+            self._may_be_removed = True
+            try:
+                self._client.delete(self.key, if_version=version)
+            except ConditionNotMet:
+                self._may_be_removed = False
+            else:
+                return
+
+    def _version(self) -> int:
+        """0 if there is no record."""
+        record = self._client.get(self.key, default=None)
+        if record is None:
+            if self._is_taken and not self._may_be_removed:
+                raise RestoreSuperseded("the position of this restore was deleted, so it has stopped unfinished")
+            return 0
+        saved = position_in(self.key, record.value)
+        if self._is_taken and (saved is None or saved.writer != self._writer):
+            raise RestoreSuperseded("another restore of the same keys has taken over, so this one has stopped")
+        return record.version
+
+
+def position_keys(client: Client, prefix: bytes) -> list[bytes]:
+    """The keys of the positions under a prefix, in their order."""
+    found = client.scan(prefix=POSITION_PREFIX)
+    return [each.key for each in found if each.key.startswith(prefix) and position_in(each.key, each.value)]
+
+
+def count_records(client: Client, prefix: bytes) -> int:
+    return client.count(prefix=prefix) - len(position_keys(client, prefix))
+
+
+def has_records(client: Client, prefix: bytes) -> bool:
+    positions = position_keys(client, prefix)
+    return any(key not in positions for key in client.scan(prefix=prefix, keys_only=True, limit=len(positions) + 1))
+
+
+def delete_records(client: Client, prefix: bytes) -> None:
+    """Spares the positions under the prefix. A restore of all keys replaces all others, so it spares only its own."""
+    start = prefix
+    for key in position_keys(client, prefix) if prefix else [position_key(b"")]:
+        if start < key:
+            client.delete_range(start=start or None, end=key)
+        start = key + b"\x00"
+    client.delete_range(start=start, end=prefix_end(prefix) or None)

@@ -1,0 +1,117 @@
+"""Which records of a backup a restore writes, and under which keys, with which versions and with which TTLs."""
+
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+
+from .._internal.restore_positions import TtlMode, position_in
+from ..client import Client
+from ..errors import InvalidRequest, Reason
+from ..limits import MIB
+from ..proto.ringhold.v1.backups_pb2 import BackupRecord
+from .contents import ArchivedRecord, BackupInventory
+
+BATCH_RECORDS = 1_000
+BATCH_BYTES = 1 * MIB
+"""A batch ends with the record that reaches this size."""
+
+LOOKED_UP_MAX = 100
+"""Keys that are read at a time to learn whether they exist. Their values may be far larger than in the backup."""
+
+TOO_LARGE = (Reason.BATCH_TOO_LARGE, Reason.MESSAGE_TOO_LARGE)
+"""The nodes have lower limits than the defaults, so a batch must be divided."""
+
+COPY_VERSION = 1
+"""A version belongs to its key. A copy asks for the lowest, so its partition gives it the next one."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Selection:
+    """The check of a restore and its writes both use it, so that they see the same records."""
+
+    inventory: BackupInventory
+    prefix: bytes
+    to_prefix: bytes
+    ttl: TtlMode
+
+    @property
+    def target(self) -> bytes:
+        """The prefix of all keys that the restore writes."""
+        return self.to_prefix or self.prefix
+
+    @property
+    def revisions(self) -> list[int]:
+        """For PrepareRestore."""
+        return [COPY_VERSION] if self.to_prefix else [each.revision for each in self.inventory.segments]
+
+    def age_ms(self) -> int:
+        """The age of the backup by the wall clock. It is negative if the clock of its writer was ahead."""
+        return time.time_ns() // 1_000_000 - self.inventory.manifest.created_ms
+
+    def batches(self, records: Iterable[ArchivedRecord]) -> Iterator[list[ArchivedRecord]]:
+        """The selected records. The position of another restore would pass for an unfinished one in this cluster."""
+        batch: list[ArchivedRecord] = []
+        size = 0
+        for record in records:
+            if not record.key.startswith(self.prefix) or position_in(record.key, record.value):
+                continue
+            batch.append(record)
+            size += size_of(record)
+            if len(batch) == BATCH_RECORDS or size >= BATCH_BYTES:
+                yield batch
+                batch = []
+                size = 0
+        if batch:
+            yield batch
+
+    def target_key(self, key: bytes) -> bytes:
+        return self.to_prefix + key.removeprefix(self.prefix) if self.to_prefix else key
+
+    @property
+    def entry_prefix(self) -> str:
+        """Precedes the names of explicit entries. Under their own names, queries would find copies beside originals."""
+        return self.to_prefix.decode(errors="backslashreplace")
+
+    def to_write(self, segment: int, batch: Sequence[ArchivedRecord]) -> list[BackupRecord]:
+        """The records as they must be sent now, without those that have expired."""
+        clock_ms = self.inventory.segments[segment].clock_ms
+        elapsed_ms = max(0, self.age_ms()) if self.ttl == "elapsed" else 0
+        entry_prefix = self.entry_prefix
+        records = []
+        for each in batch:
+            record = BackupRecord(
+                key=self.target_key(each.key),
+                value=each.value,
+                version=COPY_VERSION if self.to_prefix else each.version,
+                create_version=COPY_VERSION if self.to_prefix else each.create_version,
+            )
+            if each.expires_ms:
+                left_ms = max(1, each.expires_ms - clock_ms) - elapsed_ms
+                if left_ms <= 0:
+                    continue
+                record.ttl_ms = left_ms
+            for name, value in each.entries:
+                record.indexes.add(name=entry_prefix + name, value=value)
+            records.append(record)
+        return records
+
+
+def size_of(record: ArchivedRecord) -> int:
+    size = len(record.key) + len(record.value)
+    for name, value in record.entries:
+        size += len(name) + len(value)
+    return size
+
+
+def missing_among(client: Client, records: Sequence[BackupRecord]) -> list[BackupRecord]:
+    """The records whose keys the cluster lacks. Raises RingholdError."""
+    if len(records) <= LOOKED_UP_MAX:
+        try:
+            found = client.get_many([each.key for each in records])
+        except InvalidRequest as error:
+            if len(records) == 1 or error.reason not in TOO_LARGE:
+                raise
+        else:
+            return [record for record, present in zip(records, found, strict=True) if present is None]
+    middle = len(records) // 2
+    return missing_among(client, records[:middle]) + missing_among(client, records[middle:])
