@@ -40,6 +40,8 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/_blocking/client.py: scan",
     "api/client/_blocking/client.py: set",
     "api/client/_blocking/client.py: patch",
+    "api/client/_async/collection.py: patch",
+    "api/client/_blocking/collection.py: patch",
     "api/cli/commands/bench.py: run_bench",
     "api/cli/commands/patches.py: patch_record",
     "api/cli/commands/queries.py: find_records",
@@ -482,7 +484,7 @@ def test_pages_named_in_code_exist() -> None:
 
 
 def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
-    """Traced with Touch: at most 12 hand-written files. The recipe of locks and the integrations only call it."""
+    """Traced with Touch: at most 13 hand-written files. The recipe of locks and the integrations only call it."""
     table = (ROOT / "CONTRIBUTING.md").read_text().partition("Follow `Touch`")[2].split("\n\n")[1]
     listed = re.findall(r"^\| `([^`]+)`", table, re.MULTILINE)
     generated = {
@@ -494,7 +496,7 @@ def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
     named = {name_of(path) for path in files if re.search(r"Touch|TOUCH|(\b|_)touch(\b|_)", path.read_text())}
     callers = {"api/client/_async/recipes.py", *(name for name in named if name.startswith("integrations/"))}
     assert sorted(named - callers) == sorted(listed)
-    assert len(listed) <= 12
+    assert len(listed) <= 13
 
 
 def product_modules() -> list[str]:

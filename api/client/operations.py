@@ -497,14 +497,19 @@ class RangeOptions(TypedDict, total=False):
     timeout: Duration | None
 
 
-class WatchOptions(TypedDict, total=False):
-    """The options of `Client.watch` that select no keys."""
+class StreamOptions(TypedDict, total=False):
+    """The options of `Client.watch` that select no records."""
 
-    index: tuple[str, IndexValue | CompoundValue] | None
     token: bytes | None
     with_previous: bool
     with_present: bool
     timeout: Duration | None
+
+
+class WatchOptions(StreamOptions, total=False):
+    """The options of `Client.watch` that select no keys."""
+
+    index: tuple[str, IndexValue | CompoundValue] | None
 
 
 class ScanOptions(RangeOptions, total=False):

@@ -5,9 +5,10 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, Unpack, cast, overload
 
 from ..._internal.arguments import (
     Duration,
@@ -18,28 +19,57 @@ from ..._internal.arguments import (
     check_keys,
     check_seconds,
     check_str,
+    check_updated,
     to_bytes,
+    to_ttl_ms,
     wrong_type,
 )
-from ...errors import ConditionNotMet, Conflict, InvalidRequest, Reason, RingholdError, format_key
+from ...errors import ConditionNotMet, Conflict, InvalidRequest, KeyNotFound, Reason, RingholdError, format_key
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import warn_program
 from .._core.model_checks import MissedRecords, RecordChecker, RecordProblem
-from .._core.model_indexes import ModelIndex, ModelQueryOptions, ModelSelection, indexes_of_model
+from .._core.model_indexes import ModelIndex, ModelSelection, indexes_of_model
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
+from .._core.model_options import (
+    ModelMatchOptions,
+    ModelPatchOptions,
+    ModelQueryOptions,
+    OnMismatch,
+    check_on_mismatch,
+    check_options,
+)
 from .._core.model_patches import Amount, ModelPatch
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model, suggestion
 from .._core.value_codecs import Codec, Model
 from .._transport.channels import now_s
-from ..operations import DeleteOptions, GetManyOptions, ReadOptions, SetOptions
-from ..results import Record
+from ..operations import (
+    Delete,
+    DeleteOptions,
+    Get,
+    GetManyOptions,
+    Increment,
+    Indexes,
+    MutationOptions,
+    Patch,
+    RangeOptions,
+    ReadOptions,
+    ScanOptions,
+    Set,
+    SetOptions,
+    StreamOptions,
+    Touch,
+    UpdateOptions,
+    check_operations,
+)
+from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
 from .deprecated import add_to_collection
 from .iterators import Results
 from .migrations import PageMigration
 from .probes import warn_of_missing_unique
 from .run import Result
+from .watch import Watch
 
 if TYPE_CHECKING:
     from .client import Client
@@ -54,7 +84,7 @@ SAMPLE_RECORDS = 200
 class Collection(Generic[Model]):
     """The records under a `prefix` as objects of a `model`. Keys in arguments and results are without the prefix.
 
-    A name or a value that does not fit the model raises ModelMismatch. With `codec`, a view has the same objects.
+    The methods are those of `Client`. A name or a value that does not fit the model raises ModelMismatch.
     """
 
     def __init__(
@@ -72,6 +102,7 @@ class Collection(Generic[Model]):
         self.client = client
         self.model = model
         self.prefix = prefix
+        self._namespace = client.namespace(prefix)
         self._writer = ModelWriter(model, on_loss)
         self.codec: Codec[Model] = Codec(self._writer.encode, partial(load_model, model))
         self._indexes = indexes_of_model(model, prefix, check_str("index_prefix", index_prefix))
@@ -205,24 +236,132 @@ class Collection(Generic[Model]):
         found = self.client.get(self.key(key), default=default, **options)
         return default if found is default else self.decoded(found)
 
+    def exists(self, key: Text, **options: Unpack[ReadOptions]) -> bool:
+        """Returns whether `key` has a record, also one that does not fit the model."""
+        return self.client.exists(self.key(key), **options)
+
     def get_many(self, keys: Iterable[Text], **options: Unpack[GetManyOptions]) -> list[Record[Model] | None]:
         """Returns the record of each key, or None, in the order of the keys."""
         records = self.client.get_many(map(self.key, check_keys(keys)), **options)
         return [None if each is None else self.decoded(each) for each in records]
 
-    def set(self, key: Text, value: Model, **options: Unpack[SetOptions]) -> int:
+    @overload
+    def set(
+        self,
+        key: Text,
+        value: Model,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[False] = False,
+        **options: Unpack[SetOptions],
+    ) -> int: ...
+
+    @overload
+    def set(
+        self,
+        key: Text,
+        value: Model,
+        indexes: Indexes | None = None,
+        *,
+        return_previous: Literal[True],
+        **options: Unpack[SetOptions],
+    ) -> WithPrevious: ...
+
+    def set(self, key: Text, value: Model, indexes: Indexes | None = None, **options: Any) -> Any:
         """Stores an object under `key`, and returns the new version. See `Client.set` for conditions and TTLs.
 
         Raises ModelMismatch if `get` would return another object. It replaces the whole record.
+        With `return_previous` the previous record is returned as stored, since it may not fit: `decoded` loads it.
         """
-        whole_key, encoded = self.key(key), self._writer.encode(value)
+        whole_key = self.key(key)
+        encoded = self._writer.encode(value)
         self._before_write()
-        return self.client.set(whole_key, encoded, **options)
+        return self.client.set(whole_key, encoded, indexes, **options)
+
+    def batch(
+        self,
+        operations: Iterable[Get | Set[Model] | Delete | Touch],
+        *,
+        request_id: bytes | None = None,
+        timeout: Duration | None = None,
+    ) -> list[Record[Model] | int | RingholdError]:
+        """Executes operations like `Client.batch`, and returns a result or an error for each.
+
+        If the object of a Set does not fit, it raises ModelMismatch and sends nothing. The result of a Get whose record
+        does not fit is InvalidRequest, so that the other results are not lost.
+        """
+        listed = check_operations(cast("Iterable[Any]", operations))
+        if any(isinstance(each, Patch | Increment) for each in listed):
+            raise TypeError("in a batch, Patch and Increment would bypass the model: use patch, or a transaction")
+        if any(isinstance(each, Set) for each in listed):
+            self._before_write()
+        objects = self._namespace.with_codec(self.codec)
+        return objects.batch(cast("list[Any]", listed), request_id=request_id, timeout=timeout)
+
+    @overload
+    def update(self, key: Text, function: Callable[[Model], Model], **options: Unpack[UpdateOptions]) -> Model: ...
+
+    @overload
+    def update(
+        self,
+        key: Text,
+        function: Callable[[Model | Fallback], Model],
+        *,
+        default: Fallback,
+        **options: Unpack[UpdateOptions],
+    ) -> Model: ...
+
+    def update(
+        self,
+        key: Text,
+        function: Callable[[Any], Model],
+        *,
+        default: Any = NoDefault.NO_DEFAULT,
+        ttl: Duration | None = None,
+        timeout: Duration | None = None,
+    ) -> Model:
+        """Replaces the object of `key` by `function(object)` like `Client.update`. Returns it as `get` would.
+
+        `function` may change its argument, and return it: each call gets an object of its own. The record keeps the
+        fields that the model does not know.
+        """
+        if not callable(function):
+            raise wrong_type("function", "a function of the present object", function)
+        whole_key = self.key(key)
+
+        def changed(stored: bytes | None) -> bytes:
+            present = deepcopy(default) if stored is None else load_model(self.model, stored, whole_key)
+            return self._encoded(check_updated(function(present)), stored)
+
+        self._before_write()
+        missing: Any = default if default is NoDefault.NO_DEFAULT else None
+        written = self.client.update(whole_key, changed, default=missing, ttl=ttl, timeout=timeout)
+        return self.codec.decode(written)
 
     def _before_write(self) -> None:
         """Warns, once for each client, if a unique index of the model is missing. Transactions use it."""
         if unsure := [it.definition for it in self._unique_indexes if it not in self._known_to_exist]:
             warn_of_missing_unique(self.client, self.model, unsure)
+
+    @overload
+    def patch(
+        self,
+        key: Text,
+        changes: Mapping[str, object] | None = None,
+        *,
+        return_record: Literal[False] = False,
+        **options: Unpack[ModelPatchOptions],
+    ) -> int: ...
+
+    @overload
+    def patch(
+        self,
+        key: Text,
+        changes: Mapping[str, object] | None = None,
+        *,
+        return_record: Literal[True],
+        **options: Unpack[ModelPatchOptions],
+    ) -> Record[Model]: ...
 
     def patch(
         self,
@@ -230,45 +369,145 @@ class Collection(Generic[Model]):
         changes: Mapping[str, object] | None = None,
         *,
         add: Mapping[str, Amount] | None = None,
+        upsert: bool = False,
+        ttl: Duration | None = None,
         if_version: int | None = None,
+        return_record: bool = False,
         timeout: Duration | None = None,
-    ) -> int:
-        """Replaces the fields in `changes` and adds to those in `add`, atomically. Returns the new version.
+    ) -> int | Record[Model]:
+        """Replaces the fields in `changes` and adds to those in `add`, atomically. Nested fields have dotted names.
 
-        Nested fields have dotted names. Raises KeyNotFound without a record, and ConditionNotMet if it does not have
-        `if_version`. The record is loaded, changed, validated and written back like in `Client.update`, with the
-        fields that the model does not know. For a plain model the cluster does that in one step.
+        Returns the new version, or with `return_record` the new record. Raises ConditionNotMet if the record does not
+        have `if_version`. Raises KeyNotFound without a record, unless `upsert` creates one from the patch and the
+        defaults of the model, which expires after `ttl`.
+
+        The record is loaded, changed, validated and written back like in `update`, with the fields that the model does
+        not know. For a plain model the cluster does that in one step, unless the call has `return_record`.
         """
         whole_key = self.key(key)
         patch = ModelPatch(writer=self._writer, changes=changes, amounts=add)
+        check_bool("return_record", return_record)
+        ttl_s = upsert_ttl_s(upsert, ttl)
         self._before_write()
-        if (parts := patch.for_cluster()) is not None:
+        # The cluster does not check the other fields. A record that it returned might fail to load after the write.
+        if not return_record and (parts := patch.for_cluster()) is not None:
             merge, sums = parts
             try:
                 return self.client.patch(whole_key, merge, add=sums, if_version=if_version, timeout=timeout)
+            except KeyNotFound:
+                if not upsert:  # the cluster's own upsert knows neither defaults nor required fields
+                    raise
             except Conflict as error:
                 if error.reason != Reason.RECORD_NOT_PATCHABLE:  # the model may read a number that is stored as text
                     raise
         timeout_s = self.client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
-        deadline, pauses = now_s() + timeout_s, conflict_pauses()
+        deadline = now_s() + timeout_s
+        pauses = conflict_pauses()
+        missing: Any = None if upsert else NoDefault.NO_DEFAULT
         while True:
-            record = self.client.get(whole_key, timeout=timeout)
-            if if_version is not None and check_int("if_version", if_version) != record.version:
-                message = f"{format_key(whole_key)} has version {record.version}, not {if_version}"
-                raise ConditionNotMet(Reason.CONDITION_NOT_MET, message, {"current_version": str(record.version)})
-            value, version = patch.applied_to(whole_key, record.value), record.version
+            present: Record | None = self.client.get(whole_key, default=missing, timeout=timeout)
+            check_version(whole_key, present, if_version)
             try:
-                return self.client.set(
-                    whole_key, value, record.indexes, keep_ttl=True, if_version=version, timeout=timeout
-                )
+                written = self._store_patched(whole_key, present, patch, ttl_s, timeout)
             except ConditionNotMet:
                 if now_s() >= deadline:
                     raise
                 time.sleep(next(pauses))
+            else:
+                return self.decoded(written) if return_record else written.version
 
-    def delete(self, key: Text, **options: Unpack[DeleteOptions]) -> int:
-        """Removes `key`. Returns the version of the removal, or 0 if the key did not exist."""
+    def _store_patched(
+        self, whole_key: bytes, present: Record | None, patch: ModelPatch, ttl_s: float | None, timeout: Duration | None
+    ) -> Record:
+        """Returns the new record. Raises ConditionNotMet if somebody else has written since `present` was read."""
+        if present is None:
+            value = patch.created(whole_key)
+            version = self.client.set(whole_key, value, ttl=ttl_s, if_absent=True, timeout=timeout)
+            return Record(whole_key, value, version, create_version=version, indexes={}, ttl_s=ttl_s)
+        value = patch.applied_to(whole_key, present.value)
+        version = self.client.set(
+            whole_key, value, present.indexes, keep_ttl=True, if_version=present.version, timeout=timeout
+        )
+        return replace(present, value=value, version=version)
+
+    def touch(self, key: Text, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
+        """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its version."""
+        return self.client.touch(self.key(key), ttl, **options)
+
+    @overload
+    def delete(
+        self, key: Text, *, return_previous: Literal[False] = False, **options: Unpack[DeleteOptions]
+    ) -> int: ...
+
+    @overload
+    def delete(
+        self, key: Text, *, return_previous: Literal[True], **options: Unpack[DeleteOptions]
+    ) -> WithPrevious: ...
+
+    def delete(self, key: Text, **options: Any) -> Any:
+        """Removes `key`. Returns the version of the removal, or 0 if the key did not exist. See `set` for options."""
         return self.client.delete(self.key(key), **options)
+
+    @overload
+    def scan(
+        self, *, keys_only: Literal[False] = False, on_mismatch: OnMismatch = None, **options: Unpack[ScanOptions]
+    ) -> Results[Record[Model]]: ...
+
+    @overload
+    def scan(self, *, keys_only: Literal[True], **options: Unpack[ScanOptions]) -> Results[bytes]: ...
+
+    def scan(
+        self, *, keys_only: bool = False, on_mismatch: OnMismatch = None, **options: Unpack[ScanOptions]
+    ) -> Results[Any]:
+        """Returns the records in the order of their keys, like `Client.scan`. See `find` for `on_mismatch`."""
+        check_on_mismatch(on_mismatch)
+        if check_bool("keys_only", keys_only):
+            return self._namespace.keys(**options)
+        self._namespace._select(options)
+        return self.client.scan(**options)._converted(lambda record: self._fitting(record, on_mismatch))
+
+    def count(self, **options: Unpack[RangeOptions]) -> int:
+        """Returns the number of records in the collection, or in a `prefix` or a range of its keys."""
+        return self._namespace.count(**options)
+
+    def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
+        """Removes the records in a `prefix` or a range of keys, and returns their number. prefix="" is all."""
+        return self._namespace.delete_range(dry_run=dry_run, **options)
+
+    def watch(
+        self,
+        key: Text | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        prefix: Text | None = None,
+        index: tuple[str, ModelSelection] | None = None,
+        on_mismatch: OnMismatch = None,
+        **options: Unpack[StreamOptions],
+    ) -> Watch[Model]:
+        """Watches a `key`, a `prefix`, a value of an `index` of the model, or all records. See `Client.watch`.
+
+        A change whose record or previous record does not fit raises ModelMismatch, and the watch can continue after it.
+        With `on_mismatch` it is left out, and this function gets the error.
+        """
+        check_on_mismatch(on_mismatch)
+        entry: Any = None
+        if index is not None:
+            if not isinstance(index, tuple) or len(index) != 2:
+                raise wrong_type("index", 'a pair like ("by_city", "Paris")', index)
+            query = self._checked_query(*index, {"timeout": options.get("timeout")})
+            entry = (query["name"], query["value"])
+        watch = self._namespace.watch(key, prefix=prefix, index=entry, **options)
+        return watch._converted(lambda change: self._fitting_change(change, on_mismatch))
+
+    def _fitting_change(self, change: Change[Any], on_mismatch: OnMismatch) -> Change[Model] | None:
+        if not change.key.startswith(self.prefix):
+            return None
+        loaded: dict[str, Any] = {}
+        for name, record in (("record", change.record), ("previous", change.previous)):
+            if record is not None:
+                loaded[name] = self._fitting(record, on_mismatch)
+                if loaded[name] is None:
+                    return None
+        return replace(change, key=change.key.removeprefix(self.prefix), **loaded)
 
     def transaction(
         self,
@@ -297,31 +536,81 @@ class Collection(Generic[Model]):
         A record that does not fit raises ModelMismatch. With `on_mismatch` it is left out, and this function gets the
         error. It still counts for `limit`.
         """
-        if unknown := options.keys() - ModelQueryOptions.__optional_keys__:
-            hint = suggestion(min(unknown), sorted({"limit", *ModelQueryOptions.__optional_keys__}))
-            raise TypeError(f"a query has no option {min(unknown)!r}{hint}")
-        query: dict[str, Any] = dict(options)
-        index, token = self._index(name), query.pop("page_token", None)
-        if (on_mismatch := query.pop("on_mismatch", None)) is not None and not callable(on_mismatch):
-            raise wrong_type("on_mismatch", "a function of the error", on_mismatch)
-        if not isinstance(where := query.pop("where", None) or {}, Mapping):
+        check_options(options, ModelQueryOptions.__optional_keys__ | {"limit"})
+        on_mismatch = check_on_mismatch(options.pop("on_mismatch", None))
+        token = options.pop("page_token", None)
+        query, indexes = self._query(name, value, options)
+        matches = self.client.find(limit=limit, with_records=True, **query)
+        matches._within(self.prefix, token, lambda match: match)
+        matches._after_empty_page(partial(self._check_existence, indexes, options.get("timeout")))
+        return matches._converted(lambda match: self._fitting(match.record, on_mismatch))
+
+    def count_matches(
+        self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
+    ) -> int:
+        """Returns the number of results that `find` has. The nodes count them, and send no records."""
+        return self.client.count_matches(**self._checked_query(name, value, options))
+
+    def count_by_value(
+        self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
+    ) -> list[ValueCount]:
+        """Like `Client.count_by_value`. The values are those of the index, so an enum appears as its value."""
+        return self.client.count_by_value(**self._checked_query(name, value, options))
+
+    def delete_matches(
+        self,
+        name: str,
+        value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        whole_index: bool = False,
+        dry_run: bool = False,
+        **options: Unpack[ModelMatchOptions],
+    ) -> int:
+        """Removes the records that `find` has, like `Client.delete_matches`, and returns their number."""
+        query = self._checked_query(name, value, options)
+        return self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
+
+    def explain_query(
+        self,
+        name: str,
+        value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT,
+        *,
+        limit: int = 100,
+        descending: bool = False,
+        **options: Unpack[ModelMatchOptions],
+    ) -> QueryExplanation:
+        """Fetches the first page of `find`, with at most `limit` results, and returns how it was found."""
+        query = self._checked_query(name, value, options)
+        return self.client.explain_query(limit=limit, descending=descending, **query)
+
+    def _query(
+        self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions
+    ) -> tuple[dict[str, Any], AbstractSet[ModelIndex]]:
+        """The arguments of the client for a query in the terms of the model, and the indexes that it uses."""
+        index = self._index(name)
+        if not isinstance(where := options.get("where") or {}, Mapping):
             raise wrong_type("where", "a mapping from the names of indexes", where)
         conditions = {self._index(other): wanted for other, wanted in where.items()}
         for other in conditions:  # `_check_existence` raises an error where the client would warn
             self.client._suspicions.take("condition", other.definition.name)
-        matches = self.client.find(
-            index.definition.name,
-            value if isinstance(value, NoDefault) else index.selection(value),
-            where={other.definition.name: other.selection(wanted) for other, wanted in conditions.items()},
-            limit=limit,
-            with_records=True,
-            **query,
-        )
-        matches._within(self.prefix, token, lambda match: match)
-        matches._after_empty_page(partial(self._check_existence, {index, *conditions}, options.get("timeout")))
-        return matches._converted(lambda match: self._fitting(match.record, on_mismatch))
+        query = {
+            **options,
+            "name": index.definition.name,
+            "value": value if isinstance(value, NoDefault) else index.selection(value),
+            "where": {other.definition.name: other.selection(wanted) for other, wanted in conditions.items()},
+        }
+        return query, {index, *conditions}
 
-    def _fitting(self, record: Record, on_mismatch: Callable[[ModelMismatch], object] | None) -> Record[Model] | None:
+    def _checked_query(
+        self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions
+    ) -> dict[str, Any]:
+        """Checks the definitions first: another index of the same name would count or delete other records."""
+        check_options(options, ModelMatchOptions.__optional_keys__)
+        query, indexes = self._query(name, value, options)
+        self._check_existence(indexes, options.get("timeout"))
+        return query
+
+    def _fitting(self, record: Record, on_mismatch: OnMismatch) -> Record[Model] | None:
         try:
             return self.decoded(record)
         except ModelMismatch as error:
@@ -345,6 +634,22 @@ class Collection(Generic[Model]):
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
             index.check_definition(existing[name])
         self._known_to_exist |= indexes
+
+
+def upsert_ttl_s(upsert: bool, ttl: Duration | None) -> float | None:
+    if not check_bool("upsert", upsert) and ttl is not None:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "the ttl of a patch is for the record that upsert creates")
+    return None if ttl is None else to_ttl_ms(ttl) / 1_000
+
+
+def check_version(key: bytes, record: Record | None, if_version: int | None) -> None:
+    if if_version is None:
+        return
+    check_int("if_version", if_version)
+    if record is None or record.version != if_version:
+        version = 0 if record is None else record.version
+        message = f"{format_key(key)} has version {version}, not {if_version}"
+        raise ConditionNotMet(Reason.CONDITION_NOT_MET, message, {"current_version": str(version)})
 
 
 add_to_collection(Collection)

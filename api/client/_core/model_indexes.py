@@ -1,19 +1,19 @@
 """The indexes that a model declares: their definitions, and the selections of queries in them."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Generic, Literal, TypeAlias, TypedDict, get_args, get_origin
+from typing import Any, Generic, Literal, TypeAlias, get_args, get_origin
 from uuid import UUID
 
 import msgspec
 
-from ..._internal.arguments import Duration, Text, check_bool, check_str
+from ..._internal.arguments import check_bool, check_str
 from ..._internal.indexes.index_definitions import Conversion, IndexDefinition, IndexField, convert_text
 from ...errors import ChangeRefused, InvalidRequest, Reason
-from ..operations import AnyOf, Between, Consistency, FieldSelection, IndexSelection, StartsWith
+from ..operations import AnyOf, Between, FieldSelection, IndexSelection, StartsWith
 from ..results import Record, Value
 from .declared_indexes import DeclaredIndex, definition_text
 from .hints import warn_program
@@ -44,18 +44,6 @@ PYDANTIC_TIMES = {
 
 NUMBERS = (int, float, Decimal)
 INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
-
-
-class ModelQueryOptions(TypedDict, total=False):
-    """The options of `Collection.find`."""
-
-    where: Mapping[str, ModelSelection] | None
-    on_mismatch: Callable[[ModelMismatch], object] | None
-    descending: bool
-    page_token: str | None
-    hash_tag: Text | None
-    consistency: Consistency
-    timeout: Duration | None
 
 
 @dataclass(frozen=True, slots=True, init=False)

@@ -15,6 +15,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from .models import (
+    ModelField,
     decoded_by_hook,
     is_model,
     is_pydantic,
@@ -217,6 +218,26 @@ class Validation:
             return converted_by_msgspec(value, model_fields(owner)[name].annotation)
         except (TypeError, ValueError) as error:
             raise mismatch(self._model, error, dotted((*path, name))) from error
+
+
+def constructed(model: Any, arguments: Mapping[str, object]) -> Any:
+    """A new, validated object. Nested objects may be given as dictionaries. Raises ModelMismatch."""
+    try:
+        if is_pydantic(model):
+            return model.model_validate(arguments, by_alias=True, by_name=True)
+        if is_pydantic_dataclass(model):
+            return model(**arguments)
+        return converted_by_msgspec(arguments, model)
+    except (TypeError, ValueError) as error:
+        raise mismatch(model, error) from error
+
+
+def argument_name(field: ModelField) -> str:
+    """The name under which `constructed` takes a field. pydantic may write a field under a name that it never reads."""
+    is_declared = field.name in getattr(field.owner, "__pydantic_fields__", ())
+    if is_declared and field.stored_name and model_fields(field.owner)[field.name].names == field.names:
+        return input_name(field.owner, field.name)
+    return field.stored_name  # also a key of a dictionary
 
 
 def converted_by_msgspec(value: object, annotation: Any) -> Any:

@@ -6,6 +6,7 @@ The cluster does the same in one step for the shapes that plain_models.py lists.
 import decimal
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from decimal import Decimal
 from enum import Enum
 from typing import Any, TypeAlias
@@ -13,7 +14,7 @@ from typing import Any, TypeAlias
 import msgspec
 
 from ..._internal.arguments import check_str, wrong_type
-from .model_objects import Path, assigned, changed, is_same, members
+from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, members
 from .model_records import LoadedRecord, parsed, set_field
 from .model_writes import ModelWriter, has_json_form
 from .models import (
@@ -108,6 +109,35 @@ class ModelPatch:
                 record.store_excluded(steps, unchecked_json(new))
         return self._writer.checked(value, record.updated, validated=given.keys())
 
+    def created(self, key: bytes) -> bytes:
+        """The value of the record that an upsert creates. Raises ModelMismatch, also for a missing required field.
+
+        The model's constructor gets what it can take. What needs a default first, such as a sum, is patched afterwards.
+        """
+        arguments: Any = {}
+        first_sums: dict[str, Amount] = {}
+        for path, steps in self._steps.items():
+            *parents, field = steps
+            if not all(each.is_required for each in parents):
+                continue
+            named = [replace(each, stored_name=argument_name(each)) for each in steps]
+            if path in self._changes:
+                arguments = with_member(arguments, named, self._changes[path])
+            elif field.is_required:
+                first_sums[path] = self._sum(path, None)
+                arguments = with_member(arguments, named, first_sums[path])
+            elif parents:
+                arguments = with_parents(arguments, named[:-1])
+        value = constructed(self._model, arguments)
+        for path, total in first_sums.items():
+            place, present = self._located(value, path)
+            if is_converted(value, place, present):
+                value = assigned(value, {place: total})
+        # All changes are applied once more, so that a constructor which ignores an argument does not lose it.
+        later_sums = {path: amount for path, amount in self._amounts.items() if path not in first_sums}
+        rest = ModelPatch(writer=self._writer, changes=self._changes, amounts=later_sums)
+        return rest.applied_to(key, self._writer.encode(value))
+
     def _loaded(self, key: bytes, stored: bytes) -> LoadedRecord:
         """A record that does not fit counts as loaded if it fits with the new values, so that a patch can repair it."""
         try:
@@ -181,3 +211,12 @@ def with_member(target: Any, steps: Sequence[ModelField], member: object) -> Any
     if not name:
         return with_member(target, steps[1:], member)
     return target | {name: with_member(target.get(name, {}), steps[1:], member)}
+
+
+def with_parents(target: Any, steps: Sequence[ModelField]) -> Any:
+    """Nested dictionaries that have a dictionary at the end of the steps: the one that they had, or an empty one."""
+    present = target
+    for step in steps:
+        if step.stored_name:
+            present = present.get(step.stored_name, {})
+    return with_member(target, steps, present)

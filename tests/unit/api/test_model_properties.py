@@ -16,7 +16,7 @@ from ringhold import ModelMismatch, Patch
 from ringhold.api._internal.documents.merge_patch import NotPatchable, Patcher, check_patch
 from ringhold.api.client._core.model_patches import ModelPatch
 from ringhold.api.client._core.model_writes import ModelWriter
-from ringhold.api.client._core.models import load_model
+from ringhold.api.client._core.models import load_model, model_fields
 from ringhold.api.proto.ringhold.v1.kv_pb2 import PatchRequest
 
 UNKNOWN = b'"unknown":{"digits":1.10,"list":[null]}'
@@ -99,6 +99,35 @@ def check_patch_of(data: st.DataObject, plan: ModelPlan) -> None:
         assert UNKNOWN in result
 
 
+def check_upsert_of(data: st.DataObject, plan: ModelPlan) -> None:
+    """A patch of a missing record means what the constructor makes of it. A sum starts at the default, or at 0."""
+    writer = ModelWriter(plan.build(), "refuse")
+    fields = model_fields(writer.model)
+    drawn = data.draw(plan.arguments())
+    changes = {name: each for name, each in drawn.items() if fields[name].is_required or data.draw(st.booleans())}
+    arguments = dict(changes)
+    amounts = {}
+    is_valid = True
+    for field in plan.fields:
+        if field.kind.amounts is not None and data.draw(st.booleans()):
+            changes.pop(field.name, None)
+            amounts[field.name] = data.draw(field.kind.amounts)
+            others = {name: each for name, each in drawn.items() if name != field.name}
+            start = 0 if fields[field.name].is_required else getattr(writer.model(**others), field.name)
+            arguments[field.name] = total = exact_sum(field, start, amounts[field.name])
+            is_valid &= total is not None and (field.kind.name != "at least 0" or total >= 0)
+    try:
+        with decimal.localcontext(data.draw(CONTEXTS)):
+            result = ModelPatch(writer=writer, changes=changes, amounts=amounts).created(b"key")
+    except ModelMismatch:
+        assert not (plan.is_sound and is_valid)
+        return
+    assert is_valid
+    if "id" in plan.settings:  # a random default must be stored, or each read would have another one
+        arguments["id"] = load_model(writer.model, result).id
+    assert load_model(writer.model, result) == writer.model(**arguments)
+
+
 def check_rewrite_of(data: st.DataObject, plan: ModelPlan) -> None:
     writer = ModelWriter(plan.build(), "refuse")
     if (found := stored_object(data, plan, writer)) is None:
@@ -115,8 +144,8 @@ def check_rewrite_of(data: st.DataObject, plan: ModelPlan) -> None:
 
 @pytest.mark.parametrize(
     ("check", "kinds"),
-    [(check_patch_of, KINDS), (check_patch_of, PLAIN_KINDS), (check_rewrite_of, KINDS)],
-    ids=["patch", "plain patch", "put over a record"],
+    [(check_patch_of, KINDS), (check_patch_of, PLAIN_KINDS), (check_rewrite_of, KINDS), (check_upsert_of, KINDS)],
+    ids=["patch", "plain patch", "set over a record", "upsert"],
 )
 @pytest.mark.parametrize("library", LIBRARIES)
 def test_a_write_loads_as_it_was_meant_or_is_refused(library: str, check: Any, kinds: tuple[Kind, ...]):

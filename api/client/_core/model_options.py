@@ -1,0 +1,54 @@
+"""The options that several methods of a collection share, and their checks."""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeAlias, TypedDict
+
+from ..._internal.arguments import Duration, Text, wrong_type
+from ..operations import Consistency
+from .model_indexes import ModelSelection
+from .model_patches import Amount
+from .models import ModelMismatch, suggestion
+
+OnMismatch: TypeAlias = Callable[[ModelMismatch], object] | None
+"""A function that gets the error of each record that does not fit the model. Such a record is then left out."""
+
+
+class ModelMatchOptions(TypedDict, total=False):
+    """The options of `Collection.count_matches`."""
+
+    where: Mapping[str, ModelSelection] | None
+    hash_tag: Text | None
+    timeout: Duration | None
+
+
+class ModelQueryOptions(ModelMatchOptions, total=False):
+    """The options of `Collection.find`."""
+
+    on_mismatch: OnMismatch
+    descending: bool
+    allow_partial: bool
+    page_size: int
+    page_token: str | None
+    consistency: Consistency
+
+
+class ModelPatchOptions(TypedDict, total=False):
+    """The options of `Collection.patch` that do not determine the type of its result."""
+
+    add: Mapping[str, Amount] | None
+    upsert: bool
+    ttl: Duration | None
+    if_version: int | None
+    timeout: Duration | None
+
+
+def check_options(given: Iterable[str], known: frozenset[str]) -> None:
+    """A misspelt `where` must not select more records, and the client's own selectors would bypass the model."""
+    if unknown := set(given) - known:
+        raise TypeError(f"a query has no option {min(unknown)!r}{suggestion(min(unknown), sorted(known))}")
+
+
+def check_on_mismatch(on_mismatch: OnMismatch) -> OnMismatch:
+    if on_mismatch is not None and not callable(on_mismatch):
+        raise wrong_type("on_mismatch", "a function of the error", on_mismatch)
+    return on_mismatch
