@@ -279,7 +279,8 @@ def describe(
     elif any(map(has_failed, parts)):
         described.state = pb2.INDEX_STATE_FAILED
     else:
-        described.state = pb2.INDEX_STATE_UNKNOWN if silent else pb2.INDEX_STATE_READY
+        lacks_switch = any(part.entry.is_successor != entry.is_successor for part in parts)
+        described.state = pb2.INDEX_STATE_UNKNOWN if silent or lacks_switch else pb2.INDEX_STATE_READY
 
     def may_read(key: bytes) -> bool:
         return user is None or user.allows(Right.READ, key)

@@ -355,23 +355,28 @@ class CreateIndex(QuietQuery):
 
 @dataclass(frozen=True, repr=False)
 class RebuildIndex(QuietQuery):
-    """A successor that fails stays, and must have no effect on later calls. Without a definition, that stays too."""
+    """Unless it `cancels`, a successor that fails stays, and must have no effect on later calls."""
 
     weight = 0.7
     seconds_max = 20.0
 
     name: str
     definition: Definition | None
+    cancels: bool = False
 
     @classmethod
     def draw(cls, palette: Palette) -> Self:
         name = palette.dice.choice(palette.indexes)
-        return cls(name, palette.dice.maybe(0.7, DEFINITIONS[name]))
+        return cls(name, palette.dice.maybe(0.7, DEFINITIONS[name]), palette.dice.chance(0.5))
 
     async def send(self, session: Session) -> Any:
         end_index_watches(session, self.name)
         changes = self.definition._asdict() if self.definition else {}
-        return str((await session.client.rebuild_index(self.name, **changes)).state.value)
+        try:
+            return str((await session.client.rebuild_index(self.name, **changes)).state.value)
+        finally:
+            if self.cancels:
+                await session.client.cancel_rebuild(self.name)
 
     def expect(self, model: Model, world: World) -> Any:
         forget_index_watches(model, self.name)

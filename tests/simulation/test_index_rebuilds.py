@@ -14,6 +14,7 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api._internal.wire import page_token
+from ringhold.api.client._core.declared_indexes import declared_index_of, running_successor
 from ringhold.api.errors import AccessDenied, ChangeRefused, DuplicateValue, InvalidRequest, Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
@@ -95,10 +96,13 @@ async def test_all_gateways_switch_when_the_first_partition_does(monkeypatch):
         after = Catalog(version=before.version + 1, entries=before.entries)
         switch_to(successor_entry(after, "i"), after)
         monkeypatch.setattr(coordinator, "is_behind", lambda *_: False)
+        # The system group falls behind, as after `ringhold recover`.
         await node.indexes.catalogs.offer(node.indexes.coordinator.partitions[-1:], after, soon(node))
         assert [await values_in(made.node(number)) for number in range(3)] == [b"y" * RECORDS] * 3
+        (switching,) = map(declared_index_of, await listed(node))
+        assert running_successor(switching, switching.id).state == "UNKNOWN"  # so a client goes on waiting
 
-        monkeypatch.undo()  # the system group is behind now, as after `ringhold recover`
+        monkeypatch.undo()
         assert [(each.definition.fields, each.HasField("successor")) for each in await listed(node)] == [(["b"], False)]
         assert [each.fields for each in (await begin(node)).definitions] == [["b"]]
         assert (await entries_by_name(node), await damage_on(node)) == ({"i": RECORDS}, [])

@@ -128,7 +128,9 @@ def rebuild_request(
 
 
 def running_successor(index: DeclaredIndex | None, successor_id: int) -> DeclaredIndex | None:
-    """The successor with this id, unless it has replaced the index, has failed or is gone."""
+    """The successor with this id, unless it has replaced the index in all partitions, has failed or is gone."""
+    if index is not None and index.id >= successor_id and index.state in MAY_BE_BUILDING:
+        return index  # a partition that has not confirmed the switch may still refuse writes by the old definition
     successor = index.successor if index else None
     if successor is None or successor.id != successor_id or successor.state is DeclaredIndexState.FAILED:
         return None
@@ -140,7 +142,7 @@ def rebuilt_index(wanted: DeclaredIndex, index: DeclaredIndex | None) -> Declare
     if index is None or index.state is DeclaredIndexState.DROPPING:
         raise not_built(wanted.name, None)
     is_alike = (index.prefix, index.fields, index.unique) == (wanted.prefix, wanted.fields, wanted.unique)
-    if index.id >= wanted.id and is_alike and index.state in (DeclaredIndexState.READY, DeclaredIndexState.UNKNOWN):
+    if index.id >= wanted.id and is_alike and index.state is DeclaredIndexState.READY:
         return index
     if index.successor is not None and index.successor.id == wanted.id:
         failure = not_built(wanted.name, index.successor).message
