@@ -15,7 +15,7 @@ TTL_MS_MAX = 100 * 365 * 24 * 3600 * 1000
 
 
 def limit(default: float) -> Any:
-    """A field of Limits. The settings of a node (node/config.py) reject lower values than 1, or 1 ms."""
+    """A field of Limits. The settings of a node (node/config.py) refuse lower values than 1, or 1 ms."""
     return field(default=default, metadata={"ge": 1 if isinstance(default, int) else 0.001})
 
 
@@ -53,15 +53,15 @@ class Limits:
     message_bytes_max: int = limit(4 * MIB)
     """Size of a gRPC message, and of the JSON body of a REST request."""
     requests_in_flight_max: int = limit(4_096)
-    """Requests that the node processes at a time. More are rejected as `OVERLOADED`. If one client uses them up, others
+    """Requests that the node processes at a time. More are refused as `OVERLOADED`. If one client uses them up, others
     can exceed the limit by a quarter."""
     requests_waiting_max: int = limit(8_192)
     """Requests that wait while the event loop of the node is busy. More are cancelled by gRPC."""
     unread_answer_bytes_max: int = limit(128 * MIB)
     """Size of all answers that clients have not read yet, and of REST bodies that are still arriving. One client can
-    use half of it. If there is no room, a request is rejected as `OVERLOADED`."""
+    use half of it. If there is no room, a request is refused as `OVERLOADED`."""
     watches_max: int = limit(20_000)
-    """Watches of all streams. One client can use half of it. More are rejected as `OVERLOADED`."""
+    """Watches of all streams. One client can use half of it. More are refused as `OVERLOADED`."""
     deadline_default_s: float = limit(10.0)
     """Seconds that a request without a deadline may take."""
     deadline_max_s: float = limit(60.0)
@@ -72,10 +72,10 @@ class Limits:
     """Concurrent gRPC calls of a connection."""
     request_bytes_in_flight_max: int = limit(64 * MIB)
     """Size of the writes, batches and queries of clients that run or wait on the node, and again of the commands that
-    wait for their commit on it. More are rejected as `OVERLOADED`."""
+    wait for their commit on it. More are refused as `OVERLOADED`."""
     gathered_bytes_max: int = limit(64 * MIB)
     """Size of the records that the node has read for answers which are not complete yet: for pages, for batches, and
-    for watchers that are behind. Further requests wait for a second, and are then rejected as `OVERLOADED`."""
+    for watchers that are behind. Further requests wait for a second, and are then refused as `OVERLOADED`."""
 
     def check_key(self, key: bytes) -> None:
         if not key:

@@ -173,7 +173,7 @@ class NodeConfig(BaseModel):
     cluster: Annotated[Name, Help(PLACEMENT, "NAME")] = "ringhold"
     """Name of the cluster.
 
-    Nodes with another cluster name are rejected."""
+    Nodes with another cluster name are refused."""
     zone: Annotated[NodeName, Help(PLACEMENT, "ZONE")] = ""
     """Zone of the node. Replicas are spread over zones first."""
     host: Annotated[OptionalName, Help(PLACEMENT, "HOST", "the hostname")] = ""
@@ -247,7 +247,7 @@ class NodeConfig(BaseModel):
     disk_reserve_bytes: Annotated[
         int | None, Field(ge=0, le=1024 * TIB), Help(STORAGE, "BYTES", "256 MiB, at most 5 % of the disk")
     ] = None
-    """Reject Sets if less disk space is free.
+    """Refuse Sets if less disk space is free.
 
     The node then also [transfers its leaderships](../operate/troubleshoot.md#a-disk-is-full). 0 disables the check.
     With a small reserve, a burst of writes can fill the disk, and then the node stops."""

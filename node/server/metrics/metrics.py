@@ -261,7 +261,7 @@ class NodeCollector:
         yield counter("ringhold_snapshot_received_bytes", "Snapshot data received.", counts.bytes_received)
         now, latency = self._clock.now(), self._node.replication.command_latency
         ratio = self._node.snapshots.pace.rate_factor(now)
-        yield gauge("ringhold_snapshot_rate_ratio", "Share of the rate limit that snapshots may use now.", ratio)
+        yield gauge("ringhold_snapshot_rate_ratio", "Fraction of the rate limit that snapshots may use now.", ratio)
         recent = "99th percentile of the latency of the commands of the last five seconds; 0 if there were none."
         yield gauge("ringhold_command_latency_p99_seconds", recent, latency.p99_s(now, samples_min=1) or 0)
         baseline = "99th percentile of the latency of commands while no snapshots were copied; 0 if there are too few."
@@ -294,8 +294,8 @@ class NodeCollector:
         )
         yield gauge("ringhold_disk_size_bytes", "Size of the device of the data folder.", reserve.space.total_bytes)
         yield gauge("ringhold_disk_reusable_bytes", "Free space inside the engine's files.", reserve.reusable_bytes)
-        yield gauge("ringhold_disk_reserve_bytes", "With less space than this, Sets are rejected.", reserve.bytes)
-        yield gauge("ringhold_disk_full", "1 while Sets are rejected for lack of space.", int(reserve.is_short))
+        yield gauge("ringhold_disk_reserve_bytes", "With less space than this, Sets are refused.", reserve.bytes)
+        yield gauge("ringhold_disk_full", "1 while Sets are refused for lack of space.", int(reserve.is_short))
         write_loop = self._node.replication.write_loop
         blocked = "1 for each reason not to accept leadership."
         blockers = {each: each in described.leadership_blockers for each in (DISK_FULL, DRAINING, SYNC_STUCK)}
