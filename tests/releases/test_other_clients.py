@@ -9,6 +9,7 @@ from contextlib import contextmanager
 import pytest
 from releases import every_operation
 from releases.every_operation import LEVELS, WORKS
+from support.backups import assert_same_records, fill, index_contents
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes
 from support.releases import FORMAT_1, FORMAT_2, FORMAT_3
@@ -16,6 +17,7 @@ from surface import facts, outputs
 from surface.__main__ import described_by
 
 from ringhold import Client, Grant, Right, Role
+from ringhold.api.backup import BackupDestination, create_backup
 
 LEVEL_OF = {FORMAT_1: 0, FORMAT_2: 1, FORMAT_3: 2}
 LATER_COMMANDS = (
@@ -124,3 +126,24 @@ def test_a_later_right_is_hidden_from_no_client(tmp_path):
         command = ("-P", "-m", "ringhold", "role", "list", "--endpoints", node.grpc)
         assert "backup" in FORMAT_3.python(*command).stdout
         assert "this version does not know the right 10" in FORMAT_2.python(*command).stderr
+
+
+@pytest.mark.exhaustive
+def test_the_last_release_restores_the_copy_from_before_an_upgrade(tmp_path):
+    """This version has made it, with upgraded nodes that are still at feature level 2."""
+    place = str(tmp_path / "backups")
+    with node_of(FORMAT_3, tmp_path / "upgraded") as node:
+        node.terminate()
+        node.release = None
+        node.start()
+        node.wait_until_ready()
+        with Client(node.grpc, timeout=60) as client:
+            fill(client, 60)
+            create_backup(client, BackupDestination(place))
+            records = list(client.scan())
+            entries = index_contents(client)
+    with node_of(FORMAT_3, tmp_path / "back") as node, Client(node.grpc, timeout=60) as client:
+        done = FORMAT_3.python("-P", "-m", "ringhold", "backup", "restore", place, "--endpoints", node.grpc)
+        assert done.returncode == 0, done.stderr
+        assert_same_records(records, client)
+        assert index_contents(client) == entries
