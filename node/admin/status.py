@@ -117,6 +117,7 @@ class ClusterStatusCollector:
             replication_factor=topology.replication_factor,
             nodes=nodes,
             partitions=partitions,
+            feature_level=topology.feature_level,
         )
 
     async def status(self, deadline: float) -> cluster_pb2.StatusResponse:

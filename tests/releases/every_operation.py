@@ -197,7 +197,12 @@ LEVEL_2 = {
     "limits": lambda c, _: with_role(c, r.Role("some", (), 100)),
     "backup": in_instant,
 }
-LEVELS = [LEVEL_0, LEVEL_1, LEVEL_2]
+LEVEL_3 = {
+    "rules": lambda c, k: c.create_index(k + "2", prefix=k, fields=["n"], rules=2).rules == 2,
+    "rebuild": lambda c, k: c.create_index(k + "2", prefix=k, fields=["n"]) and c.rebuild_index(k + "2").rules == 2,
+    "cancel": lambda c, k: c.create_index(k + "2", prefix=k, fields=["n"]) and not c.cancel_rebuild(k + "2"),
+}
+LEVELS = [LEVEL_0, LEVEL_1, LEVEL_2, LEVEL_3]
 """Each operation gets a client and the key of a record with VALUE. That has the entry "x" in an index of this name."""
 
 

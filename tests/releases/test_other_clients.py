@@ -52,6 +52,11 @@ def failures(done):
     return {name: outcome for name, outcome in outcomes.items() if outcome != WORKS}
 
 
+def failures_of_this_client(node):
+    command = [sys.executable, "-P", every_operation.__file__, node.grpc, str(len(LEVELS))]
+    return failures(subprocess.run(command, capture_output=True, text=True, check=False))
+
+
 def recorded_outputs(release):
     return facts.of_kinds(facts.parse((facts.RELEASES / f"{release.commit}.txt").read_text()), "json", "plain")
 
@@ -69,8 +74,7 @@ def test_a_released_client_with_these_nodes(release, tmp_path):
 def test_this_client_with_released_nodes(release, tmp_path):
     """What the release has works. Anything else works too, or changes nothing and says to upgrade."""
     with node_of(release, tmp_path) as node:
-        command = [sys.executable, "-P", every_operation.__file__, node.grpc, str(len(LEVELS))]
-        failed = failures(subprocess.run(command, capture_output=True, text=True, check=False))
+        failed = failures_of_this_client(node)
     later = {name for level in LEVELS[LEVEL_OF[release] + 1 :] for name in level}
     # Programs of release 8549a2d catch the InvalidRequest of a transaction over partitions.
     kinds = dict.fromkeys(("over_partitions", "consistent"), "InvalidRequest") if release == FORMAT_2 else {}
@@ -79,6 +83,13 @@ def test_this_client_with_released_nodes(release, tmp_path):
         for name, outcome in failed.items()
         if not (name in later and outcome.startswith(kinds.get(name, "Unsupported")) and "upgrade" in outcome)
     } == {}
+
+
+@pytest.mark.exhaustive
+def test_this_client_with_these_nodes(tmp_path):
+    """Nothing is refused here."""
+    with node_of(None, tmp_path) as node:
+        assert failures_of_this_client(node) == {}
 
 
 @pytest.mark.exhaustive

@@ -33,6 +33,7 @@ from ...errors import (
     RingholdError,
 )
 from ...proto.ringhold.v1.auth_pb2 import WhoAmIRequest
+from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
 from ...proto.ringhold.v1.indexes_pb2 import CancelRebuildRequest, DropIndexRequest, ListDefinitionsRequest
 from ...proto.ringhold.v1.kv_pb2 import (
     DeleteMatchesRequest,
@@ -58,6 +59,7 @@ from .._core.declared_indexes import (
     rebuilt_index,
     running_successor,
 )
+from .._core.earlier_nodes import needs_later_rules, require_later_rules
 from .._core.pages import Pages
 from .._core.retry_groups import OperationResult
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
@@ -940,6 +942,8 @@ class Client:
         """
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules)
+        if needs_later_rules(request.definition):
+            require_later_rules(self._run(self._core.bulk_read(TopologyRequest(), timeout)))
         response = self._run(self._core.repeatable_change(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
         pauses = iter(PAUSES_S)

@@ -7,9 +7,10 @@ release 21e0793 would drop a condition or a TTL, so the client refuses for them.
 from google.protobuf.message import Message
 
 from ..._internal.access_rules import Right
+from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL, IndexDefinition
 from ..._internal.wire.access import RIGHT_NUMBERS
-from ...errors import Reason, RingholdError, error_for
-from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ...errors import InvalidRequest, Reason, RingholdError, error_for
+from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
 
 LAST_FIELD_OF_FIRST_RELEASE: dict[type[Message], int] = {
     kv_pb2.GetRequest: 2,
@@ -27,7 +28,7 @@ LAST_FIELD_OF_FIRST_RELEASE: dict[type[Message], int] = {
 }
 """The highest field number that release 21e0793 knows, by message. It refuses other requests itself."""
 
-HARMLESS_FIELDS = frozenset({"stored_format", "infer_types"})
+HARMLESS_FIELDS = frozenset({"stored_format", "infer_types", "floats"})
 """Without declared indexes, a node that ignores these gives the same matches."""
 
 HOW_TO_UPGRADE = "upgrade all nodes, then run `ringhold cluster upgrade`"
@@ -54,6 +55,26 @@ def refusal_for_first_release(request: Message) -> RingholdError | None:
             if refusal := refusal_for_first_release(part):
                 return refusal
     return None
+
+
+def needs_later_rules(sent: indexes_pb2.IndexDefinition) -> bool:
+    """Whether a valid definition is beyond a node of version 0.2.0, which would ignore its rules or misread a path."""
+    try:
+        IndexDefinition.parse(sent.name, sent.prefix, sent.fields, sent.unique, FIRST_RULES)
+    except InvalidRequest:
+        return True
+    return sent.rules > FIRST_RULES
+
+
+def require_later_rules(topology: cluster_pb2.TopologyResponse) -> None:
+    """Raises Unsupported unless the cluster has a level that no node of version 0.2.0 can be part of."""
+    if topology.feature_level >= LATEST_RULES_LEVEL:
+        return
+    details = {"needed_level": str(LATEST_RULES_LEVEL)}
+    if topology.feature_level:
+        details["feature_level"] = str(topology.feature_level)
+    message = f"this index needs feature level {LATEST_RULES_LEVEL}: {HOW_TO_UPGRADE}"
+    raise error_for(Reason.FEATURE_NOT_ENABLED, message, details)
 
 
 def explained(error: RingholdError, request: Message) -> RingholdError:
