@@ -9,8 +9,8 @@ from urllib.error import HTTPError
 from urllib.request import Request
 
 from ringhold import Between, Client, Compare, CompareField, Delete, Get, Overloaded, Patch, RingholdError, Set, Touch
+from ringhold.api._internal.indexes.field_values import ELEMENTS_MAX, ENTRIES_MAX
 from ringhold.api._internal.indexes.index_definitions import DEFINITIONS_MAX
-from ringhold.api._internal.indexes.index_derivation import ELEMENTS_MAX, ENTRIES_MAX
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.client.operations import Operation
 from ringhold.api.limits import Limits

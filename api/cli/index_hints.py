@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from typing import TYPE_CHECKING
 
+from .._internal.indexes.index_fields import IndexField, escaped_name
 from ..errors import RingholdError
 from .errors import print_note
 from .output import count_text, printable
@@ -29,8 +30,9 @@ def note_unknown_fields(client: "Client", prefix: bytes, fields: Sequence[str]) 
         for record in records:
             with suppress(ValueError, RecursionError):  # a value that is no JSON has no fields
                 known.update(paths_in(json.loads(record.value)))
-        for path in (each.partition(":")[0] for each in fields):
-            if path not in known:
+        for field in map(IndexField.parse, fields):
+            path = field.path
+            if path not in known and not field.has_substitutes:
                 hint = "; repeat --field for each field" if "," in path else did_you_mean(path, sorted(known))
                 print_note(f"note: the field {path!r} is not in the first {count_text(len(records), 'record')}{hint}")
 
@@ -46,8 +48,8 @@ def paths_in(value: object, above: str = "") -> Iterator[str]:
             yield from paths_in(element, above)
     elif isinstance(value, dict):
         for name, inner in value.items():
-            yield above + name
-            yield from paths_in(inner, f"{above}{name}.")
+            yield above + escaped_name(name)
+            yield from paths_in(inner, f"{above}{escaped_name(name)}.")
 
 
 @contextmanager

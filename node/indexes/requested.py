@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from ...api._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, LATEST_RULES_LEVEL, IndexDefinition
+from ...api._internal.indexes.index_derivation import check_defaults
 from ...api.proto.ringhold.v1 import indexes_pb2
 from ..statemachine.levels import not_enabled
 
@@ -15,9 +16,13 @@ def parse_requested(sent: indexes_pb2.IndexDefinition) -> IndexDefinition:
 def new_definition(sent: indexes_pb2.IndexDefinition, feature_level: int) -> IndexDefinition:
     """The definition of an index that is about to be built. Raises InvalidRequest and FEATURE_NOT_ENABLED."""
     wanted = parse_requested(sent)
+    check_defaults(wanted)
+    if sent.rules != FIRST_RULES:  # a restore brings back whatever version 0.2.0 has accepted
+        for field in wanted.fields:
+            field.check_notation()
     if feature_level >= LATEST_RULES_LEVEL:
         return wanted
-    if sent.rules > FIRST_RULES:
+    if sent.rules > FIRST_RULES or any(field.needs_latest_rules for field in wanted.fields):
         raise not_enabled(LATEST_RULES_LEVEL, feature_level)
     return replace(wanted, rules=FIRST_RULES)
 

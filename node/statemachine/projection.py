@@ -1,13 +1,14 @@
 """Cuts JSON records to chosen fields. The values that are kept are not parsed, so they keep their bytes."""
 
+import re
 from collections.abc import Iterable
 from typing import TypeAlias
 
 import msgspec
 from msgspec import Raw
 
+from ...api._internal.documents.json_texts import BrokenJson, begins_like_object, is_too_deep, masked, unmasked
 from ...api._internal.documents.merge_patch import MEMBER_WORK_BYTES
-from ...api._internal.indexes.index_derivation import is_too_deep
 from ...api._internal.slicing import Sliced
 from .encoding import ROW_HEAD_BYTES, split_expiry, value_of, with_expiry
 
@@ -27,8 +28,8 @@ def chosen_by(paths: Iterable[str]) -> Chosen:
     """
     rests: dict[str, list[str]] = {}
     for path in paths:
-        name, _, rest = path.partition(".")
-        rests.setdefault(name, []).append(rest)
+        name, *rest = re.split(r"(?<!\\)\.", path, maxsplit=1)
+        rests.setdefault(name.replace("\\", ""), []).append("".join(rest))
     return {name: chosen_by(inner) if all(inner) else None for name, inner in rests.items()}
 
 
@@ -36,13 +37,21 @@ def project_row(row: bytes, chosen: Chosen) -> Sliced[bytes]:
     """The row with its value cut. A value that is no JSON object, or is nested too deeply for an index, becomes {}."""
     plain, expiry_ms = split_expiry(row)
     value = value_of(plain[ROW_HEAD_BYTES:])
-    is_cut_away = is_too_deep(value)
+    is_cut_away = not begins_like_object(value) or is_too_deep(value)
     yield len(row)
     try:
         cut = b"{}" if is_cut_away else (yield from _project(value, chosen))
     except (msgspec.DecodeError, UnicodeDecodeError):
-        cut = b"{}"
+        cut = yield from _project_lax_json(value, chosen)
     return with_expiry(plain[: len(plain) - len(value)] + cut, expiry_ms)
+
+
+def _project_lax_json(value: bytes, chosen: Chosen) -> Sliced[bytes]:
+    try:
+        strict = yield from masked(value)
+    except BrokenJson:
+        return b"{}"
+    return unmasked((yield from _project(strict, chosen)))
 
 
 def _project(text: bytes, chosen: Chosen) -> Sliced[bytes]:

@@ -169,6 +169,18 @@ def test_a_unique_index_is_declared_and_shown(served: Served) -> None:
     served.client.drop_index("mail")
 
 
+def test_the_editor_says_where_json_is_broken(served: Served) -> None:
+    """The form keeps what was typed. It can be saved as text, unless an index covers the key."""
+    browser = served.browser()
+    for key, status in (("a/broken", 422), ("broken", 303)):
+        form = browser.get("record/edit", key=key).form | {"value": '{"n": NaN,\n "ä" 1}'}
+        refused = browser.post("record/edit", **form)
+        assert "at line 2, column 6" in refused.text
+        assert '"ä" 1}' in refused.form["value"]
+        assert not served.client.exists(key)
+        assert browser.post("record/edit", **form, as_text="on").status == status
+
+
 def test_an_edit_keeps_the_rest_of_a_record(served: Served) -> None:
     """Line ends, the TTL and explicit entries stay, and derived ones follow."""
     browser = served.browser("ann")

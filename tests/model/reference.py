@@ -9,9 +9,10 @@ import re
 from copy import copy
 from dataclasses import dataclass, field, replace
 from functools import cache
-from itertools import product
 from operator import eq, ge, gt, le, lt, ne
 from typing import Any, NamedTuple
+
+from simulation.index_model import object_in, rows_of
 
 EXPIRY_LATE_S = 0.3
 MISSING = object()
@@ -157,7 +158,7 @@ def rank(value: Any) -> tuple[Any, ...]:
 
 
 def document_of(value: bytes) -> dict[str, Any] | None:
-    return json.loads(value) if value.startswith(b"{") else None
+    return object_in(value)
 
 
 def encoded(document: Any) -> bytes:
@@ -167,21 +168,12 @@ def encoded(document: Any) -> bytes:
 @cache
 def derived(definition: Definition, key: bytes, value: bytes) -> set[tuple[Any, ...]] | None:
     """The entries of a record in a declared index. None if the index refuses the record."""
-    if not key.startswith(definition.prefix) or (document := document_of(value)) is None:
+    if not key.startswith(definition.prefix):
         return set()
-    fields = [elements_at(document, path.split(".")) for path in definition.fields]
-    if any(isinstance(element, dict) for elements in fields for element in elements):
-        return None
-    first, *later = ([rank(element) for element in elements] for elements in fields)
-    return set(product(first, *(each or [rank(None)] for each in later)))
-
-
-def elements_at(value: Any, path: list[str]) -> list[Any]:
-    if isinstance(value, list):
-        return [element for each in value for element in elements_at(each, path)]
-    if not path:
-        return [] if value is None else [value]
-    return elements_at(value.get(path[0]), path[1:]) if isinstance(value, dict) else []
+    if (document := document_of(value)) is None:
+        return None if value.startswith(b"{") else set()
+    rows = rows_of(document, definition.fields)
+    return None if rows is None else {tuple(map(rank, row)) for row in rows}
 
 
 def merged(target: Any, patch: Any) -> Any:

@@ -4,6 +4,7 @@ Each run uses only a few of everything, so that its operations collide (swarm te
 """
 
 import random
+from codecs import BOM_UTF8
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
@@ -16,21 +17,27 @@ KEYS = (b"r/{a}1", b"r/{a}2", b"r/{a}3", b"r/{b}1", b"r/{b}2", b"r/1", b"r/2", b
 """Those with the same hash tag share a partition."""
 
 PREFIXES = (b"", b"r/", b"r/{a}", b"s/", b"r/1")
-TEXTS = (b"0", b"1", b"-2", b"9223372036854775807", b"1.5", b"text")
+LAX_JSON = BOM_UTF8 + rb'{"u":"a","n":Infinity,"z":[NaN,"\ud83d"]}'
+TEXTS = (b"0", b"1", b"-2", b"9223372036854775807", b"1.5", b"text", b'{"u":"a",}', LAX_JSON)
 FIELDS: dict[str, tuple[Any, ...]] = {
     "u": ("a", "ab", "b", "a", "ab", "b", 1, None),
     "n": (1, 2, 2.0, 2.5, -1, "2", True, None),
     "t": (["a"], ["a", "b"], ["b", "b", 1], [], "a", {"x": 1}),
-    "o": ({"x": 1}, {"x": "a"}, {"x": None, "y": 2}, [{"x": 1}, {"x": 2}], 1),
+    "o": ({"x": 1}, {"x": "a"}, {"x": None, "y": 2}, [{"x": 1, "y": "a"}, {"x": 2}], 1),
     "pad": ("p" * 60, "p" * 150, "p" * 175),
 }
 INDEX_VALUES = ("a", "ab", "b", "2", 1, 2, 2.5, -1, True)
 EXPLICIT_INDEXES = ("e", "f")
 DEFINITIONS = {
     "u": (Definition(b"r/", ("u",), unique=True), Definition(b"", ("u",), unique=True), Definition(b"", ("u",))),
-    "n": (Definition(b"", ("n",)), Definition(b"r/", ("o.x",))),
+    "n": (Definition(b"", ("n",)), Definition(b"r/", ("o.x:was=y:default=2",))),
     "t": (Definition(b"r/", ("t",)), Definition(b"r/", ("t",), unique=True)),
-    "c": (Definition(b"", ("u", "n")), Definition(b"r/", ("u", "n"), unique=True), Definition(b"", ("n", "t"))),
+    "c": (
+        Definition(b"", ("u", "n")),
+        Definition(b"r/", ("u", "n"), unique=True),
+        Definition(b"", ("n", "t")),
+        Definition(b"", ("o.x", "o.y")),
+    ),
 }
 """The definitions that an index of each name may have."""
 

@@ -79,7 +79,7 @@ DEFINITIONS = tuple(
         ("items.sku",),
         ("city", "n"),
         ("tags", "day:date"),
-        ("address.zip", "items.sku", "n"),
+        ("address.zip", "items.sku", "n", "items.code:was=sku:default=0"),
     )
 )
 UNIQUE_DEFINITIONS = {name: Definition(USER_PREFIX, (name,), unique=True) for name in ("email", "phones")}
@@ -95,6 +95,10 @@ UNINDEXABLE = (
     {"address": {"zip": {}}},
     {"items": [{"sku": "a"}, {"sku": {}}]},
 )
+LAX_FIELDS = {"lax": [float("inf"), "\ud83d"]}
+LAX_EVERY = 7
+"""Every so many values have what json.dumps writes and strict JSON lacks."""
+
 UNINDEXABLE_CHANCE = 0.03
 EXPLICIT_CHANCE = 0.02
 PATCH_CHANCE = 0.5
@@ -224,6 +228,8 @@ class DocumentClient(WorkloadClient):
     def _set_of(self, key: bytes, fields: dict[str, Any] | None, **indexes: str) -> Step:
         """Without fields, the value is no JSON object."""
         mark = f"#{len(self._ledger.writes)}"
+        if fields is not None and len(self._ledger.writes) % LAX_EVERY == 0:
+            fields = fields | LAX_FIELDS
         value = mark.encode() if fields is None else json.dumps({"write": mark, **fields}).encode()
         explicit = frozenset((name, text.encode()) for name, text in indexes.items())
         return Step(self._new_write(key, value=value, explicit=explicit), Set(key, value, indexes))

@@ -2,8 +2,9 @@
 
 import json
 from datetime import date
-from functools import lru_cache
+from functools import lru_cache, partial
 from itertools import product
+from math import isnan
 from typing import Any, NamedTuple, TypeAlias
 
 Fields: TypeAlias = tuple[Any, ...]
@@ -21,22 +22,24 @@ class Definition(NamedTuple):
 @lru_cache(maxsize=VALUES_CACHED_MAX)
 def entries_under(definition: Definition, key: bytes, value: bytes | None) -> frozenset[Fields] | None:
     """The entries of a record in an index. None if the record can't be indexed."""
-    document = object_in(value)
-    if document is None or not key.startswith(definition.prefix):
+    if not key.startswith(definition.prefix):
         return frozenset()
-    columns = []
-    for field in definition.fields:
-        path, _, conversion = field.partition(":")
-        values = values_at(document, path.split(".")) or [None]
-        if any(isinstance(each, dict) for each in values):
-            return None
-        if conversion == "date":
-            try:
-                values = [None if each is None else date.fromisoformat(each) for each in values]
-            except (ValueError, TypeError):
-                return None
-        columns.append(values)
-    return frozenset(fields for fields in product(*columns) if fields[0] is not None)
+    if (document := object_in(value)) is None:
+        return None if value and value.startswith(b"{") else frozenset()
+    rows = rows_of(document, definition.fields)
+    return None if rows is None else frozenset(rows)
+
+
+def rows_of(document: dict[str, Any], fields: tuple[str, ...]) -> list[Fields] | None:
+    """The entries of a document, with repetitions. None if it can't be indexed."""
+    paths = [field.split(":")[0].split(".") for field in fields]
+    for field, path in zip(fields, paths, strict=True):
+        document = completed(document, path, dict(each.split("=") for each in field.split(":") if "=" in each))
+    try:
+        rows = [tuple(map(partial(value_at, flat), paths, fields)) for flat in unwound(document, paths)]
+    except (ValueError, TypeError):
+        return None
+    return [row for row in rows if row[0] is not None]
 
 
 def object_in(value: bytes | None) -> dict[str, Any] | None:
@@ -48,13 +51,37 @@ def object_in(value: bytes | None) -> dict[str, Any] | None:
     return document if isinstance(document, dict) else None
 
 
-def values_at(found: Any, path: list[str]) -> list[Any]:
-    """An array stands for its elements, also on the way."""
+def completed(found: Any, path: list[str], options: dict[str, str]) -> Any:
+    """A copy that has the value of the earlier name, or else the default, wherever the field is missing."""
     if isinstance(found, list):
-        return [value for element in found for value in values_at(element, path)]
-    if not path:
+        return [completed(each, path, options) for each in found]
+    if not isinstance(found, dict) or not options:
+        return found
+    if path[1:]:
+        return found | {path[0]: completed(found.get(path[0], {}), path[1:], options)}
+    return {path[0]: found.get(options.get("was"), json.loads(options.get("default", "null")))} | found
+
+
+def unwound(found: Any, paths: list[list[str]]) -> list[Any]:
+    """A copy for each choice of one element in each array on the paths, like $unwind of MongoDB."""
+    if isinstance(found, list):
+        return [flat for element in found for flat in unwound(element, paths)] or [None]
+    if not isinstance(found, dict):
         return [found]
-    return values_at(found.get(path[0]), path[1:]) if isinstance(found, dict) else [None]
+    names = sorted({path[0] for path in paths if path})
+    choices = [unwound(found.get(name), [path[1:] for path in paths if path[:1] == [name]]) for name in names]
+    return [dict(zip(names, members, strict=True)) for members in product(*choices)]
+
+
+def value_at(found: Any, path: list[str], field: str) -> Any:
+    """In a document without arrays. Raises ValueError and TypeError for a value that can't be indexed."""
+    for name in path:
+        found = found.get(name) if isinstance(found, dict) else None
+    if isinstance(found, dict):
+        raise TypeError("an object")
+    if found is None or (isinstance(found, float) and isnan(found)):
+        return None
+    return date.fromisoformat(found) if "date" in field.split(":") else found
 
 
 def merged(target: Any, patch: Any) -> Any:

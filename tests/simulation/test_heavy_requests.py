@@ -8,7 +8,7 @@ from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.indexes import index_derivation
+from ringhold.api._internal.indexes import field_values, index_derivation
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
@@ -22,7 +22,7 @@ from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
 
 ARRAY = json.dumps({"t": [number % 10 for number in range(1_000)]}, separators=(",", ":")).encode()
-ARRAYS_PER_SLICE = SLICE_WORK_MAX // (1_000 * index_derivation.ELEMENT_WORK_BYTES)
+ARRAYS_PER_SLICE = SLICE_WORK_MAX // (1_000 * field_values.ELEMENT_WORK_BYTES)
 TAGS = json.dumps({"t": [f"{number:x}" for number in range(128)]}).encode()
 LONG_KEYS = [(b"{a}%02d" % number).ljust(4 * KIB, b"k") for number in range(24)]
 """With TAGS, each has half a MiB of entries in one index."""

@@ -13,9 +13,9 @@ from msgspec import Raw
 
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import MIB
-from ..indexes.index_definitions import PATH_BYTES_MAX
-from ..indexes.index_derivation import DEPTH_MAX, is_too_deep
+from ..indexes.index_fields import PATH_BYTES_MAX
 from ..slicing import Sliced, finished
+from .json_texts import DEPTH_MAX, BrokenJson, begins_like_object, is_strict, is_too_deep, masked, masked_path, unmasked
 
 SUMS_MAX = 64
 DIGITS_MAX = 100
@@ -40,7 +40,6 @@ _EXACT = decimal.Context(
 )
 _NULL, _ZERO = Raw(b"null"), Raw(b"0")
 _decode_members = msgspec.json.Decoder(dict[str, Raw]).decode
-_validate = msgspec.json.Decoder(Raw).decode
 
 
 class NotPatchable(Exception):
@@ -57,6 +56,8 @@ def check_patch(merge: bytes, add: Mapping[str, str]) -> None:
         raise _invalid("a patch needs fields to merge or numbers to add")
     if merge and (problem := _why_no_object(merge)):
         raise _invalid(f"the patch {problem}")
+    if merge and not is_strict(merge):
+        raise _invalid("the patch is not valid JSON in UTF-8")
     if len(add) > SUMS_MAX:
         raise _invalid(f"a patch adds to at most {SUMS_MAX} numbers, this one to {len(add)}")
     for path, number in sorted(add.items()):
@@ -85,19 +86,18 @@ class Patcher:
         return finished(self.patched_sliced(value, merge, add))
 
     def patched_sliced(self, value: bytes, merge: bytes, add: Mapping[str, str]) -> Sliced[bytes]:
-        self._spend(len(value))
-        problem = _why_no_object(value)
-        yield self._take_work()
-        if problem:
-            raise NotPatchable(f"the stored value {problem}")
-        members = yield from self._members(value)
+        lax = yield from self._masked_if_lax(value)
+        if lax is not None:  # the whole result is unmasked, so what the patch adds must be masked too
+            merge = merge and (yield from masked(merge))
+            add = {masked_path(path): number for path, number in add.items()}
+        members = yield from self._members(lax or value)
         if merge:
             yield from self._merge(members, merge)
         for path, number in sorted(add.items()):
             yield from self._add(members, path, number)
         patched = msgspec.json.encode(members)
         yield len(patched) + len(members) * MEMBER_WORK_BYTES
-        return patched
+        return patched if lax is None else unmasked(patched)
 
     def field(self, value: bytes, path: str) -> bytes | None:
         """The JSON text at a dotted path; None unless the value is a JSON object that has it. Raises TooMuchWork.
@@ -108,16 +108,30 @@ class Patcher:
         return finished(self.field_sliced(value, path))
 
     def field_sliced(self, value: bytes, path: str) -> Sliced[bytes | None]:
-        self._spend(len(value))
-        problem = _why_no_object(value)
-        yield self._take_work()
-        if problem:
+        try:
+            lax = yield from self._masked_if_lax(value)
+        except NotPatchable:
             return None
-        first, *inner = path.split(".")
-        member = (yield from self._members(value)).get(first)
+        first, *inner = (path if lax is None else masked_path(path)).split(".")
+        member = (yield from self._members(lax or value)).get(first)
         for name in inner:
             member = ((yield from self._object(member)) or {}).get(name)
-        return bytes(member) if isinstance(member, Raw) else None
+        if not isinstance(member, Raw):
+            return None
+        return bytes(member) if lax is None else unmasked(bytes(member))
+
+    def _masked_if_lax(self, value: bytes) -> Sliced[bytes | None]:
+        """None if a stored value is an object in strict JSON. Raises NotPatchable if it is no object at all."""
+        self._spend(len(value))
+        problem = _why_no_object(value)
+        is_lax = not problem and not is_strict(value)
+        yield self._take_work()
+        if problem:
+            raise NotPatchable(f"the stored value {problem}")
+        try:
+            return (yield from masked(value)) if is_lax else None
+        except BrokenJson:  # where it is broken is not for a user who may only write
+            raise NotPatchable("the stored value is not valid JSON in UTF-8") from None
 
     def _merge(self, target: Members, patch: bytes | Raw) -> Sliced[None]:
         changes = yield from self._members(patch)
@@ -179,15 +193,11 @@ class Patcher:
 
 
 def _why_no_object(text: bytes) -> str:
-    """Empty if the text is a JSON object that is not too deep."""
-    if not text.lstrip(b" \t\r\n").startswith(b"{"):
+    """Empty if the text begins like a JSON object, and is not too deep."""
+    if not begins_like_object(text):
         return "is not a JSON object"
     if is_too_deep(text):
         return f"is nested more than {DEPTH_MAX} levels deep"
-    try:
-        _validate(text if text.isascii() else text.decode())
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        return "is not valid JSON in UTF-8"
     return ""
 
 

@@ -1,5 +1,6 @@
 """Compares a number, or a field of a JSON object, with the operand of a `Relation` of kv.proto."""
 
+import json
 import operator
 from collections.abc import Callable, Mapping
 from decimal import Decimal
@@ -66,9 +67,12 @@ def field_relates(field: bytes | None, relation: int, operand: bytes) -> bool:
         return False
     if operand in _CONSTANTS:
         return (operand == b"null" or field in _CONSTANTS[:2]) and OPERATORS[relation](field, operand)
-    if (right := _text(operand)) is None:
-        return number_relates(field, relation, operand)
-    return (left := _text(field)) is not None and OPERATORS[relation](left, right)
+    if (right := _text(operand)) is not None:
+        # json also reads a lone surrogate.
+        return field.startswith(b'"') and OPERATORS[relation](json.loads(field), right)
+    if field in (b"NaN", b"Infinity", b"-Infinity"):  # each relates to all finite numbers alike
+        return bool(OPERATORS[relation](float(field), 0))
+    return number_relates(field, relation, operand)
 
 
 def _number(text: bytes) -> Decimal | None:

@@ -93,6 +93,20 @@ def encode_index_value(value: IndexValue | CompoundValue, name: str = "an index 
             raise wrong_type(name, INDEX_VALUE_TYPES, value)
 
 
+def large_floats(values: Iterable[object]) -> list[float]:
+    """The floats that are encoded as another number than the one that JSON has for them.
+
+    >>> large_floats([0.1, 1e22, 1e23, 10**23])
+    [1e+23]
+    """
+    return [each for each in values if isinstance(each, float) and each.is_integer() and printed(each) != int(each)]
+
+
+def printed(value: float) -> Decimal:
+    """The shortest decimal that rounds to a float."""
+    return Decimal(float.__repr__(value))
+
+
 def join_fields(fields: Iterable[bytes | None]) -> bytes:
     """Returns the compound value of encoded fields. That of leading fields is a prefix of that of all.
 
@@ -213,7 +227,7 @@ def _decimal_of(value: float | Decimal, name: str) -> Decimal:
     So 0.1 is equal to Decimal("0.1"). The order stays the same, because such a decimal rounds to its float only.
     """
     if isinstance(value, float):
-        value = int(value) if value.is_integer() else Decimal(float.__repr__(value))
+        value = int(value) if value.is_integer() else printed(value)
     if isinstance(value, int):
         if value.bit_length() > INT_BITS_MAX:
             raise _out_of_range(name)

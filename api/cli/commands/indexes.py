@@ -43,7 +43,8 @@ def create_index(
         list[str],
         option(
             "--field PATH[:TYPE]",
-            "A field of the records. Repeat it for a compound index. TYPE converts text: datetime, date, uuid, number.",
+            "A field of the records. Repeat it for a compound index. TYPE converts text: datetime, date, uuid, number. "
+            "Options may follow: :default=JSON, :was=EARLIER_NAME, :zone=UTC.",
         ),
     ],
     prefix: Annotated[str, option("--prefix P", "Index only records whose keys start with P. Default: all.")] = "",

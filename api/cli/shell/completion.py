@@ -8,7 +8,7 @@ from typing import Any
 from prompt_toolkit.completion import CompleteEvent, Completer, Completion, PathCompleter
 from prompt_toolkit.document import Document
 
-from ..._internal.indexes.index_definitions import Conversion
+from ..._internal.indexes.conversions import Conversion
 from ...client import Client
 from ...errors import RingholdError
 from ..commands.transactions import verbs

@@ -22,7 +22,7 @@ from ..._internal.arguments import (
     to_bytes,
     wrong_type,
 )
-from ..._internal.indexes.index_values import CompoundValue, IndexValue, UntypedText, decode_index_value
+from ..._internal.indexes.index_values import CompoundValue, IndexValue, decode_index_value
 from ...errors import (
     TRANSIENT_ERRORS,
     ConditionNotMet,
@@ -63,6 +63,7 @@ from .._core.earlier_nodes import needs_later_rules, require_later_rules
 from .._core.pages import Pages
 from .._core.retry_groups import OperationResult
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model
+from .._core.wire import WatchedValue
 from .._transport.channels import now_s
 from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
 from .._transport.tls import ClientTls, Tls
@@ -1108,8 +1109,7 @@ class Client:
         if watched.HasField("prefix"):
             return self.scan(prefix=watched.prefix, timeout=timeout)._next_page
         if watched.HasField("index"):
-            value = UntypedText(watched.index.value) if watched.infer_types else watched.index.value
-            matches = self.find(watched.index.name, value, timeout=timeout)
+            matches = self.find(watched.index.name, WatchedValue(watched), timeout=timeout)
             return matches._converted(lambda match: match.record)._next_page
         is_read = False
 

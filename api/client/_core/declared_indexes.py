@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
-from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, IndexField, why_outdated
+from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, why_outdated
 from ...errors import Conflict, Reason, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 
@@ -82,7 +82,7 @@ def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
 def checked_name(name: str) -> str:
     if not isinstance(name, str):
         raise wrong_type("name", "a str", name)
-    return IndexDefinition(name, b"", (IndexField("any"),)).name
+    return IndexDefinition.parse(name, b"", ["any"]).name
 
 
 def create_request(

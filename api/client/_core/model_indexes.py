@@ -11,7 +11,9 @@ from uuid import UUID
 import msgspec
 
 from ..._internal.arguments import check_bool, check_str
-from ..._internal.indexes.index_definitions import Conversion, IndexDefinition, IndexField, convert_text
+from ..._internal.indexes.conversions import Conversion, convert_text
+from ..._internal.indexes.index_definitions import IndexDefinition
+from ..._internal.indexes.index_fields import IndexField, parse_path
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from ..operations import AnyOf, Between, FieldSelection, IndexSelection, StartsWith
 from ..results import Record, Value
@@ -95,8 +97,10 @@ class ModelIndexField:
         if any("." in each.stored_name for each in steps):
             raise self._error("is stored under a name with a dot, which an index takes for a nested field")
         conversion = next(iter(conversions), None)
-        self.outdated = IndexField(".".join(map(outdated_name, steps)), conversion)
-        self.stored = IndexField(".".join(each.stored_name for each in steps if each.stored_name) or path, conversion)
+        self.outdated = IndexField(parse_path(".".join(map(outdated_name, steps))), conversion)
+        self.stored = IndexField(
+            parse_path(".".join(each.stored_name for each in steps if each.stored_name) or path), conversion
+        )
 
     def selection(self, given: ModelValue) -> FieldSelection | None:
         """Checks the types of a selection, and turns its values into index values. Raises ModelMismatch."""

@@ -7,6 +7,7 @@ model that needs it, and then the program has already loaded it.
 
 import dataclasses
 import re
+from codecs import BOM_UTF8
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import lru_cache
@@ -262,6 +263,7 @@ def suggestion(wrong: str, known: Iterable[str], meant: Iterable[str] = ()) -> s
 
 def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
     """The object in a JSON text, which is that of the record `key` if one is given. Raises ModelMismatch."""
+    text = text.removeprefix(BOM_UTF8)  # an index finds such a record
     try:
         if is_pydantic(model):
             return model.model_validate_json(text, by_alias=True, by_name=True)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping, MutableSequence
 from dataclasses import fields
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, Self, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 
@@ -25,6 +25,7 @@ from ..._internal.indexes.index_values import (
     UntypedText,
     encode_index_range,
     encode_index_value,
+    large_floats,
 )
 from ..._internal.indexes.selections import require_select
 from ..._internal.wire.changes import check_added_nodes, check_change, check_node_name, check_replication_factor
@@ -214,14 +215,29 @@ def options_request(name: str, value: object, options: MatchOptions) -> kv_pb2.G
     return query
 
 
+class WatchedValue(bytes):
+    """The encoded value of a watch. A query reads it as the watch does, and so finds the same records."""
+
+    watch: kv_pb2.WatchRequest
+
+    def __new__(cls, watch: kv_pb2.WatchRequest) -> Self:
+        value = super().__new__(cls, watch.index.value)
+        value.watch = watch
+        return value
+
+
 def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: IndexSelection, name: str) -> None:
     """Sets the match of a query or a further condition, in a form of earlier releases if it has one."""
     fields = wanted if isinstance(wanted, tuple) else (wanted,)
     if not fields:
         raise InvalidRequest(Reason.QUERY_INVALID, f"{name} is an empty tuple")
+    if isinstance(first := fields[0], WatchedValue):
+        query.infer_types = first.watch.infer_types
+        query.floats.extend(first.watch.floats)
     for field in fields:
         given = (field.start, field.end) if isinstance(field, Between) else getattr(field, "values", (field,))
         query.infer_types |= any(isinstance(each, UntypedText) for each in given)
+        query.floats.extend(large_floats(given))
     if len(fields) > 1 or isinstance(only := fields[0], AnyOf):
         select_fields(query, fields, name)
     elif isinstance(only, Between | StartsWith):
@@ -283,6 +299,7 @@ def watch_request(
         request.index.name, request.index.value = check_index_name(index[0]), encode_index_value(index[1], "index")
         fields = index[1] if isinstance(index[1], tuple) else (index[1],)
         request.infer_types = any(isinstance(each, UntypedText) for each in fields)
+        request.floats.extend(large_floats(fields))
     else:
         raise wrong_type("index", 'a pair like ("city", "Paris")', index)
     return request

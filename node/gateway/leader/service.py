@@ -5,7 +5,8 @@ from collections.abc import Coroutine, Sequence
 from math import inf
 from typing import Any
 
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, PATH_BYTES_MAX
+from ....api._internal.indexes.index_definitions import FIELDS_MAX
+from ....api._internal.indexes.index_fields import PATH_BYTES_MAX
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import RingholdError
 from ....api.limits import MIB, Limits

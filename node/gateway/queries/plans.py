@@ -9,7 +9,8 @@ from itertools import chain
 from typing import NamedTuple, TypeVar
 
 from ....api._internal.access_rules import Permissions, Right
-from ....api._internal.indexes.index_definitions import IndexDefinition, IndexField
+from ....api._internal.indexes.index_definitions import LATEST_RULES_LEVEL, IndexDefinition
+from ....api._internal.indexes.index_fields import parse_path
 from ....api._internal.indexes.selections import SELECTION_LEVEL
 from ....api._internal.wire.page_token import check_intact
 from ....api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
@@ -152,9 +153,13 @@ class Planner:
             raise invalid("hash_tag, count_by_value, fields and explain need `select`")
         for path in request.fields:
             try:
-                IndexField(path)
+                parse_path(path)
             except InvalidRequest as error:
                 raise invalid(error.message) from error
+            if (
+                "\\" in path and topology.feature_level < LATEST_RULES_LEVEL
+            ):  # an older leader would leave the field out
+                raise not_enabled(LATEST_RULES_LEVEL, topology.feature_level)
         start, end = request.range.start, request.range.end
         if request.range.HasField("end") and start > end and not start.lstrip(b"+-")[:1].isdigit():
             raise invalid("the range ends before it starts")  # no conversion changes the order of such bounds

@@ -1,19 +1,24 @@
 """Turns what a query selects into ranges of pairs, by the definition of its index. Functions raise InvalidRequest."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import product
 from math import prod
 from typing import TypeAlias
 
 from ....api._internal.documents.json_forms import TypeName, parse_index_value
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition, IndexField, convert_text
+from ....api._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
+from ....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
+from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.indexes.index_values import (
     COMPOUND,
     TYPED_START,
     IndexValueType,
+    decode_field,
     encode_index_value,
     join_fields,
+    large_floats,
+    printed,
     split_fields,
 )
 from ....api._internal.keys import prefix_end
@@ -28,6 +33,7 @@ from ...storage.keyspace import Bounds
 Selecting: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter
 ValueRange: TypeAlias = tuple[bytes | None, bytes | None]
 
+FLOATS_MAX = RANGES_MAX
 JSON_NUMBER = re.compile(rb"-?(0|[1-9][0-9]{0,99})(\.[0-9]{1,100})?([eE][+-]?[0-9]{1,3})?")
 BOOLS = {b"false": encode_index_value(False), b"true": encode_index_value(True)}
 
@@ -39,6 +45,8 @@ def check_lengths(request: kv_pb2.GetByIndexRequest, _limits: Limits) -> None:
         raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(FILTERS_MAX)})
     if len(request.fields) > PATHS_MAX:
         raise invalid(f"a query chooses at most {PATHS_MAX} fields, this one has {len(request.fields)}")
+    if len(request.floats) + sum(len(each.floats) for each in request.where) > FLOATS_MAX:
+        raise invalid(f"a query has at most {FLOATS_MAX} floats above 2^53")
     for fields in (request.select.fields, *(each.select.fields for each in request.where)):
         if len(fields) > FIELDS_MAX:
             raise invalid(f"an index has at most {FIELDS_MAX} fields, the query has {len(fields)}")
@@ -112,6 +120,9 @@ def _choices(
     if len(given) > len(fields):
         has = f"the fields {', '.join(map(str, fields))}" if definition else "one field, because it is not declared"
         raise invalid(f"the query has {len(given)} fields, and index {format_key(request.index.encode())} has {has}")
+    # Explicit entries have the exact value of a float. Derived ones have the digits of the JSON text.
+    floats = large_floats(request.floats) if definition else ()
+    in_json = {encode_index_value(each): encode_index_value(printed(each)) for each in floats}
     choices: list[list[bytes | None]] = []
     ranges: list[ValueRange] = [(None, None)]
     for place, (selection, field) in enumerate(zip(given, fields, strict=False)):
@@ -119,15 +130,31 @@ def _choices(
             values = [each.value if each.HasField("value") else None for each in selection.any_of.values]
             if None in values and not place:
                 raise invalid("the first field of an index is never null: such records have no entry")
+            values += [in_json[each] for each in values if each in in_json]
             choices.append(
                 [*{each for value in values for each in _meanings(value, field, request.infer_types, limits)}]
             )
         elif place == len(given) - 1 and selection.WhichOneof("kind"):
-            ranges = _value_ranges(selection, field, request.infer_types, limits)
+            ranges = [
+                _with_floats(*each, in_json) for each in _value_ranges(selection, field, request.infer_types, limits)
+            ]
         else:
             raise invalid("each field needs a selection, and only the last one can have a prefix or a range")
     check_combinations(prod(map(len, choices)) * len(ranges))
     return choices, ranges
+
+
+def _with_floats(start: bytes | None, end: bytes | None, in_json: Mapping[bytes, bytes]) -> ValueRange:
+    """Moves a bound that is a float, so that both numbers for which it stands are on the same side of it."""
+    if start is not None and start in in_json:
+        start = min(start, in_json[start])
+    if end is not None and end in in_json:
+        end = min(end, in_json[end])
+    elif end is not None and end.endswith(b"\x00") and end[:-1] in in_json:  # the end is included
+        end = max(end, in_json[end[:-1]] + b"\x00")
+    if start is not None and end is not None:
+        end = max(start, end)
+    return start, end
 
 
 def _compound_bounds(leading: Sequence[bytes | None], start: bytes | None, end: bytes | None) -> Bounds:
@@ -163,6 +190,10 @@ def _value_ranges(
     end = selection.range.end if selection.range.HasField("end") else None
     for bound in (start, end):
         limits.check_index_value(bound or b"")
+    if field and field.conversion is Conversion.DATETIME:
+        start = start and _as_datetime(start, field)
+        # An open range of dates ends with the next tag, which is that of datetimes.
+        end = None if end == bytes([IndexValueType.DATETIME]) else end and _as_datetime(end, field)
     ranges = [(start, end)]
     if field and (start is not None or end is not None):
         # Clients end an open range of text at TYPED_START, and include the end of a range by adding a zero.
@@ -185,6 +216,19 @@ def _value_ranges(
     return ranges
 
 
+def _as_datetime(bound: bytes, field: IndexField) -> bytes:
+    """A date stands for the start of its day. With a zero after it, as an included end has it, for that of the next."""
+    if bound == bytes([IndexValueType.DATE]):
+        return bytes([IndexValueType.DATETIME])
+    try:
+        for days_later, value in enumerate((bound, bound.removesuffix(b"\x00"))):
+            if (day := day_of(decode_field(value))) is not None:
+                return encode_index_value(start_of_day(day, field.zone, days_later))
+    except InvalidRequest as error:
+        raise invalid(f"field {field}: {error.message}") from error
+    return bound
+
+
 def _converted(value: bytes, field: IndexField, *, is_end: bool = False) -> bytes:
     """A value for a field with a conversion. An open range of a type ends with the next tag."""
     assert field.conversion, "only such a field has a type"
@@ -194,7 +238,7 @@ def _converted(value: bytes, field: IndexField, *, is_end: bool = False) -> byte
             raise invalid(f"the field {field} takes a {field.conversion}, and the query has a value of another type")
         return value
     try:
-        return encode_index_value(convert_text(value.decode(errors="replace"), field.conversion))
+        return encode_index_value(convert_text(value.decode(errors="replace"), field.conversion, field.zone))
     except InvalidRequest as error:
         raise invalid(f"field {field}: {error.message}") from error
 

@@ -90,7 +90,10 @@ class WatchedIndexes:
         if declared is not None:
             (index_id, definition), selection = declared, watcher.selection
             query = kv_pb2.GetByIndexRequest(
-                index=selection.index_name, equals=selection.value, infer_types=watcher.unresolved.infer_types
+                index=selection.index_name,
+                equals=selection.value,
+                infer_types=watcher.unresolved.infer_types,
+                floats=watcher.unresolved.floats,
             )
             stored = tuple(equal_values(query, definition, self._limits))
             watcher.selection = selection._replace(index_id=index_id, stored=stored, stored_name=definition.stored_name)

@@ -30,7 +30,8 @@ class DefinitionParameters(Parameters, kw_only=True):
 class DefinitionJson(models.RequestModel, kw_only=True):
     """An index on `fields` of the JSON records whose keys start with `prefix`.
 
-    A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid` or `:number`. If the index is
+    A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid` or `:number`, and with the options
+    `:default=JSON`, `:was=EARLIER_NAME` and `:zone=UTC`. If the index is
     `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`. `rules` is the version of
     the rules of derivation; by default that of the existing index, or else the latest.
     """

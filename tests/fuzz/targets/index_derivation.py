@@ -1,16 +1,35 @@
 """The definitions of indexes, and the values from which their entries are derived."""
 
 import json
+from codecs import BOM_UTF8
 from contextlib import suppress
+from dataclasses import replace
 
 from fuzz.choices import Choices
 
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import ENTRIES_MAX, VALUE_BYTES_MAX, Deriver, NotIndexable
+from ringhold.api._internal.documents.json_texts import BrokenJson, is_too_deep, masked, unmasked
+from ringhold.api._internal.indexes.field_values import ENTRIES_MAX
+from ringhold.api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, IndexDefinition
+from ringhold.api._internal.indexes.index_derivation import VALUE_BYTES_MAX, Deriver, NotIndexable, check_defaults
+from ringhold.api._internal.indexes.index_fields import split_field_list
+from ringhold.api._internal.slicing import finished
 from ringhold.api.errors import InvalidRequest
 from ringhold.node.statemachine.encoding import encode_derived, is_valid_derived
 
-FIELDS = ("a", "b", "b.c", "n:number", "t:datetime", "d:date", "u:uuid", "a:number")
+FIELDS = (
+    "a",
+    "b",
+    "b.c",
+    "n:number",
+    "t:datetime",
+    "d:date",
+    "u:uuid",
+    "a:number",
+    "b.d:was=c:default=[1,2]",
+    'x.c:x.was=y:x.default={"c":1}',
+    r"a\.b",
+    "t:datetime:zone=CET-1CEST,M3.5.0,M10.5.0/3",
+)
 SAMPLE = {
     "a": "text",
     "b": [{"c": [1, True]}, {"c": -2.5}],
@@ -27,10 +46,32 @@ def check(data: bytes) -> None:
     fields = [
         choices.text() if choices.byte() % 8 == 7 else choices.pick(FIELDS) for _ in range(1 + choices.byte() % 3)
     ]
+    value = choices.json_text(SAMPLE)
+    check_masking(value)
     with suppress(InvalidRequest, NotIndexable):
-        deriver = Deriver([IndexDefinition.parse("i", b"", fields)])
-        entries = deriver.entries(b"k", value := choices.json_text(SAMPLE))
+        definition = IndexDefinition.parse("i", b"", fields)
+        assert IndexDefinition.parse("i", b"", map(str, definition.fields)) == definition
+        split_field_list(",".join(fields), FIELDS_MAX)
+        check_defaults(definition)
+        entries = Deriver([definition]).entries(b"k", value)
         assert is_valid_derived(encode_derived(entries))
         assert len(set(entries)) == len(entries) <= ENTRIES_MAX
         assert all(len(each) <= VALUE_BYTES_MAX for _, each in entries)
         assert not entries or isinstance(json.loads(value, parse_int=str), dict)
+        Deriver([replace(definition, rules=FIRST_RULES)]).entries(b"k", value)
+
+
+def check_masking(value: bytes) -> None:
+    """Nodes read exactly the UTF-8 that Python reads, and masking loses nothing."""
+    if is_too_deep(value):
+        return
+    try:
+        json.loads(value.decode("utf-8-sig"), parse_int=str)
+        expected = value.removeprefix(BOM_UTF8)
+    except ValueError:
+        expected = None
+    try:
+        found = unmasked(finished(masked(value)))
+    except BrokenJson:
+        found = None
+    assert found == expected

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from datetime import date
 from itertools import chain
 
 import msgspec
@@ -24,8 +25,8 @@ from ringhold.node.statemachine.encoding import StoredRecord, decode_row
 from ringhold.node.statemachine.projection import chosen_by, project_row
 
 VALUES = (b"", b"v", b"1", b"1\x00", b"-1e999", b"true", b"2026-01-31", b"\xf8", b"\xfb", b"\xff", b"\xfdv\x00")
-TYPED = tuple(map(encode_index_value, (1, 2, True, ("v",), ("v", None, 1))))
-FIELDS = ("a", "b.c", "n:number", "d:date", "t:datetime", "u:uuid")
+TYPED = tuple(map(encode_index_value, (1, 2, True, ("v",), ("v", None, 1), 1e23, date.min, date.max)))
+FIELDS = ("a", "b.c", "n:number", "d:date", "t:datetime", "u:uuid", "z:datetime:zone=+05:30")
 PATHS = ("a", "b", "b.c", "b.c.d", "e.f", "", ".")
 DOCUMENT = {"a": 1.5, "b": {"c": {"d": None}, "g": "text"}, "e": [{"f": 1}]}
 KEPT = b"other"
@@ -37,6 +38,7 @@ def any_value(choices: Choices) -> bytes:
 
 def select(choices: Choices, selecting: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter) -> None:
     selecting.index, selecting.infer_types = choices.pick("ij"), bool(choices.byte() % 2)
+    selecting.floats.extend([1e23, float("nan")])
     if choices.byte() % 4 == 3:
         selecting.equals = any_value(choices)
         return

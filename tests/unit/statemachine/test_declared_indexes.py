@@ -8,8 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.record_group import GROUP, START_MS, Group
 
+from ringhold.api._internal.documents.json_texts import DEPTH_MAX, is_too_deep
+from ringhold.api._internal.indexes.field_values import ELEMENTS_MAX
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
-from ringhold.api._internal.indexes.index_derivation import DEPTH_MAX, ELEMENTS_MAX, Deriver, NotIndexable, is_too_deep
+from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable
 from ringhold.api._internal.indexes.index_values import encode_index_value
 from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, IndexCommand
@@ -21,7 +23,7 @@ from ringhold.node.statemachine.derivation import additions_to
 from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import Command, encode_set, parse_command, wrap_command
 
-DERIVER = Deriver([IndexDefinition.parse("i", b"", ["a.b"])])
+DERIVER = Deriver([IndexDefinition.parse("i", b"", ["a.b"], rules=1)])
 DECLARE = encode_index_command(
     IndexCommand(catalog=Catalog(version=1, entries=[CatalogEntry(id=1, name="i", fields=["a.b"])]))
 )

@@ -326,23 +326,25 @@ class Selection(_message.Message):
     def __init__(self, fields: _Optional[_Iterable[_Union[FieldSelection, _Mapping]]] = ...) -> None: ...
 
 class IndexFilter(_message.Message):
-    __slots__ = ("index", "equals", "prefix", "range", "select", "infer_types")
+    __slots__ = ("index", "equals", "prefix", "range", "select", "infer_types", "floats")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EQUALS_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
     SELECT_FIELD_NUMBER: _ClassVar[int]
     INFER_TYPES_FIELD_NUMBER: _ClassVar[int]
+    FLOATS_FIELD_NUMBER: _ClassVar[int]
     index: str
     equals: bytes
     prefix: bytes
     range: Range
     select: Selection
     infer_types: bool
-    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., infer_types: bool = ...) -> None: ...
+    floats: _containers.RepeatedScalarFieldContainer[float]
+    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class GetByIndexRequest(_message.Message):
-    __slots__ = ("index", "equals", "prefix", "range", "select", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "hash_tag", "count_by_value", "fields", "explain", "stored_format", "shares")
+    __slots__ = ("index", "equals", "prefix", "range", "select", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "floats", "hash_tag", "count_by_value", "fields", "explain", "stored_format", "shares")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EQUALS_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -357,6 +359,7 @@ class GetByIndexRequest(_message.Message):
     WHERE_FIELD_NUMBER: _ClassVar[int]
     COUNT_ONLY_FIELD_NUMBER: _ClassVar[int]
     INFER_TYPES_FIELD_NUMBER: _ClassVar[int]
+    FLOATS_FIELD_NUMBER: _ClassVar[int]
     HASH_TAG_FIELD_NUMBER: _ClassVar[int]
     COUNT_BY_VALUE_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
@@ -377,13 +380,14 @@ class GetByIndexRequest(_message.Message):
     where: _containers.RepeatedCompositeFieldContainer[IndexFilter]
     count_only: bool
     infer_types: bool
+    floats: _containers.RepeatedScalarFieldContainer[float]
     hash_tag: bytes
     count_by_value: bool
     fields: _containers.RepeatedScalarFieldContainer[str]
     explain: bool
     stored_format: int
     shares: int
-    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
+    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
 
 class Match(_message.Message):
     __slots__ = ("key", "index_value", "record")
@@ -591,7 +595,7 @@ class ListIndexesResponse(_message.Message):
     def __init__(self, indexes: _Optional[_Iterable[_Union[IndexSize, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ...) -> None: ...
 
 class WatchRequest(_message.Message):
-    __slots__ = ("key", "prefix", "index", "token", "with_previous", "watch_id", "cancel", "infer_types")
+    __slots__ = ("key", "prefix", "index", "token", "with_previous", "watch_id", "cancel", "infer_types", "floats")
     KEY_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -600,6 +604,7 @@ class WatchRequest(_message.Message):
     WATCH_ID_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
     INFER_TYPES_FIELD_NUMBER: _ClassVar[int]
+    FLOATS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     prefix: bytes
     index: IndexEntry
@@ -608,7 +613,8 @@ class WatchRequest(_message.Message):
     watch_id: int
     cancel: bool
     infer_types: bool
-    def __init__(self, key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., index: _Optional[_Union[IndexEntry, _Mapping]] = ..., token: _Optional[bytes] = ..., with_previous: bool = ..., watch_id: _Optional[int] = ..., cancel: bool = ..., infer_types: bool = ...) -> None: ...
+    floats: _containers.RepeatedScalarFieldContainer[float]
+    def __init__(self, key: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., index: _Optional[_Union[IndexEntry, _Mapping]] = ..., token: _Optional[bytes] = ..., with_previous: bool = ..., watch_id: _Optional[int] = ..., cancel: bool = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class Change(_message.Message):
     __slots__ = ("kind", "key", "partition", "version", "record", "previous")

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import Literal, NamedTuple
 
+from .....api._internal.indexes.index_definitions import FIELDS_MAX
 from .....api._internal.indexes.index_values import COMPOUND, FIELD_END
 from .....api._internal.indexes.selections import SELECTION_LEVEL
 from .....api._internal.wire.page_token import query_checksum
@@ -105,6 +106,8 @@ def new_watcher(
             selection = Selection("prefix", request.prefix)
         case "index":
             limits.check_indexes([(request.index.name, request.index.value)])
+            if len(request.floats) > FIELDS_MAX:
+                raise InvalidRequest(Reason.QUERY_INVALID, f"the value of a watch has at most {FIELDS_MAX} floats")
             selection = Selection("index", request.index.value, request.index.name)
         case _:
             raise InvalidRequest(Reason.QUERY_INVALID, "the watch has no key, prefix or index entry")

@@ -6,6 +6,8 @@ from typing import Final
 from aiohttp import web
 
 from .....api._internal.documents.json_forms import TypeName, parse_token, token_text
+from .....api._internal.indexes.index_definitions import FIELDS_MAX
+from .....api._internal.indexes.index_fields import split_field_list
 from .....api._internal.indexes.index_values import IndexValue, UntypedText
 from .....api._internal.indexes.selections import require_select
 from .....api.cli.errors import UsageError
@@ -82,7 +84,7 @@ async def list_indexes(visit: Visit) -> RenderedPage:
 
 async def create_index(visit: Visit) -> RenderedPage | web.Response:
     with visit.showing_errors():
-        fields = [field.strip() for field in visit.text("fields").split(",")]
+        fields = split_field_list(visit.text("fields"), FIELDS_MAX)
         await visit.run(create_request(visit.text("name"), visit.key("prefix"), fields, bool(visit.text("unique"))))
         return visit.redirect(link("indexes", done="declared"))
     return await list_indexes(visit)

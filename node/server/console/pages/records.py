@@ -1,5 +1,6 @@
 """Scanning, reading, editing and deleting records."""
 
+import asyncio
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -9,6 +10,7 @@ from typing import Final
 from aiohttp import web
 
 from .....api._internal.documents.json_forms import parse_token, token_text
+from .....api._internal.documents.json_texts import BrokenJson, begins_like_object, is_strict, is_too_deep, masked
 from .....api._internal.durations import parse_ttl
 from .....api.errors import ConditionNotMet, KeyNotFound, Reason, Unsupported, error_for
 from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2
@@ -58,17 +60,28 @@ async def edit(visit: Visit) -> RenderedPage:
     """The form for a record, or with the version 0 for a new one."""
     record = await stored_record(visit) if visit.text("key") else None
     notation, text = editable_value(record.value if record else b"")
-    return page("edit", version=record.version if record else 0, notation=notation, text=text, is_conflict=False)
+    return page(
+        "edit",
+        version=record.version if record else 0,
+        notation=notation,
+        text=text,
+        is_conflict=False,
+        is_broken=False,
+    )
 
 
 async def save(visit: Visit) -> RenderedPage | web.Response:
     """After an error, the form returns with what was typed. After a conflict, it can replace the newer version."""
     version = visit.number("version")
+    problem = None
     with visit.showing_errors():
         if visit.text("notation") not in tuple(Notation):
             raise malformed(f"the notation is one of {', '.join(Notation)}")
         value = edited_value(Notation(visit.text("notation")), visit.text("value"))
         ttl_ms = typed_ttl_ms(visit.text("ttl").strip())
+        problem = await why_broken(value)
+        if problem and not visit.text("as_text"):
+            raise malformed(f"nothing was saved: the value {problem}")
         if version:
             done = await replace_value(visit, value, version, ttl_ms)
         else:
@@ -80,7 +93,19 @@ async def save(visit: Visit) -> RenderedPage | web.Response:
     if is_conflict and visit.error is not None:
         version = int(visit.error.details["current_version"])
     text, notation = visit.text("value"), visit.text("notation")
-    return page("edit", version=version, notation=notation, text=text, is_conflict=is_conflict)
+    return page("edit", version=version, notation=notation, text=text, is_conflict=is_conflict, is_broken=bool(problem))
+
+
+async def why_broken(value: bytes) -> str | None:
+    """Where a value that begins like a JSON object is broken. Without an index, nothing else would notice a typo."""
+    if not begins_like_object(value) or is_too_deep(value) or is_strict(value):
+        return None
+    try:
+        for _ in masked(value):
+            await asyncio.sleep(0)
+    except BrokenJson as error:
+        return str(error)
+    return None
 
 
 def typed_ttl_ms(text: str) -> int | None:

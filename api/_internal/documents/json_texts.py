@@ -1,0 +1,164 @@
+"""Prepares the text of a record for the parser of nodes, which is fast because it is strict.
+
+Python's `json.dumps` also writes NaN, Infinity and lone surrogates, and Windows adds a byte order mark. Such a text is
+*masked*: rewritten as strict JSON, in a way that can be undone. The mark is the character U+0000, because JSON has only
+one spelling for it, and no path of an index contains it.
+"""
+
+import re
+from codecs import BOM_UTF8
+from collections.abc import Iterator
+from itertools import accumulate
+from operator import add, itemgetter
+
+import msgspec
+
+from ..slicing import Sliced
+
+DEPTH_MAX = 64
+PIECE_BYTES = 32_768
+MASKING_WORK_FACTOR = 16
+"""Masking can pause after each piece, and counts as parsing it so many times."""
+
+_BITS = bytes.maketrans(b"[{]}", b"1100")
+_NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
+_DEPTHS = [list(accumulate(1 if bit == "1" else -1 for bit in f"{byte:08b}")) for byte in range(256)]
+_RISE, _PEAK = (bytes(pick(depths) % 256 for depths in _DEPTHS) for pick in (itemgetter(-1), max))
+"""For eight brackets as the bits of a byte: the depth after them, and the greatest among them. Both are signed."""
+
+_OBJECT_START = re.compile(rb"(?:\xef\xbb\xbf)?[ \t\r\n]*+\{|\xff\xfe\{\x00|\xfe\xff\x00\{")
+_COMMA_OR_QUOTE = re.compile(rb'[,"]')
+_CONSTANTS = (b"NaN", b"-Infinity", b"Infinity")
+_MASKS = (rb'"\u0000nan"', rb'"\u0000-inf"', rb'"\u0000inf"')
+_CONSTANT_AS_NAME = re.compile(rb"(?<=[Ny])(?=[ \t\r\n]*+:)")
+_HIGH = rb"[dD][89abAB][0-9a-fA-F]{2}"
+_LOW = rb"[dD][c-fC-F][0-9a-fA-F]{2}"
+_ESCAPE_TO_MASK = re.compile(rb"\\u(?:(?=0000)|(?=%b(?!\\u%b))|(?=%b)(?<!\\u%b\\u))" % (_HIGH, _LOW, _LOW, _HIGH))
+r"""The `\u` of the mark itself, of a high surrogate without a low one, and of a low one without a high one."""
+
+# UTF-8 never has these bytes, so they can stand in for others while a text is rewritten.
+_ESCAPED_BACKSLASH = b"\xf8"
+_ESCAPED_QUOTE = b"\xf9"
+_PLACE = b"\xfa"
+
+_validate = msgspec.json.Decoder(msgspec.Raw).decode
+
+
+class BrokenJson(Exception):
+    """The message continues "the value ...". It says where the text is broken, and contains nothing of it."""
+
+
+def begins_like_object(value: bytes) -> bool:
+    """Also in UTF-16, which nodes do not read, but which its writer means as JSON."""
+    return _OBJECT_START.match(value) is not None
+
+
+def is_too_deep(value: bytes) -> bool:
+    """Counts brackets outside of strings. The parser's own limit depends on the depth of the caller's stack."""
+    if value.count(b"{") + value.count(b"[") <= DEPTH_MAX:
+        return False
+    if b"\\" in value:
+        value = value.replace(b"\\\\", b"").replace(b'\\"', b"")
+    marks = value.translate(None, _NO_STRUCTURE)
+    bits = b"".join(marks.replace(b'""', b"").split(b'"')[::2]).translate(_BITS)
+    size = len(bits) // 8 + 1
+    packed = int(bits.ljust(8 * size, b"0"), 2).to_bytes(size)
+    rises, peaks = (memoryview(packed.translate(table)).cast("b") for table in (_RISE, _PEAK))
+    depth: int = max(map(add, accumulate(rises, initial=0), peaks))
+    return depth > DEPTH_MAX
+
+
+def is_strict(text: bytes) -> bool:
+    """Whether a text that is not too deep is JSON by RFC 8259, without lone surrogates."""
+    try:
+        _validate(text if text.isascii() else text.decode())
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return False
+    return True
+
+
+def masked(text: bytes) -> Sliced[bytes]:
+    r"""Strict JSON for a text that is not too deep. Raises BrokenJson.
+
+    >>> from ringhold.api._internal.slicing import finished
+    >>> finished(masked(rb'[NaN, "NaN", "\ud83d"]'))
+    b'["\\u0000nan", "NaN", "\\u0000d83d"]'
+    """
+    text = text.removeprefix(BOM_UTF8)
+    try:
+        text.decode()
+    except UnicodeDecodeError as error:
+        raise BrokenJson(f"is not valid JSON: no UTF-8 {_place_after(text[: error.start])}") from None
+    pieces = []
+    for piece in _pieces(_hide_escapes(text)):
+        pieces.append(_show_escapes(_masked_piece(piece)))
+        yield len(piece) * MASKING_WORK_FACTOR
+    text = b"".join(pieces)
+    try:
+        _validate(text)
+    except msgspec.DecodeError as error:
+        raise BrokenJson(f"is not valid JSON: {_problem(text, error)}") from None
+    yield len(text)
+    return text
+
+
+def unmasked(text: bytes) -> bytes:
+    """The inverse of `masked`, also for a part of its result. The byte order mark stays away."""
+    if rb"\u0000" not in text:
+        return text
+    text = _hide_escapes(text)
+    for constant, mask in zip(_CONSTANTS, _MASKS, strict=True):
+        text = text.replace(mask, constant)
+    return _show_escapes(text.replace(rb"\u0000", rb"\u"))
+
+
+def masked_path(path: str) -> str:
+    """The path that a field has in a masked text."""
+    return path.replace("\0", "\0" + "0000")
+
+
+def _pieces(text: bytes) -> Iterator[bytes]:
+    """Cuts a text without escaped quotes between its tokens: before a comma or a string."""
+    start = 0
+    while start < len(text):
+        end = start + PIECE_BYTES
+        if text.count(b'"', start, end) % 2:
+            end = text.find(b'"', end) + 1 or len(text)
+        token = _COMMA_OR_QUOTE.search(text, end)
+        end = token.start() if token else len(text)
+        yield text[start:end]
+        start = end
+
+
+def _masked_piece(piece: bytes) -> bytes:
+    piece = _ESCAPE_TO_MASK.sub(_PLACE, piece).replace(_PLACE, rb"\u0000")
+    if b"NaN" not in piece and b"Infinity" not in piece:
+        return piece
+    parts = piece.split(b'"')  # every second one is outside of strings
+    # A mask is a string, so {NaN: 1} would become valid. The question mark keeps it broken.
+    outside = _CONSTANT_AS_NAME.sub(b"?", _PLACE.join(parts[::2]))
+    for constant, mask in zip(_CONSTANTS, _MASKS, strict=True):
+        outside = outside.replace(constant, mask)
+    parts[::2] = outside.split(_PLACE)
+    return b'"'.join(parts)
+
+
+def _hide_escapes(text: bytes) -> bytes:
+    return text.replace(b"\\\\", _ESCAPED_BACKSLASH).replace(b'\\"', _ESCAPED_QUOTE)
+
+
+def _show_escapes(text: bytes) -> bytes:
+    return text.replace(_ESCAPED_BACKSLASH, b"\\\\").replace(_ESCAPED_QUOTE, b'\\"')
+
+
+def _problem(text: bytes, error: msgspec.DecodeError) -> str:
+    found = re.fullmatch(r"JSON is malformed: (.*) \(byte (\d+)\)", str(error))
+    if found is None:
+        return f"unexpected end {_place_after(unmasked(text))}"
+    return f"{found[1]} {_place_after(unmasked(text[: int(found[2])]))}"
+
+
+def _place_after(before: bytes) -> str:
+    line = before.count(b"\n") + 1
+    column = len(before.rpartition(b"\n")[2].decode(errors="replace")) + 1
+    return f"at line {line}, column {column}"

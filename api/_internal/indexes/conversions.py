@@ -1,0 +1,89 @@
+"""Converts the text in a field of an index to the value that it stands for, by each version of the rules.
+
+The formats are narrower than what Python accepts: all nodes must derive the same entries from a record, whatever their
+version of Python (P15).
+"""
+
+import re
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
+from enum import StrEnum
+from uuid import UUID
+
+from ...errors import InvalidRequest, Reason
+from .time_zones import TimeZone
+
+NUMBER_CHARACTERS_MAX = 1_024
+
+
+class Conversion(StrEnum):
+    """The type that the text of a field stands for."""
+
+    DATETIME = "datetime"
+    DATE = "date"
+    UUID = "uuid"
+    NUMBER = "number"
+
+
+_DATE = r"[0-9]{4}-[0-9]{2}-[0-9]{2}"
+_HOUR = r"(?:[01][0-9]|2[0-3])"
+_TIME = rf"[T ]{_HOUR}:[0-5][0-9](?::[0-5][0-9](?:\.[0-9]{{1,9}})?)?"
+_EXPONENT = r"(?:[eE][+-]?0*[0-9]{1,5})?"
+
+FIRST_FORMATS = {
+    Conversion.DATETIME: re.compile(rf"{_DATE}{_TIME}(?:Z|[+-]{_HOUR}:[0-5][0-9])"),
+    Conversion.DATE: re.compile(_DATE),
+    Conversion.UUID: re.compile(r"[0-9a-fA-F]{8}(-?)(?:[0-9a-fA-F]{4}\1){3}[0-9a-fA-F]{12}"),
+    Conversion.NUMBER: re.compile(rf"[+-]?[0-9]+(?:\.[0-9]+)?{_EXPONENT}"),
+}
+"""The texts that version 1 of the rules accepts. Version 2 accepts more, and gives these the same values."""
+
+_FORMATS = FIRST_FORMATS | {
+    Conversion.DATETIME: re.compile(rf"{_DATE}{_TIME}(?:Z|[+-]{_HOUR}(?::?[0-5][0-9])?)?"),
+    Conversion.NUMBER: re.compile(
+        rf" *(?:[+-]?(?:(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+){_EXPONENT}|Infinity|inf)|NaN|nan) *"
+    ),
+}
+_PARSERS = {
+    Conversion.DATETIME: (datetime.fromisoformat, "a datetime with a time zone, such as 2026-01-31T12:00:00Z"),
+    Conversion.DATE: (date.fromisoformat, "a date such as 2026-01-31"),
+    Conversion.UUID: (UUID, "a UUID"),
+    Conversion.NUMBER: (Decimal, f"a number of at most {NUMBER_CHARACTERS_MAX} characters from 1e-4000 to 1e4000"),
+}
+
+
+def convert_text(text: str, conversion: Conversion, zone: TimeZone | None = None) -> datetime | date | UUID | Decimal:
+    """Returns the value that a text stands for. Raises InvalidRequest, whose message does not contain the text.
+
+    >>> convert_text("19.90", Conversion.NUMBER)
+    Decimal('19.90')
+    """
+    parse, expected = _PARSERS[conversion]
+    if len(text) > NUMBER_CHARACTERS_MAX or not _FORMATS[conversion].fullmatch(text):
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the value is not {expected}")
+    try:
+        value: datetime | date | UUID | Decimal = parse(text)  # type: ignore[operator]
+    except ValueError:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "the value has a day that does not exist") from None
+    if isinstance(value, datetime) and value.tzinfo is None:
+        if zone is None:
+            remedy = "add an offset, or declare a zone for the field, as in created:datetime:zone=UTC"
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the value is not {expected}: {remedy}")
+        return zone.localized(value)
+    return value
+
+
+def day_of(bound: object) -> date | None:
+    """The day that the bound of a range names, as a date or its text. Raises InvalidRequest if it does not exist."""
+    if isinstance(bound, str) and _FORMATS[Conversion.DATE].fullmatch(bound):
+        bound = convert_text(bound, Conversion.DATE)
+    return bound if isinstance(bound, date) and not isinstance(bound, datetime) else None
+
+
+def start_of_day(day: date, zone: TimeZone | None, days_later: int = 0) -> datetime:
+    """The midnight that a date stands for as the bound of a datetime field, within the range of datetimes."""
+    last = datetime.max.replace(tzinfo=UTC)
+    if day.toordinal() + days_later > last.toordinal():
+        return last
+    midnight = datetime.combine(date.fromordinal(day.toordinal() + days_later), time())
+    return max((zone or TimeZone("UTC")).localized(midnight), datetime.min.replace(tzinfo=UTC))

@@ -1,0 +1,274 @@
+"""Follows the paths of an index through a record, and encodes the values at their ends.
+
+Only the members on a path are decoded. They are taken as they are written, so no number passes a float.
+"""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from decimal import Decimal
+from functools import cache
+from itertools import islice, product
+from operator import itemgetter
+from typing import Any, NamedTuple, TypeAlias
+
+import msgspec
+from msgspec import Raw
+from msgspec.structs import astuple
+
+from ...errors import InvalidRequest
+from ..documents.json_texts import unmasked
+from ..slicing import Sliced
+from .conversions import FIRST_FORMATS, Conversion, convert_text
+from .index_definitions import FIRST_RULES, IndexDefinition
+from .index_fields import IndexField
+from .index_values import encode_index_value
+
+ELEMENTS_MAX = 1_000
+"""The elements of all arrays on the path of one field."""
+READ_BYTES_MAX = 4 * 1_024 * 1_024
+"""The sizes of all arrays and objects on the path of one field. Each is parsed again, also if it is within another."""
+ENTRIES_MAX = 128
+"""The entries of one record in one index."""
+
+ELEMENT_WORK_BYTES = 128
+VALUE_WORK_BYTES = 1_024
+"""Work is counted in bytes that are parsed. An element of an array, and a value or entry, count as so many more."""
+
+Row: TypeAlias = tuple[bytes | None, ...]
+"""An encoded value for each of some fields. None stands for null and missing."""
+
+_MISSING = Raw(b"null")
+_QUOTE, _ARRAY, _OBJECT, _N, _T, _F = b'"[{ntf'
+_decode_array = msgspec.json.Decoder(list[Raw]).decode
+_decode_text = msgspec.json.Decoder(str).decode
+
+
+class NotIndexable(Exception):
+    """A record can't be indexed. The message names the index and the field, and contains nothing of the record."""
+
+
+class MemberReader:
+    """Decodes the named members of an object as their JSON texts, and only validates the others."""
+
+    def __init__(self, names: Iterable[str]) -> None:
+        self.positions = {name: position for position, name in enumerate(sorted(set(names)))}
+        renamed = {f"field_{position}": name for name, position in self.positions.items()}
+        members = msgspec.defstruct("Members", [(each, Raw, _MISSING) for each in renamed], rename=renamed)
+        self._decode = msgspec.json.Decoder(members).decode
+
+    def read(self, text: bytes | str) -> Sequence[Raw]:
+        """Raises msgspec.DecodeError."""
+        return astuple(self._decode(text))
+
+
+class Lookup(NamedTuple):
+    """One step of a path: where a `MemberReader` has its names, and the text that counts if the object has none."""
+
+    positions: tuple[int, ...]
+    fallback: bytes
+
+    def text_in(self, members: Sequence[Raw]) -> bytes:
+        for position in self.positions:
+            if members[position] is not _MISSING:
+                return bytes(members[position])
+        return self.fallback
+
+    def source_in(self, members: Sequence[Raw]) -> int | None:
+        return next((each for each in self.positions if members[each] is not _MISSING), None)
+
+
+class IndexPaths:
+    """The paths of one definition, prepared for all records. `outermost` reads the record itself."""
+
+    def __init__(self, definition: IndexDefinition, outermost: MemberReader) -> None:
+        self.definition = definition
+        fields = definition.fields
+        self.readers = [outermost]
+        """For the objects at each depth."""
+        for depth in range(1, max(len(field.steps) for field in fields)):
+            steps = [field.steps[depth] for field in fields if depth < len(field.steps)]
+            self.readers.append(MemberReader(name for step in steps for name in step.member_names))
+        self.lookups = [[self._lookup(field, depth) for depth in range(len(field.steps))] for field in fields]
+        self.keeps_objects_together = definition.rules > FIRST_RULES and definition.may_share_arrays
+
+    def _lookup(self, field: IndexField, depth: int) -> Lookup:
+        step, *inner = field.steps[depth:]
+        positions = tuple(self.readers[depth].positions[name] for name in step.member_names)
+        if step.default is not None:
+            return Lookup(positions, step.default.encode())
+        # A record that lacks an object also lacks the fields in it, so their defaults count.
+        return Lookup(positions, b"{}" if any(each.default is not None for each in inner) else b"null")
+
+    def single_row(self, members: Sequence[Raw]) -> Row | None:
+        """The most common case without a `PathWalk`: short values of an unmasked record, in no array."""
+        row = []
+        for place, lookups in enumerate(self.lookups):
+            text = lookups[0].text_in(members)
+            if len(text) * len(lookups) > VALUE_WORK_BYTES:
+                return None
+            depth = 1
+            while depth < len(lookups) and text[0] == _OBJECT:
+                text = lookups[depth].text_in(self.readers[depth].read(text))
+                depth += 1
+            if text[0] == _ARRAY:
+                return None
+            row.append(self.encoded(text, place) if depth == len(lookups) else None)
+        return tuple(row)
+
+    def encoded(self, text: bytes, place: int) -> bytes | None:
+        """The index value of the field at `place`, for an unmasked text that is no array. Raises NotIndexable."""
+        try:
+            return _encode(text, self.definition.fields[place], self.definition.rules)
+        except (NotIndexable, InvalidRequest) as error:
+            raise self.refusal([place], str(error)) from None
+
+    def refusal(self, places: Iterable[int], problem: str) -> NotIndexable:
+        fields = ", ".join(repr(str(self.definition.fields[place])) for place in places)
+        return NotIndexable(f"index {self.definition.name!r}, field {fields}: {problem}")
+
+
+class PathWalk:
+    """Reads one record for one index. Fields are named by their `places` in the definition. Raises NotIndexable.
+
+    Fields whose paths lead into the same member walk it together, so a row has values of one element of each array.
+    """
+
+    def __init__(self, paths: IndexPaths, *, is_masked: bool) -> None:
+        self._paths = paths
+        self._is_masked = is_masked
+        self._elements = [0] * len(paths.lookups)
+        self._read_bytes = [0] * len(paths.lookups)
+
+    def rows(self, members: Sequence[Raw]) -> Sliced[list[Row]]:
+        """The distinct rows of all fields whose first value is not null. Beyond ENTRIES_MAX, some may be left out."""
+        lookups = self._paths.lookups
+        if len(lookups) == 1:
+            return self._rows_of_member(lookups[0][0].text_in(members), (0,), 1)
+        return self._rows_of_object(members, tuple(range(len(lookups))), 0)
+
+    def _rows_of_object(self, members: Sequence[Raw], places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:
+        """All combinations of the rows of the members that the paths lead into."""
+        paths = self._paths
+        groups: dict[tuple[int | None, bytes], tuple[int, ...]] = {}
+        for place in places:
+            lookup = paths.lookups[place][depth]
+            source = (lookup.source_in(members) if paths.keeps_objects_together else place), lookup.text_in(members)
+            groups[source] = (*groups.get(source, ()), place)
+        parts = {}
+        for (_, text), group in groups.items():
+            parts[group] = yield from self._rows_of_member(text, group, depth + 1)
+        rows = self._combined(parts)
+        yield (len(rows) + len(parts)) * ELEMENT_WORK_BYTES
+        return rows
+
+    def _rows_of_member(self, text: bytes, places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:
+        """An array stands for its elements. `depth` names of the paths have led to the text."""
+        paths = self._paths
+        rows: dict[Row, None] = {}
+        encoded: set[bytes] = set()
+        path_end = min(len(paths.lookups[place]) for place in places)
+        waiting = [(text, depth)]
+        while waiting:
+            text, depth = waiting.pop()
+            if text[0] == _ARRAY:
+                elements = self._elements_of(text, places)
+                waiting += [(bytes(element), depth) for element in reversed(elements)]
+                if not elements and paths.definition.rules > FIRST_RULES:  # null, also beside elements with values
+                    rows[(None,) * len(places)] = None
+                yield 2 * len(text) + len(elements) * ELEMENT_WORK_BYTES
+            elif text[0] == _OBJECT and depth < path_end:
+                self._count_bytes(text, places)
+                members = paths.readers[depth].read(text)
+                yield len(text) + ELEMENT_WORK_BYTES
+                if len(places) == 1:
+                    waiting.append((paths.lookups[places[0]][depth].text_in(members), depth + 1))
+                else:
+                    rows |= dict.fromkeys((yield from self._rows_of_object(members, places, depth)))
+            elif depth < path_end:
+                rows[(None,) * len(places)] = None
+            elif text not in encoded:
+                encoded.add(text)
+                rows[self._row_at_end(text, places, depth)] = None
+                yield (len(text) + VALUE_WORK_BYTES) * len(places)
+        if places[0] == 0:  # a row without a first value has no entry, so it must not count for a limit
+            return [row for row in rows if row[0] is not None]
+        return list(rows) or [(None,) * len(places)]
+
+    def _row_at_end(self, text: bytes, places: tuple[int, ...], depth: int) -> Row:
+        """A longer path finds nothing in the value at which another one ends."""
+        paths = self._paths
+        if self._is_masked:
+            text = unmasked(text)
+        if len(places) == 1:
+            return (paths.encoded(text, places[0]),)
+        return tuple([paths.encoded(text, place) if depth == len(paths.lookups[place]) else None for place in places])
+
+    def _combined(self, parts: Mapping[tuple[int, ...], list[Row]]) -> list[Row]:
+        """It stops beyond the limit. That refuses no record yet, whose first field may turn out to be null."""
+        if len(parts) == 1:
+            return next(iter(parts.values()))
+        places = [place for group in parts for place in group]
+        in_order = itemgetter(*map(places.index, sorted(places)))
+        return [in_order(sum(rows, ())) for rows in islice(product(*parts.values()), ENTRIES_MAX + 1)]
+
+    def _elements_of(self, array: bytes, places: tuple[int, ...]) -> list[Raw]:
+        self._count_bytes(array, places)
+        elements = None if _has_too_many_elements(array) else _decode_array(array)
+        if elements is None or any(self._elements[place] + len(elements) > ELEMENTS_MAX for place in places):
+            raise self._paths.refusal(places, f"its arrays have more than {ELEMENTS_MAX} elements")
+        for place in places:
+            self._elements[place] += len(elements)
+        return elements
+
+    def _count_bytes(self, text: bytes, places: tuple[int, ...]) -> None:
+        for place in places:
+            self._read_bytes[place] += len(text)
+            if self._read_bytes[place] > READ_BYTES_MAX:
+                problem = f"the arrays and objects on its path add up to more than {READ_BYTES_MAX} bytes"
+                raise self._paths.refusal([place], problem)
+
+
+def _has_too_many_elements(array: bytes) -> bool:
+    """Skips the elements beyond the limit, which is much faster than decoding them."""
+    return array.count(b",") >= ELEMENTS_MAX and _first_elements_decoder().decode(array).beyond is not _MISSING
+
+
+@cache
+def _first_elements_decoder() -> "msgspec.json.Decoder[Any]":
+    names = [*(f"element_{position}" for position in range(ELEMENTS_MAX)), "beyond"]
+    return msgspec.json.Decoder(
+        msgspec.defstruct("Elements", [(each, Raw, _MISSING) for each in names], array_like=True)
+    )
+
+
+def _encode(text: bytes, field: IndexField, rules: int) -> bytes | None:
+    """Raises NotIndexable and InvalidRequest."""
+    first = text[0]
+    conversion = field.conversion
+    if first == _QUOTE:
+        content = _unescaped(text) if b"\\" in text else text[1:-1]
+        return content if conversion is None else _converted(content.decode(errors="replace"), field, rules)
+    if first == _N or text == b"NaN":
+        return None
+    if first == _OBJECT:
+        raise NotIndexable("the value is an object: name one of its fields")
+    is_bool = first in (_T, _F)
+    if conversion is not None and (is_bool or conversion is not Conversion.NUMBER):
+        raise NotIndexable(f"the value is a {'boolean' if is_bool else 'number'}, not the text of a {conversion}")
+    return encode_index_value(first == _T if is_bool else convert_text(text.decode(), Conversion.NUMBER), "the value")
+
+
+def _unescaped(text: bytes) -> bytes:
+    try:
+        return _decode_text(text).encode()
+    except msgspec.DecodeError:  # a lone surrogate gets the three bytes of its code, so it differs from all other text
+        return str(json.loads(text)).encode(errors="surrogatepass")
+
+
+def _converted(text: str, field: IndexField, rules: int) -> bytes | None:
+    assert field.conversion is not None
+    value = convert_text(text, field.conversion, field.zone)
+    if rules == FIRST_RULES and not FIRST_FORMATS[field.conversion].fullmatch(text):
+        form = "an offset as Z or +00:00" if field.conversion is Conversion.DATETIME else "a number as in JSON"
+        raise NotIndexable(f"under its rules, write {form}. After `ringhold index rebuild` it reads this value too")
+    return None if isinstance(value, Decimal) and value.is_nan() else encode_index_value(value, "the value")

@@ -1,0 +1,218 @@
+"""A field of a declared index, and the text in which all fronts, the catalog and backups have it.
+
+See docs/guide/declared-indexes.md. Functions raise InvalidRequest.
+"""
+
+import json
+import re
+from dataclasses import dataclass, replace
+from typing import Self
+
+from ...errors import InvalidRequest, Reason
+from ..documents.json_texts import is_strict, is_too_deep
+from .conversions import Conversion
+from .time_zones import TimeZone
+
+PATH_BYTES_MAX = 256
+PATH_NAMES_MAX = 16
+FIELD_BYTES_MAX = 1_024
+EARLIER_NAMES_MAX = 8
+
+_NAME = re.compile(r'(?:[^\x00-\x1f"\\:.\ud800-\udfff]|\\[.:\[$*])+')
+_PATH = re.compile(rf"{_NAME.pattern}(?:\.{_NAME.pattern})*")
+_UNTIL_COLON = re.compile(r"(?:[^:\\]|\\.?)*", re.DOTALL)
+_OPTION = re.compile(rf":(?:zone|(?:({_PATH.pattern}?)\.)??(was|default))=")
+_ZONE = re.compile(r"(?:[^:]|:(?=[0-9]{2}))*")
+_OTHER_NOTATION = re.compile(r"^[$*]$|(?<!\\)\[(?:-?[0-9]+|\*|'.*'|)\]$")
+"""What JSONPath and jq write for the root, for all members, and for elements."""
+
+
+@dataclass(frozen=True, slots=True)
+class PathStep:
+    """One name of a path, with its escapes. Without it and all `earlier` names, the JSON `default` counts."""
+
+    name: str
+    earlier: tuple[str, ...] = ()
+    default: str | None = None
+
+    @property
+    def member_names(self) -> tuple[str, ...]:
+        """The names as records have them, in the order in which they are tried."""
+        return tuple(each.replace("\\", "") for each in (self.name, *self.earlier))
+
+
+@dataclass(frozen=True, slots=True)
+class IndexField:
+    """A field of JSON records. `zone` is that of times without one. Only `parse` checks it."""
+
+    steps: tuple[PathStep, ...]
+    conversion: Conversion | None = None
+    zone: TimeZone | None = None
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """The inverse of `str`.
+
+        >>> IndexField.parse("order.total:number:was=sum:default=0").steps[-1]
+        PathStep(name='total', earlier=('sum',), default='0')
+        """
+        if len(text.encode(errors="replace")) > FIELD_BYTES_MAX:
+            raise invalid_definition(f"a path has at most {PATH_BYTES_MAX} bytes, and with options {FIELD_BYTES_MAX}")
+        path, rest = _split(_UNTIL_COLON, text)
+        field = cls(parse_path(path))
+        if rest and not _OPTION.match(rest):
+            conversion, rest = _split(_UNTIL_COLON, rest[1:])
+            if conversion not in tuple(Conversion):
+                raise invalid_definition(
+                    f"there is no conversion {conversion[:40]!a}: use one of {', '.join(Conversion)}"
+                )
+            field = replace(field, conversion=Conversion(conversion))
+        while rest:
+            if (option := _OPTION.match(rest)) is None:
+                raise invalid_definition(f"{rest[:40]!a} is no option of a field: use :default=, :was= or :zone=")
+            parent, kind = option.groups()
+            rest = rest[option.end() :]
+            if kind == "default":
+                default, rest = _split_json(rest)
+                field = field.with_default(field.depth_of(parent), default)
+            elif kind == "was":
+                name, rest = _split(_UNTIL_COLON, rest)
+                field = field.with_earlier_name(field.depth_of(parent), name)
+            else:
+                zone, rest = _split(_ZONE, rest)
+                field = field.with_zone(zone)
+        return field
+
+    def __str__(self) -> str:
+        parts = [self.path]
+        if self.conversion:
+            parts.append(self.conversion)
+        if self.zone:
+            parts.append(f"zone={self.zone.text}")
+        for depth, step in enumerate(self.steps, 1):
+            parent = "".join(f"{each.name}." for each in self.steps[:depth]) if depth < len(self.steps) else ""
+            parts += [f"{parent}was={name}" for name in step.earlier]
+            if step.default is not None:
+                parts.append(f"{parent}default={step.default}")
+        return ":".join(parts)
+
+    @property
+    def path(self) -> str:
+        return ".".join(step.name for step in self.steps)
+
+    @property
+    def has_substitutes(self) -> bool:
+        return any(step.earlier or step.default is not None for step in self.steps)
+
+    @property
+    def needs_latest_rules(self) -> bool:
+        return self.has_substitutes or self.zone is not None or "\\" in self.path
+
+    def check_notation(self) -> None:
+        """For a new index. Version 0.2.0 has accepted such paths, so stored definitions may have them."""
+        if any(_OTHER_NOTATION.search(step.name) for step in self.steps):
+            raise invalid_definition(
+                f"the path {self.path!a} would find nothing: write names joined by dots, such as items.price, which "
+                "covers all elements of an array. If a name does contain $, * or [, put a backslash before that"
+            )
+
+    def depth_of(self, parent: str | None) -> int:
+        if parent is None:
+            return len(self.steps) - 1
+        if not self.path.startswith(f"{parent}."):
+            raise invalid_definition(f"an option names {parent[:40]!a}, which is no object on the path {self.path!a}")
+        return len(_NAME.findall(parent)) - 1
+
+    def with_default(self, depth: int, default: str) -> Self:
+        if self.steps[depth].default is not None:
+            raise invalid_definition(f"the field {self.path!a} has two defaults")
+        return self._with_step(depth, replace(self.steps[depth], default=default))
+
+    def with_earlier_name(self, depth: int, name: str) -> Self:
+        step = self.steps[depth]
+        if not _NAME.fullmatch(name):
+            raise invalid_definition("was= takes one name in the same object, as in a.b:was=old_b:a.was=old_a")
+        if len(step.earlier) >= EARLIER_NAMES_MAX:
+            raise invalid_definition(f"a field has at most {EARLIER_NAMES_MAX} earlier names")
+        return self._with_step(depth, replace(step, earlier=(*step.earlier, name)))
+
+    def _with_step(self, depth: int, step: PathStep) -> Self:
+        return replace(self, steps=(*self.steps[:depth], step, *self.steps[depth + 1 :]))
+
+    def with_zone(self, text: str) -> Self:
+        if self.conversion is not Conversion.DATETIME or self.zone is not None:
+            raise invalid_definition("a zone stands once, after :datetime, as in created:datetime:zone=UTC")
+        return replace(self, zone=parse_zone(text))
+
+
+def parse_zone(text: str) -> TimeZone:
+    try:
+        return TimeZone.parse(text)
+    except ValueError as error:
+        raise invalid_definition(f"the zone {text[:40]!a} is invalid: {error}") from None
+
+
+def parse_path(path: str) -> tuple[PathStep, ...]:
+    too_long = f"a path has at most {PATH_NAMES_MAX} names and {PATH_BYTES_MAX} bytes"
+    if len(path.encode(errors="replace")) > PATH_BYTES_MAX:
+        raise invalid_definition(too_long)
+    if not _PATH.fullmatch(path):
+        rule = (
+            'names joined by dots, without control characters and without ". In a name, write \\. and \\: for . and :'
+        )
+        raise invalid_definition(f"the path {path!a} is invalid: it consists of {rule}")
+    if len(names := _NAME.findall(path)) > PATH_NAMES_MAX:
+        raise invalid_definition(too_long)
+    return tuple(map(PathStep, names))
+
+
+def escaped_name(name: str) -> str:
+    r"""The name of a member as a path has it.
+
+    >>> escaped_name("example.com"), escaped_name("row[0]"), escaped_name("$id")
+    ('example\\.com', 'row\\[0]', '$id')
+    """
+    return re.sub(r"[.:\[$*]" if _OTHER_NOTATION.search(name) else r"[.:]", r"\\\g<0>", name)
+
+
+def split_field_list(text: str, count_max: int) -> list[str]:
+    """Splits at the commas that are not within a default or a zone. Of too many fields, it returns one too many.
+
+    >>> split_field_list('a:default=[1,2], b:default=",",c', 4)
+    ['a:default=[1,2]', 'b:default=","', 'c']
+    """
+    fields = [""]
+    while text and len(fields) <= count_max and len(fields[-1]) <= FIELD_BYTES_MAX:
+        part = text[0]
+        if fields[-1].endswith((":default=", ".default=")):
+            part, _ = _split_json(text[:FIELD_BYTES_MAX])
+        is_in_zone = ":zone=" in fields[-1] and re.match(r",M[0-9]+\.[0-9]\.", text)
+        if part == "," and not is_in_zone:
+            fields.append("")
+        else:
+            fields[-1] += part
+        text = text[len(part) : (count_max + 1) * FIELD_BYTES_MAX]
+    return [each if len(each) > FIELD_BYTES_MAX else each.strip() for each in fields]
+
+
+def _split(pattern: re.Pattern[str], text: str) -> tuple[str, str]:
+    found = pattern.match(text)
+    assert found is not None, "the patterns also match an empty text"
+    return found[0], text[found.end() :]
+
+
+def _split_json(text: str) -> tuple[str, str]:
+    """The JSON at the start of a text, and the rest. A default is read like a masked record, so it has no U+0000."""
+    problem = 'a default is JSON on one line and without \\u0000, such as 0, false or "new" with its quotes'
+    try:
+        _, end = json.JSONDecoder(parse_int=str).raw_decode(text)
+        default = text[:end].encode()
+    except (ValueError, RecursionError):
+        raise invalid_definition(problem) from None
+    if is_too_deep(default) or not is_strict(default) or re.search(rb"[\t\r\n]|\\u0000", default):
+        raise invalid_definition(problem)
+    return text[:end], text[end:]
+
+
+def invalid_definition(message: str) -> InvalidRequest:
+    return InvalidRequest(Reason.INDEX_DEFINITION_INVALID, message)
