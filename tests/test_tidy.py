@@ -58,6 +58,7 @@ POSITIONAL_CONSTRUCTORS = {
     "api/client/_core/calls.py: Call",
     "api/client/_core/calls.py: MutationCall",
     "api/client/_core/calls.py: ReadCall",
+    "api/client/_core/model_indexes.py: Index",  # a dataclass that takes any number of fields
     "api/client/_core/retry_state.py: MutationRetryState",
     "integrations/langgraph/saver.py: RingholdSaver",
     "integrations/langgraph/store.py: RingholdStore",

@@ -13,6 +13,10 @@ def parse_requested(sent: indexes_pb2.IndexDefinition) -> IndexDefinition:
     return IndexDefinition.parse(sent.name, sent.prefix, sent.fields, sent.unique, sent.rules or LATEST_RULES)
 
 
+def latest_rules_at(feature_level: int) -> int:
+    return LATEST_RULES if feature_level >= LATEST_RULES_LEVEL else FIRST_RULES
+
+
 def new_definition(sent: indexes_pb2.IndexDefinition, feature_level: int) -> IndexDefinition:
     """The definition of an index that is about to be built. Raises InvalidRequest and FEATURE_NOT_ENABLED."""
     wanted = parse_requested(sent)

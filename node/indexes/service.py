@@ -20,7 +20,7 @@ from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
-from .requested import asks_for, new_definition, parse_requested
+from .requested import asks_for, latest_rules_at, new_definition, parse_requested
 from .rights import check_drop, check_may_constrain, check_new_index, check_reads_all, check_room_for_successor, may_see
 from .successors import changed_definition, current_entry, drop_entries, new_successor, successor_entry
 
@@ -193,7 +193,8 @@ class IndexService:
         names = sorted({entry.name for entry in catalog.entries if user is None or may_see(user, entry)})
         entries = filter(None, (current_entry(catalog, name) for name in names))
         return pb2.ListDefinitionsResponse(
-            indexes=[describe_with_successor(entry, catalog, copies, user, silent) for entry in entries]
+            latest_rules=latest_rules_at(self._context.topology_store.topology.feature_level),
+            indexes=[describe_with_successor(entry, catalog, copies, user, silent) for entry in entries],
         )
 
     async def _known_catalogs(self, deadline: float) -> tuple[Catalog, Sequence[GroupCatalog]]:

@@ -3,13 +3,14 @@
 import json
 import math
 from dataclasses import dataclass, make_dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
+from time import time_ns
 from typing import Annotated, Any, Literal
 
 import pytest
 from pydantic import AliasChoices, BaseModel, Field, HttpUrl, PlainSerializer, create_model
 
-from ringhold import AsyncClient, Client, Index, ModelMismatch, Set
+from ringhold import AsyncClient, Between, ChangeRefused, Client, Index, ModelMismatch, Set
 
 PREFIX = "changed/"
 
@@ -74,29 +75,56 @@ def found(records, value):
     ],
     ids=["default", "earlier name", "text", "second field"],
 )
-def test_the_remedy_makes_an_index_find_what_get_shows(client, model, paths, old, shown):
-    """The build warns of the record, and so does each later start, until the migration."""
+def test_an_index_finds_what_get_shows(client, model, paths, old, shown):
+    """The definition of 0.2.0 gets warnings until it is rebuilt. No record is rewritten."""
     records = indexed(client, model, *paths)
     store(client, old=old, unfit=[])
-    for _ in range(2):
-        with pytest.warns(UserWarning, match=r"miss 1 of 2 records.*'changed/old'.*Call migrate\(\)"):
-            records.ensure_indexes()
-    records.ensure_indexes(check_records=False)
+    client.create_index("changed", prefix=PREFIX, fields=paths, rules=1)
+    with pytest.warns(UserWarning, match=r"rebuild_indexes\(\)") as caught:
+        records.ensure_indexes()
+    assert "another definition" in str(caught[0].message)
+    assert "miss 1 of 2 records" in str(caught[1].message)
     assert [(each.key, each.index) for each in records.check()] == [(b"old", "changed"), (b"unfit", None)]
     assert (found(records, shown), len(records.check(limit=1))) == ([], 1)
-    client.delete(PREFIX + "unfit")
-    assert records.migrate().rewritten == 1
+    assert [len(records.rebuild_indexes()) for _ in range(2)] == [1, 0]
     records.ensure_indexes()
-    assert (found(records, shown), records.check(), records.migrate().rewritten) == ([b"old"], [], 0)
+    assert (found(records, shown), stored(client)["old"]) == ([b"old"], old)
+
+
+def test_a_changed_default_warns_and_another_index_is_refused(client):
+    """A collection does not rebuild the index of another prefix."""
+    indexed(client, holding(int, 1), "it").ensure_indexes()
+    changed = indexed(client, holding(int, 2), "it")
+    with pytest.warns(UserWarning, match="default=1.*needs.*default=2"):
+        changed.ensure_indexes()
+    with pytest.raises(ChangeRefused, match="rebuild_indexes"):
+        indexed(client, holding(str), "it").ensure_indexes()
+    with pytest.raises(ChangeRefused, match="index_prefix"):
+        client.collection(changed.model, prefix="elsewhere/").rebuild_indexes()
+
+
+def test_a_time_without_a_zone_has_that_of_the_index(client):
+    """Also in a query, whose bounds may be dates."""
+    model = holding(datetime)
+    model.__indexes__ = (Index("changed", "it", zone="-05:00"),)
+    records = client.collection(model, prefix=PREFIX)
+    late = datetime.fromisoformat("2026-01-31T23:00")
+    records.set("1", model(it=late))
+    records.ensure_indexes()
+    for selection in (late, "2026-02-01T04:00Z", Between(late, late.date(), include_end=True)):
+        assert found(records, selection) == [b"1"]
+    assert found(records, Between("2026-02-01")) == []
 
 
 def test_a_build_examines_all_records(client):
-    """A start without a build reads only the first ones."""
-    records = indexed(client, holding(int, 0), "it")
+    """A start without a build reads only the first ones. No index can have a default that is computed."""
+    records = indexed(client, holding(int, Field(default_factory=time_ns)), "it")
     store(client, **{f"a{number}": {"it": 1} for number in range(200)}, z={})
-    with pytest.warns(UserWarning, match="miss 1 of 201"):
+    with pytest.warns(UserWarning, match=r"miss 1 of 201.*Call migrate\(\)"):
         records.ensure_indexes()
     records.ensure_indexes()
+    assert (records.migrate().rewritten, records.check()) == (1, [])
+    assert found(records, records.get("z").value.it) == [b"z"]
 
 
 def test_no_migration_is_advised_where_it_would_not_help(client):
@@ -112,6 +140,7 @@ def test_no_migration_is_advised_where_it_would_not_help(client):
     [
         (holding(dict[str, Any]), "it.colour", {"colour": "red"}, "red"),
         (holding(Card | Cash), "it.kind", Card(), "card"),
+        (holding(float), "it", 5.972e24, 5.972e24),
         (holding(HttpUrl), "it", "https://example.com", HttpUrl("https://example.com")),
         (holding(timedelta), "it", timedelta(hours=1), timedelta(hours=1)),
         (

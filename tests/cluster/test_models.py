@@ -136,10 +136,14 @@ def orders(request, client):
 
 def test_definitions_follow_from_annotations(orders):
     """They have the stored names, and queries take the names and the values of Python."""
-    user, code = ("user_id", "zip_code") if orders.model is Plain else ("userId", "zipCode")
+    user, code = {
+        Plain: ("user_id:uuid", "zip_code"),
+        Struct: ("userId:uuid", "zipCode"),
+        Checked: ("userId:uuid:was=user_id", "zipCode:was=zip_code"),
+    }[orders.model]
     assert [each.fields for each in orders.ensure_indexes()] == [
-        (f"{user}:uuid", "created:datetime"),
-        ("state", "price:number", f"home.{code}", "days:date"),
+        (user, "created:datetime"),
+        ('state:default="new"', "price:number", f"home.{code}", "days:date"),
     ]
     paid = sample(
         orders.model, created=NOON.replace(year=2027), state=State.PAID, price=Decimal(10), days=[NOON.date()]
@@ -230,8 +234,8 @@ class AliasedHome:
 @pytest.mark.parametrize(
     ("kind", "given", "path", "stored"),
     [
-        (PlainHome, {"zipCode": "0150", "floor": 1}, "home.zip_code", "home.zipCode"),
-        (AliasedHome, {"zipCode": "0150"}, "home.zip_code", "home.zipCode"),
+        (PlainHome, {"zipCode": "0150", "floor": 1}, "home.zip_code", "home.zipCode:was=zip_code"),
+        (AliasedHome, {"zipCode": "0150"}, "home.zip_code", "home.zipCode:was=zip_code"),
         (pydantic.RootModel[str], "0150", "home.root", "home"),
     ],
 )
@@ -245,9 +249,10 @@ def test_an_index_with_the_path_of_0_2_0_gets_a_warning(client, kind, given, pat
     people = client.collection(Person, prefix=f"outdated/{kind.__name__}/")
     client.create_index("outdated", prefix=people.prefix, fields=[path])
     people.set("1", Person(home=given))
-    with pytest.warns(UserWarning, match="0.2.0 has declared it.*drop the index"):
-        assert [each.fields for each in people.ensure_indexes()] == [(path,)]
-    client.drop_index("outdated")
+    with pytest.warns(UserWarning, match="0.2.0 has declared it.*rebuild_indexes"):
+        assert [each.fields for each in people.ensure_indexes(check_records=False)] == [(path,)]
+    assert ["migrate" in each.message for each in people.check()] == [False]
+    people.rebuild_indexes()
     assert [each.fields for each in people.ensure_indexes()] == [(stored,)]
     assert [each.key for each in people.find("outdated", "0150")] == [b"1"]
     client.drop_index("outdated")

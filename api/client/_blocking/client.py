@@ -51,9 +51,11 @@ from .._core.declared_indexes import (
     MAY_BE_BUILDING,
     DeclaredIndex,
     DeclaredIndexState,
+    IndexListing,
     checked_name,
     create_request,
     declared_index_of,
+    listing_of,
     not_built,
     rebuild_request,
     rebuilt_index,
@@ -1000,8 +1002,10 @@ class Client:
 
     def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Returns the declared indexes that the user may query or manage, and those on keys that it may write."""
-        response = self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout))
-        return [declared_index_of(each) for each in response.indexes]
+        return list((self._index_listing(timeout)).indexes.values())
+
+    def _index_listing(self, timeout: Duration | None) -> IndexListing:
+        return listing_of(self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout)))
 
     def _index_after_pause(self, name: str, pauses: Iterator[float], timeout: Duration | None) -> DeclaredIndex | None:
         time.sleep(next(pauses, PAUSE_S_MAX))

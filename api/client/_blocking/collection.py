@@ -24,9 +24,19 @@ from ..._internal.arguments import (
     to_ttl_ms,
     wrong_type,
 )
-from ...errors import ConditionNotMet, Conflict, InvalidRequest, KeyNotFound, Reason, RingholdError, format_key
+from ..._internal.indexes.index_definitions import LATEST_RULES
+from ...errors import (
+    ChangeRefused,
+    ConditionNotMet,
+    Conflict,
+    InvalidRequest,
+    KeyNotFound,
+    Reason,
+    RingholdError,
+    format_key,
+)
 from .._core.conflicts import conflict_pauses
-from .._core.declared_indexes import DeclaredIndex
+from .._core.declared_indexes import DeclaredIndex, IndexListing
 from .._core.hints import warn_program
 from .._core.model_checks import MissedRecords, RecordChecker, RecordProblem
 from .._core.model_indexes import ModelIndex, ModelSelection, indexes_of_model
@@ -107,7 +117,6 @@ class Collection(Generic[Model]):
         self.codec: Codec[Model] = Codec(self._writer.encode, partial(load_model, model))
         self._indexes = indexes_of_model(model, prefix, check_str("index_prefix", index_prefix))
         self._unique_indexes = [each for each in self._indexes.values() if each.definition.unique]
-        self._checker = RecordChecker(model=model, prefix=prefix, indexes=self._indexes)
         self._known_to_exist: set[ModelIndex] = set()
 
     def __repr__(self) -> str:
@@ -118,38 +127,88 @@ class Collection(Generic[Model]):
     ) -> list[DeclaredIndex]:
         """Creates the indexes of the model that do not exist yet. Several processes may call it at the same time.
 
-        Raises ChangeRefused if a name has another definition. With `wait` it returns when all are ready, and raises
-        Conflict if a record can't be indexed. It drops no index.
+        Raises ChangeRefused if a name has another definition, and only warns if that differs in defaults, earlier names
+        or the conversion of numbers. With `wait` it returns when all are ready, and raises Conflict if a record can't
+        be indexed. It drops and rebuilds no index.
 
         With `wait` and `check_records` it warns if an index does not find records by the values that `get` shows. For
         that it reads all records after a build, and otherwise the first 200.
         """
         check_bool("check_records", check_records)
-        existing = {each.name: each for each in self.client.list_indexes(timeout=timeout)}
+        listing = self.client._index_listing(timeout)
+        existing = listing.indexes
         for index in self._indexes.values():
             if found := existing.get(index.definition.name):
-                index.check_definition(found)
+                index.check_definition(found, listing.latest_rules)
         ready = {name for name, each in existing.items() if each.state == "READY"}
         for waits in (False, True) if wait else (False,):  # so the builds run side by side
             for index in self._indexes.values():
                 name = index.definition.name
                 if name not in existing or existing[name].state != "READY":
-                    existing[name] = self.client.create_index(
-                        name,
-                        prefix=self.prefix,
-                        fields=index.stored_fields,
-                        unique=index.definition.unique,
-                        wait=waits,
-                        timeout=timeout,
-                    )
+                    existing[name] = self._create_index(index, listing, wait=waits, timeout=timeout)
         self._known_to_exist.update(self._indexes.values())
         if wait and check_records and self._indexes:
             has_built = any(each.definition.name not in ready for each in self._indexes.values())
-            self._warn_of_missed_records(None if has_built else SAMPLE_RECORDS, timeout)
+            self._warn_of_missed_records(self._checker(existing), None if has_built else SAMPLE_RECORDS, timeout)
         return [existing[index.definition.name] for index in self._indexes.values()]
 
-    def _warn_of_missed_records(self, limit: int | None, timeout: Duration | None) -> None:
-        missed = MissedRecords(self._checker)
+    def _create_index(
+        self, index: ModelIndex, listing: IndexListing, *, wait: bool, timeout: Duration | None
+    ) -> DeclaredIndex:
+        """An index that is listed keeps its definition, which `check_definition` has accepted."""
+        name = index.definition.name
+        found = listing.indexes.get(name)
+        fields = found.fields if found and found.state != "DROPPING" else index.fields_under(listing.latest_rules)
+        try:
+            return self.client.create_index(
+                name, prefix=self.prefix, fields=fields, unique=index.definition.unique, wait=wait, timeout=timeout
+            )
+        except ChangeRefused:
+            # A process with another version of the model may have been first.
+            if found is not None or name not in (listing := self.client._index_listing(timeout)).indexes:
+                raise
+        except Conflict as error:
+            if error.reason == Reason.INDEX_NOT_READY:
+                error.add_note(
+                    "Rewrite such records with migrate() of the collection, and call ensure_indexes() again."
+                )
+            raise
+        index.check_definition(listing.indexes[name], listing.latest_rules)
+        return listing.indexes[name]
+
+    def rebuild_indexes(self, *, wait: bool = True, timeout: Duration | None = None) -> list[DeclaredIndex]:
+        """Rebuilds the existing indexes of the model that have another definition or earlier rules, and returns them.
+
+        Each serves until its successor is complete; see `Client.rebuild_index`. Raises ChangeRefused, before it
+        changes anything, if a name belongs to an index on another prefix.
+        """
+        check_bool("wait", wait)
+        existing = (self.client._index_listing(timeout)).indexes
+        outdated = []
+        for index in self._indexes.values():
+            found = existing.get(index.definition.name)
+            if found is None or index.is_current(found):
+                continue
+            if found.prefix != self.prefix:
+                message = f"index {found.name!r} is on {format_key(found.prefix)}: give the collection an index_prefix"
+                raise ChangeRefused(Reason.CHANGE_REFUSED, message)
+            outdated.append(index)
+        return [
+            self.client.rebuild_index(
+                each.definition.name,
+                fields=each.fields_under(LATEST_RULES),
+                unique=each.definition.unique,
+                wait=wait,
+                timeout=timeout,
+            )
+            for each in outdated
+        ]
+
+    def _checker(self, existing: Mapping[str, DeclaredIndex]) -> RecordChecker:
+        return RecordChecker(model=self.model, prefix=self.prefix, indexes=self._indexes, existing=existing)
+
+    def _warn_of_missed_records(self, checker: RecordChecker, limit: int | None, timeout: Duration | None) -> None:
+        missed = MissedRecords(checker)
         records = self.client.scan(prefix=self.prefix, limit=limit, timeout=timeout)
         with suppress(RingholdError):  # the indexes are ready, also for a user who may not scan
             while (page := records._next_page()) is not None:
@@ -163,9 +222,10 @@ class Collection(Generic[Model]):
         """
         if limit is not None and check_int("limit", limit) < 1:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must be at least 1")
+        checker = self._checker((self.client._index_listing(timeout)).indexes if self._indexes else {})
         problems: list[RecordProblem] = []
         for record in self.client.scan(prefix=self.prefix, timeout=timeout):
-            problems += self._checker.problems(record)
+            problems += checker.problems(record)
             if limit is not None and len(problems) >= limit:
                 break
         return problems[:limit]
@@ -340,7 +400,7 @@ class Collection(Generic[Model]):
 
     def _before_write(self) -> None:
         """Warns, once for each client, if a unique index of the model is missing. Transactions use it."""
-        if unsure := [it.definition for it in self._unique_indexes if it not in self._known_to_exist]:
+        if unsure := [it for it in self._unique_indexes if it not in self._known_to_exist]:
             warn_of_missing_unique(self.client, self.model, unsure)
 
     @overload
@@ -628,11 +688,11 @@ class Collection(Generic[Model]):
         """To the cluster an undeclared name is an index without entries, so a query of it would find nothing."""
         if indexes <= self._known_to_exist:
             return
-        existing = {each.name: each for each in self.client.list_indexes(timeout=timeout)}
+        listing = self.client._index_listing(timeout)
         for index in indexes:
-            if (name := index.definition.name) not in existing:
+            if (name := index.definition.name) not in listing.indexes:
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
-            index.check_definition(existing[name])
+            index.check_definition(listing.indexes[name], listing.latest_rules)
         self._known_to_exist |= indexes
 
 

@@ -4,34 +4,35 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from ..._internal.indexes.index_definitions import IndexDefinition
 from ...errors import RingholdError
 from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from .._core.hints import PROBE_TIMEOUT_S, warn_program
+from .._core.model_indexes import ModelIndex
 
 if TYPE_CHECKING:
     from .client import Client
 
 
-def warn_of_missing_unique(client: "Client", model: type, wanted: Iterable[IndexDefinition]) -> None:
+def warn_of_missing_unique(client: "Client", model: type, wanted: Iterable[ModelIndex]) -> None:
     """Before a write through a model that has these unique indexes."""
-    if not (new := [each for each in wanted if client._suspicions.take("unique index", each)]):
+    if not (new := [each for each in wanted if client._suspicions.take("unique index", each.definition)]):
         return
     try:
         existing = {each.name: each for each in client.list_indexes(timeout=PROBE_TIMEOUT_S)}
     except RingholdError:  # the write may need fewer partitions and rights than the list
         return
-    for definition in new:
-        if problem := why_not_unique(definition, existing.get(definition.name)):
+    for index in new:
+        definition = index.definition
+        if problem := why_not_unique(index, existing.get(definition.name)):
             warn_program(
                 f"{model.__name__} declares the unique index {definition.name!r}, which {problem}, "
                 "so duplicates are stored: call ensure_indexes() before the first write"
             )
 
 
-def why_not_unique(wanted: IndexDefinition, found: DeclaredIndex | None) -> str | None:
+def why_not_unique(wanted: ModelIndex, found: DeclaredIndex | None) -> str | None:
     if found is None or found.state is DeclaredIndexState.DROPPING:
         return "does not exist"
-    if (found.prefix, found.fields, found.unique) != (wanted.prefix, tuple(map(str, wanted.fields)), True):
+    if not wanted.is_served_by(found):
         return "has another definition"
     return "has failed" if found.state is DeclaredIndexState.FAILED else None

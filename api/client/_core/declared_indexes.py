@@ -55,6 +55,19 @@ class DeclaredIndex:
     successor: "DeclaredIndex | None" = None
 
 
+@dataclass(frozen=True, slots=True)
+class IndexListing:
+    """The declared indexes by name, and the version of the rules that a new one gets."""
+
+    indexes: dict[str, DeclaredIndex]
+    latest_rules: int
+
+
+def listing_of(response: indexes_pb2.ListDefinitionsResponse) -> IndexListing:
+    indexes = {each.definition.name: declared_index_of(each) for each in response.indexes}
+    return IndexListing(indexes, response.latest_rules or FIRST_RULES)
+
+
 def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
     definition = message.definition
     states = {indexes_pb2.IndexState.Value(f"INDEX_STATE_{each}"): each for each in DeclaredIndexState}

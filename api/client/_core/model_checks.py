@@ -5,26 +5,30 @@ values of the loaded object are looked up among the entries that the cluster der
 """
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ..._internal.indexes.index_definitions import IndexDefinition
 from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
-from ..._internal.indexes.index_values import encode_index_value
+from ..._internal.indexes.index_values import encode_index_value, large_floats, printed
 from ...errors import InvalidRequest, format_key
 from ..results import Record
+from .declared_indexes import DeclaredIndex
 from .hints import warn_program
-from .model_indexes import ModelIndex, ModelIndexField
-from .model_objects import SEQUENCES, members
-from .model_patches import key_text
+from .model_indexes import REBUILD, ModelIndex, ModelIndexField
+from .model_objects import values_at
 from .model_writes import has_json_form
 from .models import ModelMismatch, load_model, unchecked_json
 
 OUTDATED = (
-    "the record lacks the value that the model shows, as with a default, an earlier name or a number stored as text. "
+    "the record lacks the value that the model shows, as with a default that is computed, or a validator. "
     "Call migrate() of the collection, which stores it"
+)
+INDEXED_OTHERWISE = (
+    "the index does not read the record as the model does, as with a default, an earlier name or a number stored as "
+    f"text. At feature level 3, {REBUILD}"
 )
 WRITTEN_OTHERWISE = (
     "the model does not write the value as it shows it, as with a serializer, an excluded field or a union. "
@@ -47,12 +51,22 @@ class RecordProblem:
 
 
 class RecordChecker:
-    """Checks records under a `prefix` against a `model` and some of its `indexes`."""
+    """Checks records under a `prefix` against a `model` and its `indexes`.
 
-    def __init__(self, *, model: type, prefix: bytes, indexes: Mapping[str, ModelIndex]) -> None:
+    An index has the definition that is `existing` in the cluster, or else that of the model.
+    """
+
+    def __init__(
+        self, *, model: type, prefix: bytes, indexes: Mapping[str, ModelIndex], existing: Mapping[str, DeclaredIndex]
+    ) -> None:
         self._model = model
         self._prefix = prefix
         self._indexes = indexes
+        self._definitions = {name: index.definition for name, index in indexes.items()}
+        for name, index in indexes.items():
+            found = existing.get(index.definition.name)
+            if found is not None and found.prefix == prefix and len(found.fields) == len(index.fields):
+                self._definitions[name] = IndexDefinition.parse(found.name, prefix, found.fields, rules=found.rules)
 
     def problems(self, record: Record) -> list[RecordProblem]:
         """At most one for each index."""
@@ -65,9 +79,8 @@ class RecordChecker:
             return [RecordProblem(key, "", f"{self._model.__name__} raises {error!r} for {format_key(record.key)}")]
         found = []
         for name, index in self._indexes.items():
-            if (field := missed_field(index, value, record.value)) is not None:
-                is_outdated = has_json_form(value) and missed_field(index, value, unchecked_json(value)) is not field
-                cause = OUTDATED if is_outdated else WRITTEN_OTHERWISE
+            if (field := missed_field(index, self._definitions[name], value, record.value)) is not None:
+                cause = cause_of_miss(index, self._definitions[name], field, value, record.value)
                 message = f"index {name!r} does not find {format_key(record.key)} by {field.path!r}: {cause}"
                 found.append(RecordProblem(key, field.path, message, name))
         return found
@@ -98,40 +111,40 @@ class MissedRecords:
             )
 
 
-def missed_field(index: ModelIndex, value: Any, text: bytes) -> ModelIndexField | None:
-    """The first field for which the JSON `text` gives the index no entry with a value that the object has."""
-    fields = list(index.fields.values())
-    wanted = [shown_values(field, value) for field in fields]
-    if not wanted[0]:  # an index has no entries for None
-        return None
-    return next(
-        (field for field, shown in zip(fields, wanted, strict=True) if shown - stored_values(field, text)), None
-    )
+def cause_of_miss(index: ModelIndex, existing: IndexDefinition, field: ModelIndexField, value: Any, text: bytes) -> str:
+    """It tries the remedies: the model's own definition, and what the model writes."""
+    migrated = unchecked_json(value) if has_json_form(value) else text
+    if missed_field(index, index.definition, value, text) is field:
+        return WRITTEN_OTHERWISE if missed_field(index, index.definition, value, migrated) is field else OUTDATED
+    if missed_field(index, existing, value, migrated) is field:
+        return INDEXED_OTHERWISE
+    return f"{INDEXED_OTHERWISE}. Or call migrate(), which rewrites the records"
 
 
-def shown_values(field: ModelIndexField, value: Any) -> set[bytes]:
-    """The encoded values by which a query should find an object."""
-    found = set()
-    for each in values_at(value, field.path.split(".")):
+def missed_field(index: ModelIndex, definition: IndexDefinition, value: Any, text: bytes) -> ModelIndexField | None:
+    """The first field for which the JSON `text` gives a definition no entry with a value that the object has."""
+    for place, field in enumerate(index.fields.values()):
+        shown = shown_values(field, value)
+        if place == 0 and not shown:  # an index has no entries for None
+            return None
+        if any(map(stored_values(definition, place, text).isdisjoint, shown)):
+            return field
+    return None
+
+
+def shown_values(field: ModelIndexField, value: Any) -> list[set[bytes]]:
+    """For each value by which a query should find an object, the encoded values that this query selects."""
+    found = []
+    for each in values_at(value, field.names):
         with suppress(ModelMismatch, InvalidRequest, TypeError):  # a query for it raises this, and so misses nothing
-            found.add(encode_index_value(field.exact_value(each)))
+            exact = field.exact_value(each)
+            found.append({encode_index_value(it) for it in (exact, *map(printed, large_floats([exact])))})
     return found
 
 
-def values_at(value: Any, names: Sequence[str]) -> Iterator[Any]:
-    if isinstance(value, (*SEQUENCES, set, frozenset)):
-        for each in value:
-            yield from values_at(each, names)
-    elif names:
-        for name, each in (members(value) or {}).items():
-            if key_text(name) == names[0]:
-                yield from values_at(each, names[1:])
-    elif value is not None:
-        yield value
-
-
-def stored_values(field: ModelIndexField, text: bytes) -> set[bytes]:
+def stored_values(definition: IndexDefinition, place: int, text: bytes) -> set[bytes]:
+    deriver = deriver_of(replace(definition, prefix=b"", fields=(definition.fields[place],)))
     try:
-        return {value for _, value in deriver_of(IndexDefinition("any", b"", (field.stored,))).entries(b"", text)}
+        return {value for _, value in deriver.entries(b"", text)}
     except NotIndexable:
         return set()

@@ -1,7 +1,8 @@
 """The indexes that a model declares: their definitions, and the selections of queries in them."""
 
+import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
@@ -11,14 +12,15 @@ from uuid import UUID
 import msgspec
 
 from ..._internal.arguments import check_bool, check_str
-from ..._internal.indexes.conversions import Conversion, convert_text
-from ..._internal.indexes.index_definitions import IndexDefinition
-from ..._internal.indexes.index_fields import IndexField, parse_path
+from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
+from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition
+from ..._internal.indexes.index_fields import IndexField, escaped_name, parse_path, parse_zone
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from ..operations import AnyOf, Between, FieldSelection, IndexSelection, StartsWith
 from ..results import Record, Value
 from .declared_indexes import DeclaredIndex, definition_text
 from .hints import warn_program
+from .model_paths import reads_numbers_from_text, with_substitutes
 from .models import (
     ModelField,
     ModelMismatch,
@@ -44,6 +46,8 @@ PYDANTIC_TIMES = {
 }
 """These classes of pydantic are no subclasses of what they stand for."""
 
+REBUILD = "call rebuild_indexes() of the collection, which is `ringhold index rebuild` with the model's fields"
+
 NUMBERS = (int, float, Decimal)
 INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
 
@@ -52,16 +56,19 @@ INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
 class Index:
     """An index in the `__indexes__` of a model: its name, and one to four fields, with dots for nested ones.
 
-    If it is `unique`, no two records of a collection have the same values in these fields.
+    If it is `unique`, no two records of a collection have the same values in these fields. `zone` is that of its
+    datetimes without one, such as "UTC" or "+05:30".
     """
 
     name: str
     fields: tuple[str, ...]
     unique: bool
+    zone: str | None
 
-    def __init__(self, name: str, *fields: str, unique: bool = False) -> None:
+    def __init__(self, name: str, *fields: str, unique: bool = False, zone: str | None = None) -> None:
         check_bool("unique", unique)
         object.__setattr__(self, "unique", unique)
+        object.__setattr__(self, "zone", None if zone is None else parse_zone(check_str("zone", zone)).text)
         object.__setattr__(self, "name", check_str("name", name))
         object.__setattr__(self, "fields", tuple(check_str("a field", each) for each in fields))
 
@@ -75,15 +82,17 @@ class RecordPage(Generic[Value]):
 
 
 class ModelIndexField:
-    """A field of an index, with the `stored` path and conversion that follow from the model. Raises ModelMismatch.
+    """A field of an index, as it follows from the model. Raises ModelMismatch.
 
-    `outdated` is what version 0.2.0 has made of it. If that differs, no record has its path.
+    `written` finds what the model writes. `stored` also finds what the model only reads: defaults, earlier names and
+    numbers as text.
     """
 
-    def __init__(self, model: type, path: str) -> None:
+    def __init__(self, *, model: type, path: str, zone: str | None) -> None:
         self.path = path
         self._label = f"{model.__name__}.{path}"
-        choices = path_choices(model, path)
+        self.names = [each.replace("\\.", ".") for each in re.split(r"(?<!\\)\.", path)]
+        choices = path_choices(model, path, self.names)
         steps = [each[-1] for each in choices]  # the last member of a union determines the definition
         self._kinds = [kind for each in choices[-1] for kind in kinds_of(each)]
         self._within = next((each.owner for each in reversed(steps) if is_pydantic(each.owner)), None)
@@ -94,27 +103,56 @@ class ModelIndexField:
             raise self._error("has several types that an index would convert differently")
         if any(map(may_omit_default, steps)):
             raise self._error("is not stored if it has its default (omit_defaults), so an index would miss it")
-        if any("." in each.stored_name for each in steps):
-            raise self._error("is stored under a name with a dot, which an index takes for a nested field")
         conversion = next(iter(conversions), None)
-        self.outdated = IndexField(parse_path(".".join(map(outdated_name, steps))), conversion)
-        self.stored = IndexField(
-            parse_path(".".join(each.stored_name for each in steps if each.stored_name) or path), conversion
+        self.text_of_0_2 = ".".join(map(outdated_name, steps)) + (f":{conversion}" if conversion else "")
+        self.written = IndexField(
+            parse_path(".".join(escaped_name(each.stored_name) for each in steps if each.stored_name) or path),
+            conversion,
+            parse_zone(zone) if zone and conversion is Conversion.DATETIME else None,
         )
+        self._is_number = bool(self._kinds) and all(map(is_number, self._kinds))
+        if self._is_number and reads_numbers_from_text([field for each in choices for field in each]):
+            conversion = Conversion.NUMBER
+        self.stored = with_substitutes(replace(self.written, conversion=conversion), steps, self._within)
+
+    def is_found_by(self, other: IndexField) -> bool:
+        """Whether a field of an existing index finds what the model writes."""
+        written = self.written
+        converts_alike = other.conversion is written.conversion or (
+            self._is_number and other.conversion is Conversion.NUMBER
+        )
+        if not converts_alike or other.zone != written.zone or len(other.steps) != len(written.steps):
+            return False
+        return all(own.member_names[0] in its.member_names for own, its in zip(written.steps, other.steps, strict=True))
 
     def selection(self, given: ModelValue) -> FieldSelection | None:
         """Checks the types of a selection, and turns its values into index values. Raises ModelMismatch."""
         match given:
             case AnyOf(values):
                 return AnyOf(*map(self.exact_value, values))
+            case Between() if self.written.conversion is Conversion.DATETIME:
+                return self._time_range(given)
             case Between(start, end):
                 return Between(self._index_value(start), self._index_value(end), include_end=given.include_end)
             case StartsWith():
-                if self.stored.conversion or all(each in (*NUMBERS, bool) for each in self._kinds):
+                if self.written.conversion or all(each in (*NUMBERS, bool) for each in self._kinds):
                     raise self._error("is no text, so it has no prefix")
                 return given
         value: FieldSelection | None = self.exact_value(given)
         return value
+
+    def _time_range(self, given: Between) -> Between:
+        """Either bound may be a date. An included end then includes its whole day."""
+        zone = self.written.zone
+        try:
+            first_day = day_of(given.start)
+            last_day = day_of(given.end)
+        except InvalidRequest as error:
+            raise self._error(f"can't be in {given!r}: {error}") from None
+        start = start_of_day(first_day, zone) if first_day else self._index_value(given.start)
+        if last_day is None:
+            return Between(start, self._index_value(given.end), include_end=given.include_end)
+        return Between(start, start_of_day(last_day, zone, days_later=1 if given.include_end else 0))
 
     def exact_value(self, given: Any) -> Any:
         """The index value for a test of equality. For bytes, URLs and the like it is the text that the model writes.
@@ -134,11 +172,13 @@ class ModelIndexField:
     def _index_value(self, value: Any) -> Any:
         if value is None:
             return None
-        if isinstance(value, str) and self.stored.conversion:
+        if isinstance(value, str) and self.written.conversion:
             try:
-                return convert_text(value, self.stored.conversion)
+                return convert_text(value, self.written.conversion, self.written.zone)
             except InvalidRequest as error:
                 raise self._error(f"can't be {value!r}: {error}") from None
+        if self.written.zone and isinstance(value, datetime) and value.utcoffset() is None:
+            return self.written.zone.localized(value)
         plain = value.value if isinstance(value, Enum) else value
         if not any(fits(plain, kind) for kind in self._kinds):
             expected = " or ".join(str(each) if get_origin(each) else each.__name__ for each in self._kinds)
@@ -161,6 +201,10 @@ def outdated_name(field: ModelField) -> str:
 
 def conversion_of(kind: Any) -> Conversion | None:
     return next((it for base, it in CONVERSIONS.items() if isinstance(kind, type) and issubclass(kind, base)), None)
+
+
+def is_number(kind: Any) -> bool:
+    return isinstance(kind, type) and issubclass(kind, int | float) and kind is not bool
 
 
 def may_omit_default(field: ModelField) -> bool:
@@ -189,31 +233,57 @@ class ModelIndex:
     def __init__(self, *, model: type, declared: Index, name: str, prefix: bytes) -> None:
         self._label = f"index {declared.name!r} of {model.__name__}"
         try:
-            self.fields = {path: ModelIndexField(model, path) for path in declared.fields}
+            self.fields = {
+                path: ModelIndexField(model=model, path=path, zone=declared.zone) for path in declared.fields
+            }
         except ModelMismatch as error:
             raise ModelMismatch(f"index {declared.name!r}: {error}", error.field) from None
         fields = tuple(self.fields[path].stored for path in declared.fields)
         self.definition = IndexDefinition(name, prefix, fields, declared.unique)
-        self.stored_fields = tuple(map(str, self.definition.fields))
-        self._outdated_fields = tuple(str(self.fields[path].outdated) for path in declared.fields)
+        if declared.zone and not any(field.zone for field in fields):
+            raise ModelMismatch(f"{self._label} has a zone, but no field of the type datetime")
         self._model = model
 
-    def check_definition(self, found: DeclaredIndex) -> None:
-        """Raises ChangeRefused unless the index in the cluster is this one. Warns if it has the paths of 0.2.0."""
+    def fields_under(self, rules: int) -> tuple[str, ...]:
+        """Under the first rules they are those of version 0.2.0, whose programs may still run, and accept no others."""
+        return tuple(str(each.written if rules == FIRST_RULES else each.stored) for each in self.fields.values())
+
+    def is_served_by(self, found: DeclaredIndex) -> bool:
+        """Whether an existing index finds what the model writes. It may differ in what it makes of older records."""
         wanted = self.definition
+        if (found.prefix, found.unique, len(found.fields)) != (wanted.prefix, wanted.unique, len(wanted.fields)):
+            return False
+        return all(map(ModelIndexField.is_found_by, self.fields.values(), map(IndexField.parse, found.fields)))
+
+    def is_current(self, found: DeclaredIndex) -> bool:
+        return self.is_served_by(found) and (found.fields, found.rules) == (
+            self.fields_under(LATEST_RULES),
+            LATEST_RULES,
+        )
+
+    def check_definition(self, found: DeclaredIndex, latest_rules: int) -> None:
+        """Raises ChangeRefused for another index than this one, and warns of one that may miss records.
+
+        A changed default must not stop a program: during a deployment, the index can fit only one of two models.
+        """
+        wanted = self.definition
+        fields = self.fields_under(max(latest_rules, found.rules))
         is_alike = (found.prefix, found.unique) == (wanted.prefix, wanted.unique)
-        if is_alike and found.fields == self.stored_fields:
+        if is_alike and found.fields == fields:
             return
         has = definition_text(found.fields, found.prefix, unique=found.unique)
-        needs = definition_text(self.stored_fields, wanted.prefix, unique=wanted.unique)
+        needs = definition_text(fields, wanted.prefix, unique=wanted.unique)
         problem = f"index {found.name!r} has another definition: {has}, but {self._model.__name__} needs {needs}"
-        if not is_alike or found.fields != self._outdated_fields:
+        if self.is_served_by(found):
+            effect = "It can be wrong for records that lack a field, or have an earlier name or a number as text"
+        elif is_alike and found.fields == tuple(each.text_of_0_2 for each in self.fields.values()):
+            effect = "Version 0.2.0 has declared it with a path that the records do not have, so it misses them"
+        else:
             remedy = "Rename the index in the model, give the collection an index_prefix, or drop the existing index"
+            if found.prefix == wanted.prefix:
+                remedy += f". To replace it while it serves, {REBUILD}"
             raise ChangeRefused(Reason.CHANGE_REFUSED, f"{problem}. {remedy}")
-        warn_program(
-            f"{problem}. Version 0.2.0 has declared it with a path that the records do not have, so it misses them. "
-            "When no program of that version is left, drop the index and call ensure_indexes() again"
-        )
+        warn_program(f"{problem}. {effect}. When no program of version 0.2.0 or with another model is left, {REBUILD}")
 
     def selection(self, given: ModelSelection) -> IndexSelection:
         """What the client takes for a selection. Raises ModelMismatch."""

@@ -6,10 +6,11 @@ So the JSON of an object can be checked against something that has not passed a 
 import copy
 import json
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
+from enum import Enum
 from typing import Any, TypeAlias
 
 import msgspec
@@ -64,6 +65,23 @@ def members(value: Any) -> dict[Any, Any] | None:
     if isinstance(value, Mapping):
         return dict(value)
     return dict(enumerate(value)) if isinstance(value, SEQUENCES) else None
+
+
+def values_at(value: Any, names: Sequence[str]) -> Iterator[Any]:
+    """The values at the end of a path, without None. An array stands for its elements."""
+    if isinstance(value, (*SEQUENCES, set, frozenset)):
+        for each in value:
+            yield from values_at(each, names)
+    elif names:
+        for name, each in (members(value) or {}).items():
+            if key_text(name) == names[0]:
+                yield from values_at(each, names[1:])
+    elif value is not None and value is not msgspec.UNSET:
+        yield value
+
+
+def key_text(key: object) -> str:
+    return str(key.value if isinstance(key, Enum) else key)
 
 
 def fields_of(value: Any) -> dict[str, Any]:

@@ -8,13 +8,12 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
-from enum import Enum
 from typing import Any, TypeAlias
 
 import msgspec
 
 from ..._internal.arguments import check_str, wrong_type
-from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, members
+from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, key_text, members
 from .model_records import LoadedRecord, parsed, set_field
 from .model_writes import ModelWriter, has_json_form
 from .models import (
@@ -187,10 +186,6 @@ class ModelPatch:
 def exact(number: Amount) -> Decimal:
     """A float stands for the digits that it is written with."""
     return Decimal(float.__repr__(number)) if isinstance(number, float) else Decimal(number)
-
-
-def key_text(key: object) -> str:
-    return str(key.value if isinstance(key, Enum) else key)
 
 
 def is_converted(value: Any, place: Path, present: object) -> bool:

@@ -8,7 +8,7 @@ model that needs it, and then the program has already loaded it.
 import dataclasses
 import re
 from codecs import BOM_UTF8
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from types import NoneType, UnionType
@@ -220,13 +220,13 @@ def has_serializer(field: ModelField) -> bool:
     )
 
 
-def path_choices(model: type, path: str) -> list[list[ModelField]]:
+def path_choices(model: type, path: str, names: Sequence[str] = ()) -> list[list[ModelField]]:
     """The fields for each name of a dotted path: several if members of a union share the name.
 
-    The path may pass through arrays and dictionaries. Raises ModelMismatch.
+    The path may pass through arrays and dictionaries. Give its `names` if it has escapes. Raises ModelMismatch.
     """
     steps: list[list[ModelField]] = []
-    names = path.split(".")
+    names = names or path.split(".")
     within = None
     for depth, name in enumerate(names):
         kinds = [kind for each in steps[-1] for kind in element_types(each.annotation)] if steps else [model]

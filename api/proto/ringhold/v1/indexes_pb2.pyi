@@ -82,10 +82,12 @@ class ListDefinitionsRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class ListDefinitionsResponse(_message.Message):
-    __slots__ = ("indexes",)
+    __slots__ = ("indexes", "latest_rules")
     INDEXES_FIELD_NUMBER: _ClassVar[int]
+    LATEST_RULES_FIELD_NUMBER: _ClassVar[int]
     indexes: _containers.RepeatedCompositeFieldContainer[DeclaredIndex]
-    def __init__(self, indexes: _Optional[_Iterable[_Union[DeclaredIndex, _Mapping]]] = ...) -> None: ...
+    latest_rules: int
+    def __init__(self, indexes: _Optional[_Iterable[_Union[DeclaredIndex, _Mapping]]] = ..., latest_rules: _Optional[int] = ...) -> None: ...
 
 class DropIndexRequest(_message.Message):
     __slots__ = ("name",)

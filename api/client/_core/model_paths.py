@@ -1,0 +1,140 @@
+"""Tells an index where a model reads a field, and what it shows for a record that lacks it.
+
+Only what is known to be the same for all records and processes is declared. model_checks.py finds the records that an
+index misses for any other reason.
+"""
+
+import dataclasses
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from types import FunctionType
+from typing import Any
+
+import msgspec
+
+from ..._internal.indexes.index_definitions import IndexDefinition
+from ..._internal.indexes.index_derivation import check_defaults
+from ..._internal.indexes.index_fields import IndexField, PathStep, escaped_name
+from ...errors import InvalidRequest
+from .model_objects import values_at
+from .models import NO_DEFAULT, ModelField, annotation_parts, element_types, has_serializer, is_model, is_pydantic
+from .plain_models import json_form
+
+CONSTANT_FACTORIES = (str, int, float, bool)
+
+
+def with_substitutes(plain: IndexField, steps: Sequence[ModelField], within: Any) -> IndexField:
+    """`plain` with the earlier names and the defaults of `steps`, as far as a definition can hold them.
+
+    `within` is the innermost pydantic model on the path, or None.
+    """
+    declared: list[PathStep] = []
+    for depth, field in reversed(list(enumerate(steps))):
+        if not field.stored_name:
+            continue
+        # The index can't tell which member of a union an object is, and each has names and defaults of its own.
+        is_certain = all(len(element_types(each.annotation)) == 1 for each in steps[:depth])
+        name, *earlier = map(escaped_name, names_read(field) if is_certain else [field.stored_name])
+        default = default_json(steps[depth:], within) if is_certain else None
+        has_inner_default = any(each.default is not None for each in declared)
+        if default is None and has_inner_default and not (field.is_required or is_built_from_defaults(field)):
+            default = "null"
+        declared.insert(0, PathStep(name, tuple(earlier), default))
+    for candidate in (declared, [replace(each, default=None) for each in declared]):
+        with suppress(InvalidRequest):  # such as a default that is too long, or not of the type of its field
+            checked = IndexField.parse(str(replace(plain, steps=tuple(candidate))))
+            check_defaults(IndexDefinition("any", b"", (checked,)))
+            return checked
+    return plain
+
+
+def names_read(field: ModelField) -> list[str]:
+    """In the order in which the model tries them, which decides for a record that has several."""
+    aliases = [path[0] for path in alias_paths(field) if len(path) == 1]
+    return list(dict.fromkeys([*(each for each in aliases if each in field.names), *field.names]))
+
+
+def alias_paths(field: ModelField) -> list[list[Any]]:
+    alias = getattr(declaration_of(field), "validation_alias", None)
+    return [] if alias is None else [getattr(each, "path", [each]) for each in getattr(alias, "choices", [alias])]
+
+
+def declaration_of(field: ModelField) -> Any:
+    """What the library of the model knows of a field. None for a key of a dictionary."""
+    if field.default is NO_DEFAULT:
+        return None
+    if field.name in getattr(field.owner, "__pydantic_fields__", ()):
+        return field.owner.__pydantic_fields__[field.name]
+    list_fields: Any = msgspec.structs.fields if issubclass(field.owner, msgspec.Struct) else dataclasses.fields
+    return next(each for each in list_fields(field.owner) if each.name == field.name)
+
+
+def is_built_from_defaults(field: ModelField) -> bool:
+    """Whether a missing object is the same as an empty one."""
+    factory = getattr(declaration_of(field), "default_factory", None)
+    return is_model(factory) and [factory] == element_types(field.annotation)
+
+
+def constant_default(field: ModelField) -> object:
+    """None unless every record that lacks the names of the field loads with the same value."""
+    declaration = declaration_of(field)
+    is_read_elsewhere = any(len(path) > 1 for path in alias_paths(field))
+    if declaration is None or field.is_required or is_read_elsewhere:
+        return None
+    factory = declaration.default_factory
+    if not callable(factory):
+        return field.default
+    return factory() if factory in CONSTANT_FACTORIES or returns_literal(factory) else None
+
+
+def returns_literal(function: object) -> bool:
+    """A function that names nothing outside of itself can't read a clock or draw an id.
+
+    >>> returns_literal(lambda: ["new"]), returns_literal(lambda: id(0))
+    (True, False)
+    """
+    if not isinstance(function, FunctionType):
+        return False
+    code = function.__code__
+    has_inner_code = any(isinstance(each, type(code)) for each in code.co_consts)
+    return not (code.co_names or code.co_freevars or code.co_varnames or has_inner_code)
+
+
+def default_json(steps: Sequence[ModelField], within: Any) -> str | None:
+    """The default of the first step, cut to the rest of the path, because others can read a definition."""
+    first, *inner = steps
+    default = constant_default(first)
+    names = [each.name for each in inner]
+    values = list(values_at(default, names))
+    if not values or any(map(has_serializer, steps)) or any(hasattr(each, "get_secret_value") for each in values):
+        return None
+    if any(len(list(values_at(default, names[:depth]))) > 1 for depth in range(len(names))):
+        return None  # once they are cut apart, the fields of several objects would not stay together
+    try:
+        # The order of a set differs between processes.
+        texts = sorted({json.dumps(json_form(each, within), ensure_ascii=False) for each in values})
+    except (TypeError, ValueError):
+        return None
+    text = texts[0] if len(texts) == 1 else f"[{','.join(texts)}]"
+    for name in reversed([each.stored_name for each in inner if each.stored_name]):
+        text = f"{{{json.dumps(name, ensure_ascii=False)}:{text}}}"
+    return text
+
+
+def reads_numbers_from_text(steps: Sequence[ModelField]) -> bool:
+    """Whether pydantic gets the stored value as it is. Code of the program may accept what a conversion refuses."""
+    return any(is_pydantic(each.owner) for each in steps) and not any(
+        has_serializer(each) or has_early_validator(each) for each in steps
+    )
+
+
+def has_early_validator(field: ModelField) -> bool:
+    hooks = getattr(field.owner, "__pydantic_decorators__", None)
+    for kind in ("field_validators", "model_validators", "validators", "root_validators"):
+        for each in getattr(hooks, kind, {}).values():
+            if each.info.mode != "after" and {field.name, "*"} & set(getattr(each.info, "fields", "*")):
+                return True
+    early = ("BeforeValidator", "WrapValidator", "PlainValidator")
+    return any(type(each).__name__ in early for each in annotation_parts(field.annotation))
