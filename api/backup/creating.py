@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from .._internal.access_rules import AccessRules
 from .._internal.indexes.index_definitions import FIRST_RULES
+from .._internal.restore_positions import POSITION_PREFIX, position_in
 from .._internal.wire.access import operation_of
 from ..client import Client
 from ..errors import Reason, RingholdError
@@ -47,6 +48,7 @@ from .errors import (
     BackupStopped,
     DestinationFailed,
     DestinationTaken,
+    RestoreUnfinished,
     WrongBackupKey,
 )
 from .instants import LEASE_S, LeasedInstant, begin_instant, records_in_page
@@ -60,6 +62,7 @@ writes it, and two processes that resume one backup write the same chunks."""
 SAVE_INTERVAL_S = 2.0
 ID_TIME = "%Y%m%d-%H%M%S-%f"
 HOW_TO_RESUME = f"the backup is unfinished: add --resume within {LEASE_S / 60:.0f} minutes to continue it"
+HOW_TO_FINISH = "let it end, resume it, or delete that record; or add --during-restore to back up what is there"
 HOW_TO_TAKE_OVER = (
     "if this cluster replaces that one, restore it first, and then add --new-cluster once; otherwise use another place"
 )
@@ -70,7 +73,8 @@ class BackupOptions:
     """With `incremental`, a backup has only the changes since the newest one, unless that has a chain of `chain_max`.
 
     `resume` continues the newest backup if it is unfinished. `bytes_per_s_max` limits what is read from the nodes.
-    `new_cluster` allows a destination whose newest backup is of another cluster.
+    `new_cluster` allows a destination whose newest backup is of another cluster. `during_restore` allows a cluster in
+    which a restore is unfinished.
     """
 
     incremental: bool = False
@@ -78,6 +82,7 @@ class BackupOptions:
     resume: bool = False
     bytes_per_s_max: int | None = None
     new_cluster: bool = False
+    during_restore: bool = False
 
 
 class SegmentPosition(msgspec.Struct, frozen=True, array_like=True):
@@ -188,7 +193,12 @@ def begin_backup(
     backup_id = next_id([each.id for each in destination.backups()])
     cluster_id = client.admin.topology().cluster_id
     begun = begin_instant(client)
+    begun_ms = now_ms()
     try:
+        for problem in unfinished_restores(client, begun):
+            if not options.during_restore:
+                raise RestoreUnfinished(f"{problem}; {HOW_TO_FINISH}")
+            note(f"warning: {problem}")
         origin = continued_origin(destination, cluster_id, begun.partitions)
         if origin is None:
             if not options.new_cluster:
@@ -200,16 +210,36 @@ def begin_backup(
             note(f"making a full backup: {parent.manifest.id} has another number of partitions")
             parent = None
         parent_id = None if parent is None else parent.manifest.id
-        manifest = BackupManifest(backup_id, parent_id, now_ms(), encrypted=destination.key is not None, origin=origin)
+        manifest = BackupManifest(backup_id, parent_id, begun_ms, encrypted=destination.key is not None, origin=origin)
         estimate, positions = sum(each.keys for each in begun.partitions), [SegmentPosition()] * len(begun.partitions)
         saved = SavedBackup(begun.instant, estimate, first_inventory(manifest, begun), positions)
         files = destination.backup(backup_id)
         files.write_document(BEGUN, manifest)
         files.write_document(PROGRESS, saved)
-    except (BackupError, KeyboardInterrupt):
+    except (BackupError, RingholdError, KeyboardInterrupt):
         LeasedInstant(client, begun.instant).end()
         raise
     return saved
+
+
+def unfinished_restores(client: Client, begun: BeginInstantResponse) -> list[str]:
+    """A message for each restore because of which the instant may lack records. Missing copies do not count."""
+    instant = LeasedInstant(client, begun.instant)
+    problems = []
+
+    def look_in(partition: int) -> None:
+        for page in instant.pages(partition, b"", POSITION_PREFIX):
+            for record in records_in_page(page):
+                position = position_in(record.key, record.value)
+                if position is not None and not position.to_prefix:
+                    problems.append(
+                        f"the cluster may lack records: the restore of {position.describe()} is unfinished, as the "
+                        f"record {record.key.decode()} says"
+                    )
+
+    with_records = [number for number, each in enumerate(begun.partitions) if each.keys]
+    SegmentWorkers(None).run(look_in, with_records, lambda: None)
+    return sorted(problems)
 
 
 def choose_parent(

@@ -62,10 +62,10 @@ class LeasedInstant:
                 self._backups.keep(self._token, LEASE_S)
                 self._renew_at = time.monotonic() + RENEWAL_S
 
-    def pages(self, partition: int, after: bytes) -> Iterator[ReadInstantResponse]:
+    def pages(self, partition: int, after: bytes, prefix: bytes = b"") -> Iterator[ReadInstantResponse]:
         """The records of a partition with keys above `after`. A page may be empty."""
         while True:
-            page = self._backups.read(self._token, partition, after)
+            page = self._backups.read(self._token, partition, after, prefix)
             yield page
             if not (after := page.next_after):
                 return

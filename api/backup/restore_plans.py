@@ -304,7 +304,8 @@ class RestorePlanner:
 
     def _noting_positions(self, records: Iterator[ArchivedRecord]) -> Iterator[ArchivedRecord]:
         for record in records:
-            if other := position_in(record.key, record.value):
+            other = position_in(record.key, record.value)
+            if other is not None and not other.to_prefix:
                 during = f"it was made during the restore of {other.describe()}"
                 self._warn_once("position", f"this backup may lack records: {during}")
             yield record

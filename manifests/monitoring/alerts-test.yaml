@@ -222,6 +222,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdBackupOverdue"}', value: 1}
 
+  - name: a restore does not end
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_unfinished_restores{job="db", instance="a"}', values: 1x62}
+    promql_expr_test:
+      - {eval_time: 59m, expr: *firing}
+      - eval_time: 61m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdRestoreUnfinished"}', value: 1}
+
   - name: parts of transactions are overdue, in one cluster only for a moment
     interval: 5s
     input_series:

@@ -166,6 +166,14 @@ groups:
           summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
           runbook: docs/operate/alerts.md#ringholdbackupoverdue
 
+      - alert: RingholdRestoreUnfinished
+        expr: sum by (namespace, job) (ringhold_unfinished_restores) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "A restore of {{ $labels.job }} has been unfinished for an hour."
+          runbook: docs/operate/alerts.md#ringholdrestoreunfinished
+
       - alert: RingholdScrubOverdue
         expr: ringhold_scrub_age_seconds > 7 * 24 * 3600
         labels: {severity: info}

@@ -123,6 +123,8 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from transaction_problems(report)
     yield from duplicate_problems(report)
     yield from failed_index_problems(report)
+    yield from restore_problems(report)
+    yield from instant_problems(report)
     if SYSTEM_GROUP not in report.led:
         yield DEGRADED, "NO_SYSTEM_LEADER", "the system group has no leader: the cluster can't be changed"
 
@@ -234,6 +236,24 @@ def failed_index_problems(report: ClusterReport) -> Iterator[Problem]:
         stay = counted(names, "index stays as it was", "indexes stay as they were")
         shown = listed([format_key(name.encode()) for name in names])
         yield HEALTHY, "INDEX_REBUILD_FAILED", f"{stay}, because a rebuild has failed: {shown}"
+
+
+def restore_problems(report: ClusterReport) -> Iterator[Problem]:
+    restores = [restore for each in report.descriptions.values() for restore in each.unfinished_restores]
+    if restores:
+        shown = sorted({each.description for each in restores})
+        health = HEALTHY if all(each.makes_copies for each in restores) else DEGRADED
+        are = counted(shown, "restore is", "restores are")
+        yield health, "RESTORE_UNFINISHED", f"{are} running or interrupted, so records may be missing: {listed(shown)}"
+
+
+def instant_problems(report: ClusterReport) -> Iterator[Problem]:
+    """The cluster stays healthy, because an instant only takes space, and ends by itself."""
+    instants = [instant for each in report.descriptions.values() for instant in each.abandoned_instants]
+    if instants:
+        have = counted(list({each.id for each in instants}), "backup or export has", "backups or exports have")
+        left_s = max(each.lease_left_ms for each in instants) // 1000 + 1
+        yield HEALTHY, "INSTANT_ABANDONED", f"{have} abandoned an instant, which takes space for up to {left_s} s more"
 
 
 def missing_nodes(topology: Topology) -> Iterator[Problem]:

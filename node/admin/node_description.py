@@ -10,6 +10,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, 
 from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..backups.last_backup import last_backup
+from ..backups.unfinished import find_unfinished_restores
 from ..context import NodeSettings
 from ..own_records.topology_store import TopologyStore
 from ..peers.transport import Transport
@@ -98,6 +99,8 @@ def describe_node(
         last_backup_index=backup_index,
         failed_indexes=sorted({each.name for each in failed if not each.is_successor}),
         failed_rebuilds=sorted({each.name for each in failed if each.is_successor}),
+        unfinished_restores=find_unfinished_restores(led, replication.replica_set.engine),
+        abandoned_instants=replication.instant_sweeper.abandoned(set(led)),
         transactions=count_transactions(replication, led, settings.timeout_factor),
     )
 

@@ -1,11 +1,13 @@
 """Leaders propose the commands that end the instants whose lease is over, and delete their preserved rows."""
 
 import asyncio
+from collections.abc import Container
 from contextlib import suppress
 from functools import partial
 from math import inf
 
 from ...api.errors import Overloaded, Unavailable
+from ...api.proto.ringhold.internal.v1.peer_pb2 import AbandonedInstant
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 from ..raft.support import Support
 from ..statemachine.backup_commands import encode_backup_command
@@ -21,6 +23,9 @@ IDLE_INTERVAL_S = 0.5
 SWEEPS_MAX = 2
 """In progress on one node. Raising it frees space sooner, and delays the commands of clients."""
 
+ABANDONED_AFTER_S = 90.0
+"""Ringhold's clients renew a lease every 30 s."""
+
 
 class InstantSweeper:
     """The instants in all groups of a node."""
@@ -31,6 +36,15 @@ class InstantSweeper:
         self._support = support
         self._due_at = -inf
         self._sweeping: set[int] = set()
+        self._lease_seen_at: dict[tuple[int, bytes, int], float] = {}
+        """When this node first saw each (group, instant, end of its lease). The state has no time of the renewal."""
+        self._abandoned: list[tuple[int, bytes, int]] = []
+        """(group, instant, milliseconds left of its lease), as of the last tick."""
+
+    def abandoned(self, groups: Container[int]) -> list[AbandonedInstant]:
+        """The instants of these groups whose readers seem to be gone."""
+        left_ms = {instant: left for group, instant, left in self._abandoned if group in groups}
+        return [AbandonedInstant(id=instant, lease_left_ms=left) for instant, left in left_ms.items()]
 
     def tick(self, now: float) -> None:
         """Propose sweeps for the first groups that need one."""
@@ -38,11 +52,19 @@ class InstantSweeper:
             return
         self._due_at = now + IDLE_INTERVAL_S
         is_disk_full = self._support.is_disk_full or bool(self._support.full_disks)
+        seen_before = self._lease_seen_at
+        self._lease_seen_at = {}
+        self._abandoned = []
         for group, machine in self._replica_set.state_machines.items():
             if not machine.state.instants or not isinstance(machine, RecordStateMachine):
                 continue
             replica = self._replica_set.replicas[group]
             log_time_ms = replica.log_time_ms(now)
+            for instant in machine.state.instants:
+                lease = (group, instant.id, instant.until_ms)
+                self._lease_seen_at[lease] = seen_before.get(lease, now)
+                if not instant.has_ended and now - self._lease_seen_at[lease] >= ABANDONED_AFTER_S:
+                    self._abandoned.append((group, instant.id, max(0, instant.until_ms - log_time_ms)))
             if replica.is_leader and machine.instants.needs_sweep(log_time_ms, is_disk_full=is_disk_full):
                 self._due_at = now
                 if len(self._sweeping) < SWEEPS_MAX and group not in self._sweeping:

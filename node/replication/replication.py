@@ -187,6 +187,7 @@ class Replication:
             write_loop=write_loop,
             limits=ProposalLimits(config.value_bytes_max, config.preparing_work_max, config.pending_bytes_max),
         )
+        self.instant_sweeper = InstantSweeper(replica_set=replica_set, proposals=self.proposals, support=support)
         heartbeats = Heartbeats(support, self._replicas.values)
         self.inbox = RaftInbox(
             clock=clock, support=support, replica_set=replica_set, heartbeats=heartbeats, write_loop=write_loop
@@ -242,7 +243,6 @@ class Replication:
     async def run_ticks(self) -> None:
         """Tick the timers of all replicas, check for a stuck sync, and start leadership transfers, until cancelled."""
         look_at_logs_at = -inf
-        sweeper = InstantSweeper(replica_set=self.replica_set, proposals=self.proposals, support=self._support)
         while True:
             due_at = self._clock.now() + TICK_INTERVAL_S
             await self._clock.sleep(TICK_INTERVAL_S)
@@ -269,7 +269,7 @@ class Replication:
             self.write_loop.measure_backlog()
             self.write_loop.schedule_deferred()
             self._expiry.tick(now, self.admission.pending_commands)
-            sweeper.tick(now)
+            self.instant_sweeper.tick(now)
             self._tick_transactions(now)
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
                 self.write_loop.carry_out(replica, ready)

@@ -32,7 +32,7 @@ CREATE_STEPS = {
     "instant": Step(BackupCalls, "begin"),
     "begun": Step(BackupFiles, "write", suffix="begun"),
     "progress": Step(BackupFiles, "write", suffix="progress"),
-    "page": Step(BackupCalls, "read"),
+    "page": Step(BackupCalls, "read", 9),  # the first page of each of the 8 partitions looks for unfinished restores
     "chunk": Step(BackupFiles, "write", 15, ".chunk"),
     "inventory": Step(BackupFiles, "write", suffix="inventory"),
     "manifest": Step(BackupFiles, "write", suffix="manifest"),

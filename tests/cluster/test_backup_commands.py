@@ -296,7 +296,7 @@ def test_an_interrupted_restore_is_resumed(client, tmp_path, monkeypatch):
     batches = interrupt_after(monkeypatch, restoring.BackupRestorer, "_write_batch", 4)
     with pytest.raises(backup.BackupInterrupted, match="--resume"):
         backup.run_restore(client, backup.plan_restore(client, destination, backup.RestoreOptions(overwrite=True)))
-    backup.create_backup(client, destination)
+    backup.create_backup(client, destination, backup.BackupOptions(during_restore=True))
     with pytest.raises(backup.RestoreRefused, match="unfinished"):
         backup.plan_restore(client, destination)
     counts = backup.run_restore(client, backup.plan_restore(client, destination, backup.RestoreOptions(resume=True)))

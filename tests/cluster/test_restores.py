@@ -3,6 +3,7 @@
 import json
 from contextlib import suppress
 from itertools import count
+from urllib.request import Request, urlopen
 
 import msgspec
 import pytest
@@ -26,7 +27,8 @@ RECORDS = {b"r/%02d" % number: b'{"n": %d}' % number for number in range(40)}
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     """Its own, because the tests restore all keys, and change the health."""
-    with running_nodes(node_processes(tmp_path_factory.mktemp("restores"), 1, ["--partitions", "4"])) as (node,):
+    flags = ["--partitions", "4", "--replication-factor", "1"]
+    with running_nodes(node_processes(tmp_path_factory.mktemp("restores"), 1, flags)) as (node,):
         yield node
 
 
@@ -110,6 +112,28 @@ def test_a_resumed_restore_brings_back_what_was_deleted_behind_its_position(clie
     assert restore("--prefix", "r/", "--resume")["records"] == 40
     assert values(client) == RECORDS
     assert [each.version > version for each in client.scan()] == [True] * 15 + [False] * 25
+
+
+def test_a_half_restored_cluster_does_not_pass_for_a_whole_one(node, client, destination, restore, run, before_batch):
+    def page(path):
+        with urlopen(Request(f"http://{node.http}{path}", headers={"Accept": "text/html"})) as answer:
+            return answer.read().decode()
+
+    whole = backup.create_backup(client, destination)
+    before_batch(3, interrupt)
+    restore("--prefix", "r/", "--overwrite", code=130)
+    health = run("health")
+    assert (health.code, f"{whole.id} with --prefix 'r/'".encode() in health.out) == (1, True)
+    assert b"--resume" in run("doctor", "cluster").out
+    assert "\nringhold_unfinished_restores 1" in page("/metrics")
+    assert "but a restore is unfinished" in page("/")
+    for _ in range(5):  # more often than the cluster has room for instants
+        with pytest.raises(backup.RestoreUnfinished):
+            backup.create_backup(client, destination)
+    assert len(destination.backups()) == 1
+    assert run("backup", "create", str(destination), "--during-restore", "--timeout", "60").code == 0
+    restore("--overwrite", says="this backup may lack records")
+    assert client.admin.status().problems == ()
 
 
 def test_the_position_of_the_earlier_release_is_resumed(client, destination, restore):
@@ -289,6 +313,8 @@ def test_copies_change_no_original_and_no_query(client, destination, restore, be
     restore(*flags, code=1, says="has records under this prefix")
     before_batch(3, interrupt)
     restore(*flags, "--overwrite", code=130, says=says)
+    assert client.admin.status().health == "HEALTHY"
+    backup.create_backup(client, destination)
     restore("--prefix", "r/1", "--to-prefix", to_prefix, "--resume", code=1, says="unfinished")
     assert restore(*flags, "--resume")["records"] == 41
     assert values(client, to_prefix) == {to_prefix.encode() + each.key[2:]: each.value for each in originals}

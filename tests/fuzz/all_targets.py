@@ -34,6 +34,7 @@ from fuzz.targets import (
     recovery_documents,
     relations,
     rest_requests,
+    restore_positions,
     snapshot_chunks,
     stored_records,
     topologies,
@@ -51,6 +52,7 @@ Check: TypeAlias = Callable[[bytes], None]
 TARGETS: Mapping[str, Check] = {
     "activity_reports": activity_reports.check,
     "backup_files": backup_files.check,
+    "restore_positions": restore_positions.check,
     "backup_calls": backup_calls.check,
     "backup_commands": backup_commands.check,
     "client_requests": client_requests.check,

@@ -34,6 +34,7 @@ from .backup_workload import (
     BackupCheck,
     ChainWriter,
     Churner,
+    PositionKeeper,
     Restorer,
     check_chain,
 )
@@ -525,6 +526,8 @@ class Backups(Activity):
             self.clients.append(
                 DocumentRestorer("restorer", simulator, cluster.ledgers.documents, self.archivist.backups)
             )
+            simulator.history.other_keys.add(PositionKeeper.KEY)
+            self.clients.append(PositionKeeper("position", simulator))
         else:
             self.clients.append(Archivist("archivist1", simulator, cluster.backup_checks))
 

@@ -6,9 +6,11 @@ from typing import Any, NamedTuple, TypeAlias
 
 from google.protobuf.message import Message
 
+from ringhold.api._internal.restore_positions import RestorePosition, position_key
 from ringhold.api.client.operations import Delete, Set, Touch
 from ringhold.api.errors import ConditionNotMet, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import StatusRequest
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import CreateIndexRequest
 
 from .backup_ledger import INDEXED, BackupLedger, backed_up_in
@@ -166,6 +168,39 @@ class Archivist(SteppingClient):
                     self._history.add_violation(f"an instant was lost within its lease: {error}")
                 if not is_leased or not isinstance(error, REFUSALS):
                     raise
+
+
+class PositionKeeper(SteppingClient):
+    """Saves and removes the position of a restore. A status with all nodes and leaders shows which it did last."""
+
+    KEY = position_key(b"")
+    _saved = 0
+
+    async def step(self) -> None:
+        self._saved += 1
+        backup_id = f"{self._saved:028}"
+        position = RestorePosition(backup_id, []).encode()
+        try:  # on conditions, so that no attempt of an earlier step changes the record
+            version = await self._mutate_key(Set(self.KEY, position, if_absent=True), Reason.CONDITION_NOT_MET)
+        except ConditionNotMet as error:
+            version = error.current_version
+        else:
+            await self._check_status(backup_id, is_unfinished=True)
+        await self._mutate_key(Delete(self.KEY, if_version=version), Reason.CONDITION_NOT_MET)
+        await self._check_status(backup_id, is_unfinished=False)
+        await asyncio.sleep(1)
+
+    async def _check_status(self, backup_id: str, *, is_unfinished: bool) -> None:
+        """A status is not linearizable: a leader may not know yet that it is replaced. So it may be wrong briefly."""
+        for _ in range(3):
+            problems = {each.reason: each.message for each in (await self._ask(StatusRequest())).problems}
+            if problems.keys() & {"NO_LEADER", "NO_HEALTHY_REPLICA", "NODE_DOWN"}:
+                return
+            if (backup_id in problems.get("RESTORE_UNFINISHED", "")) == is_unfinished:
+                self._trace.count("status of a restore checked")
+                return
+            await asyncio.sleep(1)
+        self._history.add_violation(f"restore {backup_id} has {is_unfinished=}, and the status says {problems}")
 
 
 class Restorer(BackupClient):

@@ -210,6 +210,7 @@ class ClientService:
             "TakeTurn": (turns_pb2.TakeTurnRequest, gateway.turns.take),
             "EndTurn": (turns_pb2.EndTurnRequest, gateway.turns.end),
             "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
+            "Status": (cluster_pb2.StatusRequest, lambda _, deadline: overview.status(deadline)),
             "Topology": (cluster_pb2.TopologyRequest, lambda _, deadline: overview.topology(deadline)),
         }
 

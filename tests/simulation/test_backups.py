@@ -19,6 +19,7 @@ from ringhold.api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.node.backups.leader import BackupLeader
 from ringhold.node.backups.pages import InstantPages
+from ringhold.node.replication import instant_sweeper
 from ringhold.node.statemachine import instants
 from ringhold.node.storage.keyspace import Kind
 
@@ -274,3 +275,23 @@ async def test_backups_and_their_right_need_feature_level_2():
     for call in (begin(node), restore(node, []), restore(node, [], [1]), access.change_access(change, soon(node))):
         with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
             await call
+
+
+@virtual_time
+async def test_an_instant_counts_as_abandoned_while_nobody_renews_it(monkeypatch):
+    """Once, although three nodes lead its partitions."""
+    monkeypatch.setattr(instant_sweeper, "ABANDONED_AFTER_S", 2)
+    async with cluster(3) as made:
+        node = made.node(0)
+
+        async def problems_after(seconds):
+            await pass_time(seconds)
+            status = await node.administration.status.status(soon(node))
+            return [(each.reason, each.message[:8]) for each in status.problems]
+
+        begun = await begin(node)
+        assert await problems_after(1) == []
+        assert await problems_after(2.5) == [("INSTANT_ABANDONED", "1 backup")]
+        await node.backups.keep(pb2.KeepInstantRequest(instant=begun.instant, lease_ms=4_000), soon(node))
+        assert await problems_after(1) == []
+        assert await problems_after(5) == []

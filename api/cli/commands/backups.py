@@ -45,6 +45,9 @@ class CreateFlags(NamedTuple):
     new_cluster: Annotated[
         bool, option("--new-cluster", "Go on although the newest backup is of another cluster, as after a restore.")
     ] = False
+    during_restore: Annotated[
+        bool, option("--during-restore", "Go on although a restore is unfinished, so that records may be missing.")
+    ] = False
 
 
 class TtlChoice(StrEnum):

@@ -78,7 +78,7 @@ class NodeCollector:
             survey = await survey_replicas(topology, node.replication, node.settings.node.id, self._clock)
         described = node.describe()
         sections = (
-            (self._requests(), self._load(), self._durations(), self._release(), self._backups()),
+            (self._requests(), self._load(), self._durations(), self._release(), self._backups(described)),
             (self._partitions(survey), self._groups(described), self._gossip(), self._storage(described)),
             (self._transactions(described.transactions),),
         )
@@ -320,11 +320,15 @@ class NodeCollector:
         age = "Time since the last complete scrub, or since the start."
         yield gauge("ringhold_scrub_age_seconds", age, scrubber.unscrubbed_s)
 
-    def _backups(self) -> Iterable[Family]:
+    def _backups(self, described: DescribeReply) -> Iterable[Family]:
         """A time, from which Prometheus computes the age, because a node does not rely on its wall clock (P7)."""
         _, backup = last_backup(self._node.groups)
         completed = "Unix time of the last completed backup; 0 without one, or without a replica of the system group."
         yield gauge("ringhold_last_backup_timestamp_seconds", completed, backup.completed_at_ms / 1000)
+        restores = "Restores that are running or interrupted, with their position in a partition that the node leads."
+        yield gauge("ringhold_unfinished_restores", restores, len(described.unfinished_restores))
+        instants = "Instants of backups or exports whose lease nobody renews, in the partitions that the node leads."
+        yield gauge("ringhold_abandoned_instants", instants, len(described.abandoned_instants))
 
 
 async def collect_process(process: ProcessCollector) -> AsyncIterator[Family]:

@@ -29,6 +29,8 @@ PARTITIONS_SHOWN_MAX = 32
 ADVICE: Final = {
     Reason.DISK_FULL: "Free some space on that disk, enlarge it, or add a node.",
     "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",
+    "RESTORE_UNFINISHED": "Unless it still runs, repeat `ringhold backup restore` with `--resume`.",
+    "INSTANT_ABANDONED": "Repeat the backup or the export with `--resume`, or wait until its instant ends.",
     "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
     "INDEX_REBUILD_FAILED": "Correct the records that `ringhold index list` names and rebuild again, or cancel it.",
     "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",

@@ -671,7 +671,7 @@ class LedGroup(_message.Message):
     def __init__(self, group: _Optional[int] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "failed_indexes", "failed_rebuilds", "transactions")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "failed_indexes", "failed_rebuilds", "transactions")
     LED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -694,6 +694,8 @@ class DescribeReply(_message.Message):
     FULLEST_OUTCOMES_USER_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_INDEX_FIELD_NUMBER: _ClassVar[int]
+    UNFINISHED_RESTORES_FIELD_NUMBER: _ClassVar[int]
+    ABANDONED_INSTANTS_FIELD_NUMBER: _ClassVar[int]
     FAILED_INDEXES_FIELD_NUMBER: _ClassVar[int]
     FAILED_REBUILDS_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
@@ -719,10 +721,28 @@ class DescribeReply(_message.Message):
     fullest_outcomes_user: str
     last_backup: bytes
     last_backup_index: int
+    unfinished_restores: _containers.RepeatedCompositeFieldContainer[UnfinishedRestore]
+    abandoned_instants: _containers.RepeatedCompositeFieldContainer[AbandonedInstant]
     failed_indexes: _containers.RepeatedScalarFieldContainer[str]
     failed_rebuilds: _containers.RepeatedScalarFieldContainer[str]
     transactions: TransactionCounts
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ...) -> None: ...
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ...) -> None: ...
+
+class UnfinishedRestore(_message.Message):
+    __slots__ = ("description", "makes_copies")
+    DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+    MAKES_COPIES_FIELD_NUMBER: _ClassVar[int]
+    description: str
+    makes_copies: bool
+    def __init__(self, description: _Optional[str] = ..., makes_copies: bool = ...) -> None: ...
+
+class AbandonedInstant(_message.Message):
+    __slots__ = ("id", "lease_left_ms")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    LEASE_LEFT_MS_FIELD_NUMBER: _ClassVar[int]
+    id: bytes
+    lease_left_ms: int
+    def __init__(self, id: _Optional[bytes] = ..., lease_left_ms: _Optional[int] = ...) -> None: ...
 
 class TransactionCounts(_message.Message):
     __slots__ = ("prepared_parts", "overdue_parts", "oldest_age_ms", "oldest_partition", "oldest_home", "waiting_commands", "waiting_reads", "decisions", "claims")
