@@ -129,6 +129,15 @@ def definition_of(index: DeclaredIndex | ArchivedIndex) -> IndexDefinition:
     return IndexDefinition.parse(index.name, index.prefix, index.fields, index.unique, index.rules)
 
 
+def check_no_rebuild(declared: Iterable[DeclaredIndex], target: bytes) -> None:
+    """Raises RestoreRefused. A successor refuses records too, and is about to replace the index that was checked."""
+    for index in declared:
+        if index.successor is None or index.successor.state == "FAILED":
+            continue
+        if any(each.startswith(target) or target.startswith(each) for each in (index.prefix, index.successor.prefix)):
+            raise RestoreRefused(f"index {index.name!r} is being rebuilt: wait for that, or cancel the rebuild")
+
+
 def holders_of(client: Client, patience: Patience, index: str, keys: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:
     """`keys` has the key that wants each value. Returns such keys, each with another one that has the value now."""
 

@@ -13,7 +13,7 @@ from .._internal.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES, 
 from .._internal.restore_positions import RestorePosition, position_in, position_key
 from ..client import Client, DeclaredIndex
 from ..errors import Reason, format_key
-from .admissibility import IndexCheck, LimitCheck, holders_of
+from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, holders_of
 from .chains import BackupChain
 from .contents import ArchivedIndex, ArchivedRecord
 from .destination import BackupDestination
@@ -111,6 +111,7 @@ class RestorePlanner:
             )
         listed = call(client.list_indexes)
         declared = [each for each in listed if each.state != "DROPPING"]
+        check_no_rebuild(declared, self._target)
         indexes = self._indexes_to_restore(chain.inventory.indexes, declared, position, level)
         # An index that an earlier attempt has created is still new: it may give way to the records.
         own = [each for each in declared if each.name not in position.new_indexes]

@@ -16,7 +16,7 @@ from .._internal.wire.changes import OPERATIONS_MAX
 from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
 from ..errors import ChangeRefused, Conflict, Reason, RingholdError
-from .admissibility import definition_of
+from .admissibility import check_no_rebuild, definition_of
 from .batch_writer import BatchWriter
 from .contents import ArchivedIndex, ArchivedRecord, BackupManifest
 from .errors import BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded
@@ -136,6 +136,7 @@ class BackupRestorer:
                 break
             self._events.progress("waiting for dropped indexes", 0, 0)
             time.sleep(DROP_POLL_S)
+        check_no_rebuild(declared, self._plan.selection.target)
         checked = {*map(definition_of, self._plan.declared), *map(definition_of, self._early_indexes())}
         for index in declared:
             if definition_of(index) not in checked:

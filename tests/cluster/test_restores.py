@@ -2,6 +2,7 @@
 
 import json
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count
 from urllib.request import Request, urlopen
 
@@ -269,6 +270,21 @@ def test_nothing_is_deleted_for_a_plan_that_an_index_has_outdated(client, destin
     with pytest.raises(backup.InvalidBackupOptions):
         backup.plan_restore(client, destination, backup.RestoreOptions(overwrite=True, bytes_per_s_max=0))
     assert list(client.scan()) == before
+
+
+def test_nothing_is_deleted_during_a_rebuild(client, destination, restore, monkeypatch):
+    """A real one of so few records ends too soon, so the list is made to show one."""
+    declare_unique(client)
+    backup.create_backup(client, destination)
+    before = list(client.scan())
+    (index,) = client.list_indexes()
+    with monkeypatch.context() as patch:
+        patch.setattr(Client, "list_indexes", lambda _: [replace(index, successor=replace(index, state="BUILDING"))])
+        restore("--overwrite", code=1, says="is being rebuilt")
+    assert list(client.scan()) == before
+    client.rebuild_index("n", fields=["n", "m"])
+    client.delete("r/00")
+    assert restore("--only-missing", says="keeps its own")["records"] == 1
 
 
 def test_only_missing_keeps_every_present_record_also_when_it_is_resumed(client, destination, restore, before_batch):

@@ -1,0 +1,31 @@
+"""The options of a restore need nothing that the nodes of release 0.2.0 lack (P14)."""
+
+import pytest
+from support.nodes import node_processes, running_nodes
+from support.releases import FORMAT_3
+
+from ringhold import Client, Set
+from ringhold.api import backup
+
+
+@pytest.mark.long
+def test_a_mistake_is_undone_on_a_node_of_release_0_2(tmp_path):
+    (node,) = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
+    node.release = FORMAT_3
+    destination = backup.BackupDestination(tmp_path / "backups")
+
+    def restore(**options):
+        plan = backup.plan_restore(client, destination, backup.RestoreOptions(ttl="elapsed", **options))
+        counts = backup.run_restore(client, plan)
+        assert counts.is_complete
+        return counts.records
+
+    with running_nodes([node]), Client(node.grpc, timeout=60) as client:
+        client.create_index("n", prefix="r/", fields=["n"], unique=True)
+        client.batch([Set(f"r/{number}", b'{"n": %d}' % number, ttl=3_600) for number in range(8)])
+        backup.create_backup(client, destination)
+        client.delete("r/1")
+        assert restore(only_missing=True) == 1
+        assert restore(prefix="r/", to_prefix="old/") == client.count(prefix="old/") == 8
+        client.drop_index("n")
+        assert restore(overwrite=True) == client.count() == client.count_matches("n") == 8
