@@ -9,6 +9,7 @@ import re
 from copy import copy
 from dataclasses import dataclass, field, replace
 from functools import cache
+from math import isfinite
 from operator import eq, ge, gt, le, lt, ne
 from typing import Any, NamedTuple
 
@@ -191,7 +192,7 @@ def merged(target: Any, patch: Any) -> Any:
 
 def added(target: Any, path: list[str], number: float) -> Any:
     """Raises Refused."""
-    if not path and type(target) in (int, float):
+    if not path and type(target) in (int, float) and isfinite(target):
         return target + number
     if not path or not isinstance(target, dict):
         raise Refused("RECORD_NOT_PATCHABLE")
