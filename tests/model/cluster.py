@@ -103,6 +103,8 @@ class Cluster:
             assert machine.process is not None
             self._fronts[machine.name] = machine.process.run(fronts_of, machine)
         assert await holds_within(30, lambda: all(machine.is_ready for machine in machines)), self.failures
+        # A transfer of leadership sets back the log time, so TTLs would end later than the model allows.
+        assert await holds_within(30, lambda: all(map(leads_its_groups, machines))), self.failures
         if self._world.has_slow_disks:
             for machine in machines:
                 machine.sync_s = SLOW_SYNC_S
@@ -117,6 +119,12 @@ class Cluster:
     def _open_channel(self, address: str, *_: Any, **__: Any) -> "Channel":
         name = address.partition(":")[0]
         return Channel(self, self._machines[name], self._fronts[name])
+
+
+def leads_its_groups(machine: Machine) -> bool:
+    replication = machine.node.replication
+    preferred = replication.transfers.preferred_leaders
+    return all(replication.groups.has_read_lease(group) for group in preferred if preferred[group] == machine.node_id)
 
 
 def fronts_of(machine: Machine) -> dict[str, GrpcMethod]:
