@@ -13,6 +13,7 @@ from typing import Any, TypeAlias
 from ringhold.api.limits import Limits
 from ringhold.gossip.core.member import MemberState
 from ringhold.node.membership.identity_conflict import IdentityConflict
+from ringhold.node.raft.replica import SNAPSHOT_TIMEOUT_S
 from ringhold.node.storage.engine import Engine
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState, group_of_partition
 
@@ -294,7 +295,21 @@ class Simulator:
                     return f"{machine.name} has no lease of group {group}"
         return None
 
+    def _pending_snapshots(self) -> list[int]:
+        """The groups whose leaders keep their logs for a snapshot, perhaps for a member that has died meanwhile."""
+        return [
+            group
+            for machine in self.machines
+            if machine.node is not None
+            for group, replica in machine.node.replication.replica_set.replicas.items()
+            if replica.leader_state is not None
+            and any(each.pending_snapshot_index is not None for each in replica.leader_state.progress.values())
+        ]
+
     async def _wait_until_applied(self) -> None:
+        await self._wait_until_none(
+            self._pending_snapshots, SNAPSHOT_TIMEOUT_S + 5, "after the last operation logs are kept for snapshots"
+        )
         await self._wait_until_none(
             self._lagging_replicas, APPLY_S_MAX, "after the last operation the applied indexes are"
         )
