@@ -20,7 +20,7 @@ LEFT_OUT = {
     "ringhold.api.cli": "commands",
 }
 EXTRAS_LEFT_OUT = {"rocksdb", "demo"}
-RING_MODULES = {"__init__", "hashing", "node", "topology"}
+RING_MODULES = {"__init__", "access", "hashing", "node", "topology"}
 """The other modules of `ringhold.ring` place replicas."""
 
 SAME_REQUIREMENTS = {"cryptography", "msgspec", "typing-extensions", "xxhash"}
