@@ -238,10 +238,10 @@ def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("comparison", plan, machine)
     write(PAGE, {"comparison": full_comparison(report.rows)}, origin(machine, [report]))
     write(PAGE, {"secured": secured(report.rows)}, origin(machine))
-    if {OURS, ETCD, MONGODB} <= report.rows[0].runs.keys():
-        table_text = comparison(report.rows, (OURS, ETCD, MONGODB), (OURS,)).replace("rocksdb", "Ringhold")
-        setting = "Three members of each system share a machine with the Python client. Ringhold runs on rocksdb."
-        write(README, {"headline": f"{setting}\n\n{table_text}"})
+    systems = (name_of("sqlite"), OURS, ETCD, MONGODB)
+    if set(systems) <= report.rows[0].runs.keys():
+        rates_alone = comparison(report.rows, systems, ours=())
+        write(README, {"headline": re.sub("sqlite|rocksdb", r"Ringhold on \g<0>", rates_alone)})
 
 
 def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:

@@ -2,8 +2,11 @@
 
 import os
 import re
+import signal
 import subprocess
 import sys
+from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 from .nodes import NodeProcess
@@ -15,22 +18,39 @@ STEP = re.compile(r"^\$ (.*\n(?:(?: {4}|>).*\n)*)((?:[^$].*\n)*)", re.MULTILINE)
 
 def check_transcript(page: Path, node: NodeProcess, folder: Path) -> None:
     """The commands run in `folder`, against a node instead of the default ports. Their output includes stderr."""
-    text = "".join(re.findall(r"^```console\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE))
-    steps = STEP.findall(text)
-    assert len(steps) == text.count("$ ")
-    script = "".join(f"{command}echo {END}\n" for command, _ in steps).replace("50052", node.http.partition(":")[2])
-    script = re.sub(r"^> ?", "", script, flags=re.MULTILINE)
-    ended = subprocess.run(
-        ["bash", "-c", f'ringhold() {{ "{sys.executable}" -m ringhold "$@"; }}\n{script}'],
-        env={**os.environ, "RINGHOLD_ENDPOINTS": node.grpc},
+    markdown = page.read_text().replace("50052", node.http.partition(":")[2])
+    check_commands(markdown, folder, {**os.environ, "RINGHOLD_ENDPOINTS": node.grpc})
+
+
+def run_script(script: str, folder: Path, environment: Mapping[str, str]) -> str:
+    """Returns its output. No process that it has started in the background outlives it."""
+    path = f"{Path(sys.executable).parent}{os.pathsep}{environment['PATH']}"
+    with subprocess.Popen(
+        ["bash", "-c", script],
+        env={**environment, "PATH": path},
         cwd=folder,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=280,
-        check=True,
-    )
-    outputs = re.sub(r" +$", "", ended.stdout, flags=re.MULTILINE).split(f"{END}\n")[:-1]
+        process_group=0,
+    ) as shell:
+        try:
+            printed, _ = shell.communicate(timeout=280)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)
+    assert shell.returncode == 0, printed
+    return printed
+
+
+def check_commands(markdown: str, folder: Path, environment: Mapping[str, str]) -> None:
+    """All commands run in one shell."""
+    text = "".join(re.findall(r"^```console\n(.*?)^```", markdown, re.DOTALL | re.MULTILINE))
+    steps = STEP.findall(text)
+    assert len(steps) == text.count("$ ")
+    script = "".join(f"{command}echo {END}\n" for command, _ in steps)
+    output = run_script(re.sub(r"^> ?", "", script, flags=re.MULTILINE), folder, environment)
+    outputs = re.sub(r" +$", "", output, flags=re.MULTILINE).split(f"{END}\n")[:-1]
     wrong = [
         f"$ {command}{printed}"
         for (command, shown), printed in zip(steps, outputs, strict=True)

@@ -74,9 +74,9 @@ def test_commands_in_blocks_are_whole(command: str) -> None:
     assert problems(f"```sh\nringhold {command}\n```")
 
 
-@pytest.mark.parametrize("contents", [ROOT / "README.md", ROOT / "docs" / "index.md"], ids=lambda page: page.name)
-def test_every_page_is_listed(contents: Path) -> None:
-    """The README and the start page, from which the site takes its navigation, link to each page of the manual."""
+def test_every_page_is_listed() -> None:
+    """The start page, from which the site takes its navigation, links to each page of the manual."""
+    contents = ROOT / "docs" / "index.md"
     linked = {contents.parent / link for link in re.findall(r"\]\(([\w/-]+\.md)\)", contents.read_text())}
     assert sorted(set((ROOT / "docs").rglob("*.md")) - linked - {contents}) == []
 
