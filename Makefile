@@ -330,6 +330,10 @@ openapi: installed ## Write api/openapi.json from the routes and models in node/
 surface: installed ## Record what a release offers to programs, in tests/surface/releases (make surface RELEASE=COMMIT).
 	cd tests && ../$(CHECKS)/python -m surface $(RELEASE)
 
+.PHONY: public-names
+public-names: installed ## Write the list of public Python names, after you have decided on a new one.
+	cd tests && ../$(CHECKS)/python -m surface.public_names
+
 .PHONY: openapi-check
 openapi-check: installed ## Test a node against api/openapi.json with all checks of schemathesis, for ten minutes.
 	$(PYTEST) $(ALL_TIERS) --capture=no --timeout=1200 --schemathesis-seconds=600 tests/cluster/test_openapi.py
