@@ -160,11 +160,14 @@ TASK_OWNERS = (
 )
 """These create tasks, and wait for all of them."""
 
+LAZY_NAMES = ("__init__.py", "api/_internal/deprecated.py")
+"""These have the `__getattr__` of a package, which loads a name when a program first uses it."""
+
 EVERYWHERE = [
     Ban(r"\b(TODO|FIXME|XXX)\b", "do it, or write down the decision not to"),
     Ban(r"/work/|/tmp/w/|\bissue \d", "the repository says nothing of one machine or of its own making"),
     Ban(r"\bNotImplementedError\b", "a Protocol for a contract; no stubs"),
-    Ban(r"\bimport_module\(|\b__import__\(", "import statements", ("__init__.py", "tests/test_tidy.py")),
+    Ban(r"\bimport_module\(|\b__import__\(", "import statements", (*LAZY_NAMES, "tests/test_tidy.py")),
 ]
 IN_PRODUCT = [
     Ban(
@@ -433,6 +436,8 @@ INTERNALS = {
 SELF_TESTED = {"node/server/grpc/completion_queue.py", "node/server/grpc/queue_self_test.py"}
 EXTENDS_ASYNCIO = {"node/runtime/eager_task.py"}
 """Python documents these names, though they begin with an underscore."""
+USES_OWN_INTERNALS = {"api/_internal/deprecated.py", "api/bulk/export_pages.py"}
+"""The private members that these use are those of Ringhold's client, not of a dependency."""
 
 
 def test_internals_of_dependencies_are_bounded() -> None:
@@ -440,7 +445,7 @@ def test_internals_of_dependencies_are_bounded() -> None:
     private = re.compile(
         r"noqa:.*SLF001|__mro__|^\s*(from|import) (?!ringhold)\w[\w.]*(\._|\.internal\b| import _)", re.MULTILINE
     )
-    allowed = INTERNALS.keys() | SELF_TESTED | EXTENDS_ASYNCIO
+    allowed = INTERNALS.keys() | SELF_TESTED | EXTENDS_ASYNCIO | USES_OWN_INTERNALS
     assert {name_of(path) for path in PRODUCT if private.search(path.read_text())} <= allowed
     bounded = re.findall(r"^ +([\w-]+)>=.*,<", (ROOT / "setup.cfg").read_text(), re.MULTILINE)
     assert set(INTERNALS.values()) <= set(bounded)
@@ -496,7 +501,8 @@ def test_an_operation_stands_in_the_files_that_contributing_lists() -> None:
     files = {*PRODUCT, *(ROOT / "api").rglob("*.proto"), ROOT / "scripts" / "openapi.py"} - generated
     named = {name_of(path) for path in files if re.search(r"Touch|TOUCH|(\b|_)touch(\b|_)", path.read_text())}
     callers = {"api/client/_async/recipes.py", *(name for name in named if name.startswith("integrations/"))}
-    assert sorted(named - callers) == sorted(listed)
+    old_names = {"api/client/deprecated.py"}  # a new operation has none
+    assert sorted(named - callers - old_names) == sorted(listed)
     assert len(listed) <= 13
 
 
