@@ -49,7 +49,9 @@ TOPOLOGY = cluster_pb2.TopologyResponse(
         cluster_pb2.Node(id=each, name=each, grpc_address=each, state=cluster_pb2.NODE_STATE_NORMAL)
         for each in ADDRESSES
     ],
-    partitions=[cluster_pb2.Partition(leader=number % 3, log_time_ms=1_000_000) for number in range(PARTITIONS)],
+    partitions=[
+        cluster_pb2.Partition(leader_age_ms=0, leader=number % 3, log_time_ms=1_000_000) for number in range(PARTITIONS)
+    ],
 ).SerializeToString()
 
 RunOperations: TypeAlias = Callable[[AsyncClient, int], Awaitable[object]]
