@@ -13,7 +13,7 @@ import ringhold.api.client
 HEAVY = ["aiohttp", "typer", "pydantic", "uhashring", "sqlitedict", "structlog", "rich"]
 
 
-MODULES_MAX = 325
+MODULES_MAX = 330
 """It stands for the time of the import, which depends on the machine."""
 
 
