@@ -360,7 +360,7 @@ def check_entries_exist(
         for entry, found in zip(some, view.get_many(some), strict=True):
             if found is None and not is_postponed(view, keyspace.group_of(entry), wanted[entry]):
                 name = keyspace.split_index_key(entry)[1]
-                description = f"the record of {abbreviate(wanted[entry])} has no entry in index {name}"
+                description = f"the record of {abbreviate(wanted[entry])} has no entry in index {public_name(name)}"
                 findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))
         cost.work += sum(map(len, some)) + len(some) * ROW_WORK
         yield from pause_if_due(work_before, cost)
@@ -440,7 +440,7 @@ def check_index_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
             continue
         work += decoding_work(content)
         if reason := entry_problem(stored_rows[key], name, value):
-            description = f"an entry of index {name} for {abbreviate(key)}: {reason}"
+            description = f"an entry of index {public_name(name)} for {abbreviate(key)}: {reason}"
             findings.append(ScrubFinding(DamagedPart.ROWS, description, stored_key))
     size = sum(len(stored) for stored in stored_rows.values() if stored is not None)
     return ScrubStep(count, size_of(rows[:count]) + size, findings)
