@@ -138,14 +138,16 @@ class Catalogs:
     async def _live_key_with_entry(self, group: int, name: str) -> bytes | None:
         """Removes the expired records that come before it. Raises NotLeader and Damaged."""
         context, router = self._context, self._router
-        while router.groups.is_leader(group):
+        while True:
+            unfinished = await router.groups.wait_for_index_rows([group])
+            if unfinished or not router.groups.is_leader(group):
+                raise self._replica_set.not_leader(group)
             entries = context.engine.scan(*index_range(group, name, Bounds(b"", b"")), limit=REMOVED_AT_ONCE)
             keys = sorted({key_of_entry(stored_key) for stored_key, _ in entries})
             live = next((key for key in keys if not is_expired(key, group, context, router)), None)
             if live is not None or not keys:
                 return live
             await remove_expired(keys, group, context, router)
-        raise self._replica_set.not_leader(group)
 
     def _command(self, request: CatalogRequest) -> bytes:
         """A command that a replica can't read would stop it (P11)."""

@@ -107,12 +107,16 @@ class Groups:
         self._write_loop.has_applied.clear()
         await self._write_loop.has_applied.wait()
 
+    def writes_index_rows(self, groups: Sequence[int]) -> bool:
+        """Whether one of the groups is writing its postponed index rows."""
+        return not self._write_loop.catching_up().isdisjoint(groups)
+
     async def wait_for_index_rows(self, groups: Sequence[int]) -> Sequence[int]:
         """Wait until the groups have written their postponed index rows. Read them before the next await.
 
         Returns the groups that still have some: after a restart or a snapshot, they wait for their entry.
         """
-        while not self._write_loop.catching_up().isdisjoint(groups):
+        while self.writes_index_rows(groups):
             await self.next_applied()
         machines = self._state_machines
         return [group for group in groups if group in machines and machines[group].state.postponed_records]

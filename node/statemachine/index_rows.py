@@ -8,7 +8,8 @@ See docs/internals/cost.md.
 A row of the kind POSTPONED has the key of its record. Its payload is a content (encoding.py) without a value.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import islice
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
@@ -19,6 +20,9 @@ from .encoding import NO_INDEXES, ROW_HEAD_BYTES, SIZE_BYTES, split_indexes, spl
 from .entry_progress import EntryProgress
 from .staged import StagedBatch
 from .unique_entries import UniqueEntries
+
+LOOKUPS_MAX = 32
+"""The unique entries of a postponed record that are looked up one by one. With more, parsing it costs less."""
 
 
 class IndexRows:
@@ -53,9 +57,18 @@ class IndexRows:
         # The outcome of the command depends on the rows of unique indexes, so these can't wait.
         names = self._unique.names(staged)
         if any(name in old or name in new for name in names):
-            had = [entry for entry in stored_entries(old) if entry.startswith(names)]
+            had = self._unique_entries(key, old, staged)
             has = [entry for entry in split_valid_indexes(new) if entry.startswith(names)]
             self._write(key, *Cost().add_entries(key, had, has), staged)  # `catch_up` counts them
+
+    def _unique_entries(self, key: bytes, old: bytes, staged: StagedBatch) -> list[bytes]:
+        """The entries of a stored record in unique indexes. If they are few, its thousands of others are not parsed."""
+        names = self._unique.names(staged)
+        candidates = list(islice(possible_entries(old, names), LOOKUPS_MAX + 1))
+        if len(candidates) > LOOKUPS_MAX:
+            return [entry for entry in stored_entries(old) if entry.startswith(names)]
+        # The rows of unique indexes are never behind, so they tell which candidates are real.
+        return [entry for entry in candidates if self._unique.has(key, entry, staged)]
 
     def catch_up(self, progress: EntryProgress, staged: StagedBatch) -> None:
         """Write postponed rows until there are none, or the slice is full."""
@@ -105,6 +118,15 @@ class IndexRows:
 
 def without_value(content: bytes) -> bytes:
     return content[: SIZE_BYTES + int.from_bytes(content[:SIZE_BYTES], "big")]
+
+
+def possible_entries(content: bytes, names: Iterable[bytes]) -> Iterator[bytes]:
+    """All entries with these escaped names, and false ones where a value or another name ends like such a name."""
+    for name in names:
+        start = content.find(name)
+        while start >= 0 and (end := content.find(END, start + len(name))) >= 0:
+            yield content[start : end + len(END)]
+            start = content.find(name, start + 1)
 
 
 def stored_entries(content: bytes) -> list[bytes]:

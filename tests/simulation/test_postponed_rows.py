@@ -1,18 +1,24 @@
 """Index rows that are written after their records, on whole nodes (P4, P8). See docs/internals/cost.md."""
 
 import asyncio
+import json
 
 import pytest
 from simulation.machines import PARTITIONS
 from simulation.stored_state import check_group, compare_replicas
+from simulation.test_index_builds import create, damage_on, settled, soon
+from simulation.test_unique_builds import built, holder_of, store
 from support.scrubbing import damage_in
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api.errors import Incomplete
+from ringhold.api.errors import DuplicateValue, Incomplete
 from ringhold.api.limits import KIB
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.node.gateway.leader.local_query import QUERIES_AT_ONCE_MAX
+from ringhold.node.replication.applier import Applier
 from ringhold.node.replication.write_loop import WriteLoop
+from ringhold.node.statemachine import index_rows
 from ringhold.node.statemachine.contract import load_state
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
@@ -78,6 +84,63 @@ async def test_a_query_waits_for_the_rows_of_records_that_a_get_has_seen(options
         assert check_group(machine.engine, GROUP), "the rows were written too early for the test to show anything"
         assert await asyncio.gather(found(node, b"old", **options), found(node, b"new", **options)) == [0, RECORDS]
         await replacing
+
+
+@virtual_time
+async def test_waiting_queries_hold_up_no_scan_and_no_other_partition():
+    async with cluster(1) as made:
+        node = made.node(0)
+        writing = asyncio.ensure_future(replace_all(node, b"new"))
+        await until_postponed(made.machines[0])
+        waiting = asyncio.gather(*(found(node, b"new") for _ in range(QUERIES_AT_ONCE_MAX + 1)))
+        await pass_time(SLICE_S / 10)
+        assert (await node.gateway.scan(kv_pb2.ScanRequest(prefix=b"{a}", limit=1), soon(node))).next_page_token
+        elsewhere = kv_pb2.GetByIndexRequest(index="i", select={}, hash_tag=OTHER_TAG[1:-1])
+        assert not (await node.gateway.get_by_index(elsewhere, soon(node))).matches
+        assert load_state(made.machines[0].engine, GROUP).postponed_records
+        assert set(await waiting) == {RECORDS}
+        await writing
+
+
+@virtual_time
+async def test_the_rows_of_deleted_records_do_not_keep_a_name_from_being_declared():
+    async with cluster(1) as made:
+        await replace_all(node := made.node(0), b"old")
+        request = kv_pb2.TransactRequest(then=[{"delete": {"key": key}} for key in keys_of(b"{a}")])
+        deleting = asyncio.ensure_future(node.gateway.transact(request, soon(node)))
+        await until_postponed(made.machines[0])
+        await create(node)
+        assert [each.state for each in await settled(node)] == [indexes_pb2.INDEX_STATE_READY]
+        await deleting
+
+
+@pytest.mark.parametrize("lookups_max", [0, index_rows.LOOKUPS_MAX], ids=["parsed", "looked up"])
+@virtual_time
+async def test_postponed_records_swap_unique_values_and_duplicate_none(monkeypatch, lookups_max):
+    """An entry of the index `xi` contains the bytes of one of the unique index `i`, and must not pass for it."""
+    new_batch = Applier._staged
+
+    def postponing_all(applier, batch):
+        staged = new_batch(applier, batch)
+        staged.postpone_at_work = 0
+        return staged
+
+    async def transact(values):
+        indexes = [{"name": "xi", "value": b"taken"}]
+        sets = [{"key": key, "value": json.dumps({"a": a}).encode(), "indexes": indexes} for key, a in values.items()]
+        await node.gateway.transact(kv_pb2.TransactRequest(then=[{"set": each} for each in sets]), soon(node))
+
+    monkeypatch.setattr(Applier, "_staged", postponing_all)
+    monkeypatch.setattr(index_rows, "LOOKUPS_MAX", lookups_max)
+    async with cluster(1) as made:
+        await built(node := made.node(0))
+        await store(node, {b"other": "taken"})
+        await transact({b"{a}1": "x", b"{a}2": "y"})
+        await transact({b"{a}1": "y", b"{a}2": "x"})
+        with pytest.raises(DuplicateValue):
+            await transact({b"{a}1": "taken"})
+        assert [await holder_of(node, value) for value in "xy"] == [b"{a}2", b"{a}1"]
+        assert await damage_on(node) == []
 
 
 @virtual_time

@@ -133,13 +133,18 @@ class LocalQueries:
         self._backlog += 1
         damaged: dict[int, None] = {}
         views_closed = 0
+        reads_index = spec.index or spec.all_indexes
+        needs_turn = spec.limit > MATCHES_PER_SLICE and not spec.count_only
         try:
+            if reads_index and self._groups.writes_index_rows(groups):
+                # Waiting in a slot would hold up scans, and the queries of other partitions.
+                await self._groups.wait_for_index_rows(groups)
+                needs_turn = False  # by then the next command may have postponed rows again
             async with self._query_slots:
-                if spec.limit > MATCHES_PER_SLICE and not spec.count_only:
+                if needs_turn:
                     await next_slice()
                 while views_closed < VIEWS_PER_QUERY_MAX:
                     usable = [group for group in groups if group not in damaged]
-                    reads_index = spec.index or spec.all_indexes
                     unfinished = await self._groups.wait_for_index_rows(usable) if reads_index else ()
                     try:
                         answer = await self._query(select(without(unfinished, usable) if unfinished else usable), spec)
