@@ -43,10 +43,16 @@ def changed_definition(current: CatalogEntry, request: indexes_pb2.RebuildIndexR
 def new_successor(current: CatalogEntry, wanted: IndexDefinition, index_id: int) -> CatalogEntry:
     successor = entry_of(wanted, index_id)
     successor.is_successor = True
-    # With the same fields, a position in the old index is the same position in the new one.
-    keeps_order = wanted.prefix == current.prefix and wanted.fields == definition_of(current).fields
-    successor.token_id = (current.token_id or current.id) if keeps_order else index_id
+    keeps_tokens = keeps_positions(definition_of(current), wanted)
+    successor.token_id = (current.token_id or current.id) if keeps_tokens else index_id
     return successor
+
+
+def keeps_positions(old: IndexDefinition, new: IndexDefinition) -> bool:
+    """Whether pages that begin in the old index and end in the new one find each record that both have."""
+    if old.rules != new.rules and old.may_share_arrays:  # the rules combine the fields of an array differently
+        return False
+    return old.prefix == new.prefix and old.fields == new.fields
 
 
 def complete_successors(catalog: Catalog, copies: Collection[GroupCatalog]) -> list[CatalogEntry]:

@@ -161,6 +161,24 @@ async def test_page_tokens_continue_unless_the_fields_change():
             await page_of(node, where=where, page_token=tokens[0])
 
 
+@virtual_time
+async def test_page_tokens_end_if_later_rules_move_entries():
+    """The record k2 matches under both rules, but the later ones put it before the position of the token."""
+    async with cluster(1) as made:
+        await store(node := made.node(0), {b"k1": [{"b": "x", "c": 1}], b"k2": [{"b": "x", "c": []}, {"c": 2}]})
+        definition = {"name": "i", "fields": ["a.b", "a.c"], "rules": 1}
+        await node.indexes.create(pb2.CreateIndexRequest(definition=definition), soon(node))
+        await settled(node)
+        first = await page_of(node, limit=1)
+        await rebuilt(node)
+        second = await page_of(node, limit=1)
+        assert (first.matches[0].key, second.matches[0].key) == (b"k1", b"k2")
+        with pytest.raises(InvalidRequest, match="definition of the index has changed"):
+            await page_of(node, page_token=first.next_page_token)
+        await rebuilt(node)
+        assert [each.key for each in (await page_of(node, page_token=second.next_page_token)).matches] == [b"k1"]
+
+
 @pytest.mark.parametrize("step", ["delete_page", "_delete"], ids=["between pages", "before the commands"])
 @virtual_time
 async def test_a_deletion_that_meets_the_switch_deletes_and_counts_every_match(monkeypatch, step):
