@@ -25,10 +25,16 @@ resources:
   limits:
     memory: 1Gi
 
+# For all pods, also those of backups and of `helm test`.
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+podLabels: {}
+
+# For the pods of the nodes.
 affinity: {}
 podAnnotations: {}
+extraEnv: [] # as `env` of a container, such as [{name: TZ, value: Europe/Paris}]
 
 # Settings of the nodes, such as {log_format: json, partitions: 64}: docs/reference/configuration.md.
 settings: {}
@@ -56,10 +62,12 @@ networkPolicy:
 backup:
   enabled: false
   schedule: "17 3 * * *"
+  verifySchedule: "17 15 * * 0" # reads the newest backup and those that it builds on; "" for never
   keep: 14 # backups
   incremental: true
   keySecret: "" # a Secret whose entry `key` encrypts the backups
   serviceAccountName: "" # for credentials that a cloud gives to an account
+  extraEnv: [] # such as [{name: AWS_REQUEST_CHECKSUM_CALCULATION, value: when_required}]
   resources:
     requests:
       cpu: 100m

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -11,6 +12,7 @@ import yaml
 from support.kustomize import MANIFESTS, ROOT, Resource, render
 from support.node_certificates import files_of
 from support.pods import expand, of_kind, pod_of
+from support.releases import FORMAT_3
 from support.serve_settings import node_config
 
 from ringhold.node.cli.app import main
@@ -29,6 +31,11 @@ EXISTING = (
     *("clusterSecret.existingSecret=s", "users.existingSecret=u", "tls.existingSecret=t", "tls.keyEntry=tls.key"),
     *("backup.enabled=true", "backup.s3.url=s3://b/p", "backup.s3.existingSecret=aws", "backup.s3.region=r"),
 )
+ADDITIONS = (
+    *("backup.enabled=true", "priorityClassName=high", "podLabels.team=shop: #1"),
+    *("extraEnv[0].name=OWN", "extraEnv[0].value=of $(POD_NAME)"),
+    *("backup.extraEnv[0].name=PROXY", "backup.extraEnv[0].valueFrom.secretKeyRef.key=url"),
+)
 
 
 def helm(*values: str, release: str = "ringhold") -> "subprocess.CompletedProcess[str]":
@@ -42,12 +49,16 @@ def chart(*values: str, release: str = "ringhold") -> list[Resource]:
     return [each for each in yaml.safe_load_all(done.stdout) if each]
 
 
-def pod_specs(resources: list[Resource]) -> list[Resource]:
+def pods(resources: list[Resource]) -> list[Resource]:
     return [
-        *(each["spec"]["template"]["spec"] for each in of_kind(resources, "StatefulSet")),
-        *(each["spec"]["jobTemplate"]["spec"]["template"]["spec"] for each in of_kind(resources, "CronJob")),
-        *(each["spec"] for each in of_kind(resources, "Pod")),
+        *(each["spec"]["template"] for each in of_kind(resources, "StatefulSet")),
+        *(each["spec"]["jobTemplate"]["spec"]["template"] for each in of_kind(resources, "CronJob")),
+        *of_kind(resources, "Pod"),
     ]
+
+
+def pod_specs(resources: list[Resource]) -> list[Resource]:
+    return [each["spec"] for each in pods(resources)]
 
 
 def test_the_chart_is_the_base_with_more() -> None:
@@ -113,13 +124,77 @@ def test_settings_reach_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (config.is_exposed, config.needs_users) == (False, True)
 
 
+def test_all_pods_get_the_priority_and_the_labels() -> None:
+    """Selectors and claims do not, because Kubernetes lets no upgrade change them."""
+    resources = chart(*ADDITIONS)
+    found = [(each["spec"]["priorityClassName"], each["metadata"]["labels"]["team"]) for each in pods(resources)]
+    assert found == [("high", "shop: #1")] * 4
+    assert json.dumps(resources).count('"team"') == 4
+
+
+def test_further_variables() -> None:
+    """Nodes and Jobs have their own, which can refer to those of the chart."""
+    resources = chart(*ADDITIONS)
+    variables = pod_of(of_kind(resources, "StatefulSet")[0], 1).variables
+    assert variables["OWN"] == "of ringhold-1"
+    assert "PROXY" not in variables
+    last = [spec["containers"][0]["env"][-1] for spec in pod_specs(of_kind(resources, "CronJob"))]
+    assert last == [{"name": "PROXY", "valueFrom": {"secretKeyRef": {"key": "url"}}}] * 2
+
+
+@pytest.mark.parametrize(
+    ("value", "message"),
+    [
+        (r"podLabels.app\.kubernetes\.io/name=x", "podLabels can't set app.kubernetes.io/name"),
+        ("extraEnv[0].name=POD_NAME", "extraEnv can't set POD_NAME"),
+        ("extraEnv[1].name=OWN,extraEnv[1].value=x", "extraEnv can't set OWN"),
+        ("backup.extraEnv[0].name=BACKUPS", "extraEnv can't set BACKUPS"),
+    ],
+)
+def test_additions_replace_nothing(value: str, message: str) -> None:
+    """A label or a variable that exists already is refused by its name."""
+    assert message in helm(*ADDITIONS, value).stderr
+
+
+def test_verifying_only_reads_the_backups() -> None:
+    """Its Job has the key, but no token, and an empty schedule leaves it out."""
+    _, verify = pod_specs(of_kind(chart(*EVERYTHING), "CronJob"))
+    mounts = {each["name"]: each.get("readOnly", False) for each in verify["containers"][0]["volumeMounts"]}
+    assert mounts == {"scratch": False, "backups": True, "key": True}
+    left = of_kind(chart(*EVERYTHING, "backup.verifySchedule="), "CronJob")
+    assert [each["metadata"]["name"] for each in left] == ["ringhold-backup"]
+
+
+def test_the_values_of_the_last_release_suffice(tmp_path: Path) -> None:
+    """`helm upgrade --reuse-values` renders the templates with the defaults of the installed chart."""
+    copy = shutil.copytree(CHART, tmp_path / "chart")
+    released = subprocess.check_output(["git", "-C", ROOT, "show", f"{FORMAT_3.commit}:manifests/chart/values.yaml"])
+    (copy / "values.yaml").write_bytes(released)
+    rendered = subprocess.check_output(["helm", "template", "ringhold", copy, "--set=backup.enabled=true"])
+    resources = [each for each in yaml.safe_load_all(rendered) if each]
+    assert pods(resources) == pods(chart("backup.enabled=true", "backup.verifySchedule="))
+
+
 def test_the_rules_are_those_of_the_manual() -> None:
     """The chart has a link to their file."""
     (rule,) = of_kind(chart(*EVERYTHING), "PrometheusRule")
     assert rule["spec"] == yaml.safe_load((MANIFESTS / "monitoring" / "alerts.yaml").read_text())
 
 
-@pytest.mark.parametrize("value", ["replicas=2", "replica=3", "tls.enabled=yes", "backup.s3.url=b", "storage.size=1"])
+@pytest.mark.parametrize(
+    "value",
+    [
+        "replicas=2",
+        "replica=3",
+        "tls.enabled=yes",
+        "backup.s3.url=b",
+        "storage.size=1",
+        "settings.engine=sql",
+        "podLabels.tier=1",
+        "extraEnv[0].name=A",
+        "priorityClassName=High",
+    ],
+)
 def test_wrong_values_are_refused(value: str) -> None:
     """By the schema, before anything is created."""
     assert "specifications of the schema" in helm(value).stderr

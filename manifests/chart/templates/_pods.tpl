@@ -18,6 +18,36 @@ nodeSelector: {{ toJson . }}
 {{- with .Values.tolerations }}
 tolerations: {{ toJson . }}
 {{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{/* Takes a list: the root context and the name of the template with the chart's own labels. */}}
+{{- define "ringhold.podLabels" -}}
+{{- $root := first . -}}
+{{- $labels := include (last .) $root | fromYaml -}}
+{{- range $name, $value := $root.Values.podLabels -}}
+{{- if hasKey $labels $name -}}
+{{- fail (printf "podLabels can't set %s, by which the chart selects its pods" $name) -}}
+{{- end -}}
+{{- $_ := set $labels $name $value -}}
+{{- end -}}
+{{ toJson $labels }}
+{{- end }}
+
+{{/* Takes a list: the chart's own variables as YAML, and an extraEnv, which comes last so that it can refer to them. */}}
+{{- define "ringhold.variables" -}}
+{{- $variables := first . | fromYamlArray -}}
+{{- range $extra := last . -}}
+{{- range $variables -}}
+{{- if eq .name $extra.name -}}
+{{- fail (printf "extraEnv can't set %s, which has a value already" .name) -}}
+{{- end -}}
+{{- end -}}
+{{- $variables = append $variables $extra -}}
+{{- end -}}
+{{ toYaml $variables }}
 {{- end }}
 
 {{- define "ringhold.container" -}}

@@ -1,4 +1,31 @@
 {{- /* manifests/base/stateful-set.yaml gives the reasons. Without TLS and users the two are equal, as a test checks. */}}
+{{- define "ringhold.nodeVariables" -}}
+{{- $name := include "ringhold.name" . -}}
+- { name: STATEFUL_SET, value: {{ $name }} }
+- { name: PEERS_SERVICE, value: {{ $name }}-peers }
+- { name: CLUSTER_DOMAIN, value: {{ quote .Values.clusterDomain }} }
+- { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
+- { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+- { name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
+- { name: RINGHOLD_PEERS_SERVICE, value: $(PEERS_SERVICE) }
+- name: RINGHOLD_HTTP_HOST_NAMES
+  value: $(STATEFUL_SET).$(POD_NAMESPACE),$(STATEFUL_SET).$(POD_NAMESPACE).svc.$(CLUSTER_DOMAIN){{ with .Values.settings.http_host_names }},{{ . }}{{ end }}
+{{- if .Values.tls.enabled }}
+- { name: RINGHOLD_TLS_CA_FILE, value: /run/secrets/ringhold-ca/ca.crt }
+- { name: RINGHOLD_TLS_CERT_FILE, value: /run/secrets/ringhold-tls/$(POD_NAME).crt }
+- { name: RINGHOLD_TLS_KEY_FILE, value: /run/secrets/ringhold-tls/$(POD_NAME).key }
+{{- end }}
+{{- if .Values.users.enabled }}
+- { name: RINGHOLD_REQUIRE_USERS, value: "true" }
+- { name: RINGHOLD_FIRST_USERS_DIR, value: /run/secrets/ringhold-users }
+- { name: RINGHOLD_TOKEN_FILE, value: /run/secrets/ringhold-users/admin } # for `kubectl exec`
+{{- end }}
+{{- range $setting, $value := omit .Values.settings "engine" "http_host_names" }}
+- name: RINGHOLD_{{ upper $setting | replace "." "__" }}
+  value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
+{{- end }}
+{{- end }}
+
 {{- $name := include "ringhold.name" . }}
 {{- $tls := .Values.tls.enabled }}
 {{- $users := .Values.users.enabled }}
@@ -26,7 +53,7 @@ spec:
     matchLabels: {{- include "ringhold.selector" . | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "ringhold.selector" . | nindent 8 }}
+      labels: {{ include "ringhold.podLabels" (list . "ringhold.selector") }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
@@ -95,30 +122,7 @@ spec:
             {{- if not (and $tls $users) }}
             - --insecure
             {{- end }}
-          env:
-            - { name: STATEFUL_SET, value: {{ $name }} }
-            - { name: PEERS_SERVICE, value: {{ $name }}-peers }
-            - { name: CLUSTER_DOMAIN, value: {{ quote .Values.clusterDomain }} }
-            - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            - { name: POD_NAMESPACE, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
-            - { name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-            - { name: RINGHOLD_PEERS_SERVICE, value: $(PEERS_SERVICE) }
-            - name: RINGHOLD_HTTP_HOST_NAMES
-              value: $(STATEFUL_SET).$(POD_NAMESPACE),$(STATEFUL_SET).$(POD_NAMESPACE).svc.$(CLUSTER_DOMAIN){{ with .Values.settings.http_host_names }},{{ . }}{{ end }}
-            {{- if $tls }}
-            - { name: RINGHOLD_TLS_CA_FILE, value: /run/secrets/ringhold-ca/ca.crt }
-            - { name: RINGHOLD_TLS_CERT_FILE, value: /run/secrets/ringhold-tls/$(POD_NAME).crt }
-            - { name: RINGHOLD_TLS_KEY_FILE, value: /run/secrets/ringhold-tls/$(POD_NAME).key }
-            {{- end }}
-            {{- if $users }}
-            - { name: RINGHOLD_REQUIRE_USERS, value: "true" }
-            - { name: RINGHOLD_FIRST_USERS_DIR, value: /run/secrets/ringhold-users }
-            - { name: RINGHOLD_TOKEN_FILE, value: /run/secrets/ringhold-users/admin } # for `kubectl exec`
-            {{- end }}
-            {{- range $setting, $value := omit .Values.settings "engine" "http_host_names" }}
-            - name: RINGHOLD_{{ upper $setting | replace "." "__" }}
-              value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
-            {{- end }}
+          env: {{- include "ringhold.variables" (list (include "ringhold.nodeVariables" .) .Values.extraEnv) | nindent 12 }}
           ports:
             - { name: grpc, containerPort: 50051 }
             - { name: http, containerPort: 50052 }

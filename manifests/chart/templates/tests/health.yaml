@@ -3,7 +3,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ include "ringhold.name" . }}-test
-  labels: {{- include "ringhold.clientLabels" . | nindent 4 }}
+  labels: {{ include "ringhold.podLabels" (list . "ringhold.clientLabels") }}
   annotations:
     helm.sh/hook: test
     helm.sh/hook-delete-policy: before-hook-creation
