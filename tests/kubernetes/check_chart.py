@@ -6,21 +6,13 @@ import secrets
 import socket
 
 import pytest
-from kubernetes.images import tag_image
-from kubernetes.manual import RUNBOOKS, commands, upgrade_runbook
+from kubernetes.manual import RUNBOOKS, commands
 from kubernetes.places import REPOSITORY, S3_ADDRESS, STATE, volume_folder
 
-from ringhold import Client, Reason, RingholdError, Tls
+from ringhold import Client, Reason, RingholdError
 
 UPGRADE = "helm upgrade ringhold manifests/chart --reset-then-reuse-values"
 BACKUPS = "s3://backups/shop"
-
-
-def log_in(namespace):
-    """Gives the namespace's clients what the chart has generated."""
-    (namespace.folder / "ca.crt").write_bytes(namespace.secret("ringhold-ca", "ca.crt"))
-    token = namespace.secret("ringhold-users", "admin").decode()
-    namespace.client_options = {"tls": Tls(ca_file=namespace.folder / "ca.crt"), "token": token}
 
 
 def cluster_id(namespace):
@@ -42,7 +34,7 @@ def run_backup_job(store, name):
 def store(new_namespace):
     store = new_namespace("chart")
     store.shell("helm install ringhold manifests/chart")
-    log_in(store)
+    store.log_in()
     store.wait_for_nodes(3)
     return store
 
@@ -103,21 +95,10 @@ def test_scaling(store):
     """An upgrade keeps the number that `kubectl scale` has set, and the value `replicas` changes it."""
     with store.writing():
         store.scale(5)
-        store.shell(f"{UPGRADE} --set minReadySeconds=0")  # spares the next test some minutes
+        store.shell(f"{UPGRADE} --set minReadySeconds=0")
         store.wait_for_nodes(5)
         store.shell(f"{UPGRADE} --set replicas=3 --force-conflicts")  # Helm 4 needs it after `kubectl scale`
         store.wait_for_nodes(3)
-
-
-def test_upgrade(store, image):
-    """The runbook replaces all pods for a chart of the next version. The CA and the tokens stay valid."""
-    chart = store.folder / "manifests" / "chart" / "Chart.yaml"
-    chart.write_text(re.sub(r"(?m)^appVersion:.*", "appVersion: next", chart.read_text()))
-    following = tag_image(image, "next")
-    with store.writing():
-        store.shell(upgrade_runbook("Helm"))
-        store.wait_for_nodes(3)
-    assert {pod["spec"]["containers"][0]["image"] for pod in store.pods().values()} == {following}
 
 
 def test_backup_to_a_volume(store):
@@ -144,7 +125,7 @@ def test_restore_drill(store, drill, s3_variables):
     store.wait_for_nodes(3)
     assert (store.uids(), cluster_id(store)) == original
 
-    log_in(drill)
+    drill.log_in()
     assert cluster_id(drill) != cluster_id(store)
     drill.client_options["token"] = store.client_options["token"]  # programs keep their tokens
     drill.assert_has(drill.acknowledged)

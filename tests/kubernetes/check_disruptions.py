@@ -16,6 +16,8 @@ from ringhold.ring.topology import FEATURE_LEVEL
 SLOW_SNAPSHOTS = "RINGHOLD_SNAPSHOT_BYTES_PER_S_MAX=100000"
 BALLAST_BYTES = 2_000_000
 """With slow snapshots, a new replica takes as long to fill as one of some GiB does by default."""
+ROLLOUT_CALL_S_MAX = 3
+"""A pod that is stopped hands its work over, so no call should come near its deadline of 10 s."""
 
 
 @pytest.fixture(scope="module")
@@ -30,19 +32,17 @@ def store(new_namespace):
     return store
 
 
-def versions_and_level(store):
-    with store.client() as client:
-        status = client.admin.status()
-    return {node.version for node in status.nodes}, status.feature_level
+def slow_calls(callers):
+    return {kind: caller.slowest_s for kind, caller in callers.items() if caller.slowest_s > ROLLOUT_CALL_S_MAX}
 
 
-def test_upgrade_from_the_last_release(store, image):
+def test_upgrade_from_an_earlier_release(store, image):
     """The runbook takes the image and the manifests of 8549a2d to ours, and raises the feature level."""
-    assert versions_and_level(store)[0] == {"0.1.0"}
+    assert store.versions_and_level()[0] == {"0.1.0"}
     with store.writing():
         store.shell(upgrade_runbook("Kustomize"))
         store.wait_for_nodes(3)
-    assert versions_and_level(store) == ({image.partition(":")[2]}, FEATURE_LEVEL)
+    assert store.versions_and_level() == ({image.partition(":")[2]}, FEATURE_LEVEL)
 
 
 def test_rest_by_the_name_of_the_service(store):
@@ -55,14 +55,25 @@ def test_rest_by_the_name_of_the_service(store):
         assert client.get("user/1").value == b"Ada"
 
 
+def test_rollout(store):
+    """While all pods are replaced, no write, read, change of a watch or REST request fails or waits for long."""
+    before = store.uids()
+    with store.serving("reads", "watch", "REST") as callers:
+        store.shell("kubectl rollout restart statefulset/ringhold")
+        store.wait_for_nodes(3)
+    assert not set(before.values()) & set(store.uids().values())
+    assert slow_calls(callers) == {}
+
+
 def test_rollout_without_pauses(store):
     """Readiness alone paces a rollout, although DNS still has the old addresses of the replaced pods."""
     before = store.uids()
-    with store.writing():
+    with store.serving("reads", "watch") as callers:  # REST depends on DNS, and so needs the pauses
         store.shell("""kubectl patch statefulset ringhold -p '{"spec": {"minReadySeconds": 0}}'""")
         store.shell(f"kubectl set env statefulset/ringhold {SLOW_SNAPSHOTS}")
         store.wait_for_nodes(3)
     assert not set(before.values()) & set(store.uids().values())
+    assert slow_calls(callers) == {}
 
 
 def test_evictions(store):

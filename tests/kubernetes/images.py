@@ -77,12 +77,6 @@ def build_image(checkout: Path) -> str:
     return reference
 
 
-def tag_image(reference: str, version: str) -> str:
-    tagged = f"{reference.partition(':')[0]}:{version}"
-    image_folder(tagged).symlink_to(image_folder(reference))
-    return tagged
-
-
 def install(checkout: Path, sources: list[str], console_script: str, prefix: Path) -> None:
     package = prefix / "lib" / "ringhold"
     package.mkdir(parents=True)

@@ -8,14 +8,15 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from kubernetes.control_plane import KUBECONFIG, ControlPlane
 from kubernetes.places import API_IP, REPOSITORY, STATE, ZONE_LABEL, pod_folder, volume_folder
+from kubernetes.traffic import Caller, RestClient, read_newest, write_and_see
 from kubernetes.writer import Writer, missing_keys
 
-from ringhold import Client, RingholdError
+from ringhold import Client, RingholdError, Tls
 
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 """With the `ringhold` under test."""
@@ -74,9 +75,18 @@ class Namespace:
     def secret(self, name: str, key: str) -> bytes:
         return base64.b64decode(self.plane.get(f"/api/v1/namespaces/{self.name}/secrets/{name}")["data"][key])
 
+    def log_in(self) -> None:
+        """Gives the clients what the chart has generated. Running ones get the CA as from a mounted ConfigMap."""
+        published = self.plane.get(f"/api/v1/namespaces/{self.name}/configmaps/ringhold-ca")["data"]["ca.crt"]
+        (self.folder / "ca.new").write_text(published)
+        ca_file = (self.folder / "ca.new").replace(self.folder / "ca.crt")
+        self.client_options = {"tls": Tls(ca_file=ca_file), "token": self.secret("ringhold-users", "admin").decode()}
+
     def private_keys(self, pod: str) -> set[str]:
         """The SHA-256 of each file with a private key that the node's container can read."""
-        search = "grep -Rls 'PRIVATE KEY' /run /etc /tmp /data | xargs -r sha256sum"
+        # The Python of the tests is mounted at its own path, maybe below /tmp, and its libraries have sample keys.
+        files = f"find -L /run /etc /tmp /data -path {sys.prefix} -prune -o -path {sys.base_prefix} -prune -o -type f"
+        search = f"{files} -exec grep -ls 'PRIVATE KEY' {{}} + | xargs -r sha256sum"
         return set(self.shell(f'kubectl exec {pod} -- sh -c "{search}"').split()[::2])
 
     def pods(self) -> dict[str, dict]:
@@ -174,6 +184,11 @@ class Namespace:
     def client(self) -> Client:
         return Client(f"ringhold.{self.name}:50051", **self.client_options)
 
+    def versions_and_level(self) -> tuple[set[str], int]:
+        with self.client() as client:
+            status = client.admin.status()
+        return {node.version for node in status.nodes}, status.feature_level
+
     @contextmanager
     def writing(self) -> Iterator[Writer]:
         """Asserts that no write fails meanwhile, and that afterwards none is missing that was ever acknowledged."""
@@ -193,6 +208,31 @@ class Namespace:
                 )
         assert writer.failures == []
         self.assert_has(self.acknowledged)
+
+    @contextmanager
+    def serving(self, *kinds: str) -> Iterator[dict[str, Caller | Writer]]:
+        """Like `writing`, with further kinds of calls, of which none may fail either. Yields the callers by kind."""
+        with self.writing() as writer, self.client() as client, ExitStack() as stack:
+            watch = stack.enter_context(client.watch(prefix="watched/"))
+            rest = stack.enter_context(closing(RestClient(f"ringhold.{self.name}", **self.client_options)))
+            calls = {
+                "reads": lambda: read_newest(client, writer.acknowledged),
+                "watch": lambda: write_and_see(client, watch),
+                "REST": rest.write_and_read,
+            }
+            callers = {kind: Caller(calls[kind]) for kind in kinds}
+            for caller in callers.values():
+                stack.enter_context(caller.running())
+            try:
+                yield {"writes": writer, **callers}
+            finally:
+                for kind, caller in callers.items():
+                    print(
+                        f"{kind}: {caller.succeeded} calls, the slowest in {caller.slowest_s:.1f} s", *caller.failures
+                    )
+        for kind, caller in callers.items():
+            assert caller.failures == [], kind
+            assert caller.succeeded, kind
 
     def _wait_for_writes(self, writer: Writer) -> None:
         goal = len(writer.acknowledged) + WRITES_AROUND
