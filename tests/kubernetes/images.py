@@ -27,7 +27,7 @@ left_out = (
 )
 for module in pkgutil.walk_packages(ringhold.__path__, "ringhold."):
     if not module.name.startswith(left_out):
-        pkgutil.resolve_name(module.name)
+        __import__(module.name)
 """
 DEVICES = {"null": 3, "zero": 5, "random": 8, "urandom": 9}
 
