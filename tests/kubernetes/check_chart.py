@@ -7,12 +7,21 @@ import socket
 
 import pytest
 from kubernetes.manual import RUNBOOKS, commands
-from kubernetes.places import REPOSITORY, S3_ADDRESS, STATE, volume_folder
+from kubernetes.places import LOGS, REPOSITORY, S3_ADDRESS, STATE, volume_folder
 
 from ringhold import Client, Reason, RingholdError
+from ringhold.api.backup import BackupDestination, list_backups
+from ringhold.api.backup.contents import CHUNK_SUFFIX
 
 UPGRADE = "helm upgrade ringhold manifests/chart --reset-then-reuse-values"
 BACKUPS = "s3://backups/shop"
+TO_THE_VOLUME = "backup.enabled=true,backup.s3.url=,backup.keySecret=backup-key,backup.incremental=false"
+VALUES = """
+priorityClassName: databases
+podLabels: {team: shop}
+extraEnv: [{name: GREETING, value: "from $(POD_NAME)"}]
+backup: {schedule: "@yearly", verifySchedule: "@yearly"} # the scenarios start the Jobs
+"""
 
 
 def cluster_id(namespace):
@@ -20,20 +29,53 @@ def cluster_id(namespace):
         return client.admin.topology().cluster_id
 
 
+def start_job(store, task, name, **variables):
+    """From the CronJob of `task`, but without retries."""
+    job = json.loads(store.shell(f"kubectl create job {name} --from=cronjob/ringhold-{task} --dry-run=client -o json"))
+    del job["metadata"]["ownerReferences"]  # or the CronJob deletes it with its history
+    job["spec"]["backoffLimit"] = 0
+    (container,) = job["spec"]["template"]["spec"]["containers"]
+    container["env"] += [{"name": variable, "value": value} for variable, value in variables.items()]
+    store.shell('kubectl create -f - <<<"$JOB"', JOB=json.dumps(job))
+
+
+def run_job(store, task, name, expected="Complete"):
+    """Asserts how the Job ends, and returns its log."""
+
+    def ends():
+        status = store.plane.get(f"/apis/batch/v1/namespaces/{store.name}/jobs/{name}")["status"]
+        return {each["type"] for each in status.get("conditions", [])} & {"Complete", "Failed"}
+
+    start_job(store, task, name)
+    store.plane.wait_until(ends, f"the Job {name} has ended")
+    log = store.shell(f"kubectl logs job/{name}")
+    assert ends() == {expected}, log
+    return log
+
+
 def run_backup_job(store, name):
     """Returns the keys that the backup must have."""
     with store.writing() as writer:
         keys = [*store.acknowledged, *writer.acknowledged]
-        store.shell(f"""
-            kubectl create job {name} --from=cronjob/ringhold-backup
-            kubectl wait job/{name} --for=condition=Complete --timeout=3m""")
+        run_job(store, "backup", name)
     return keys
+
+
+def backup_folder(store):
+    claim = store.plane.get(f"/api/v1/namespaces/{store.name}/persistentvolumeclaims/ringhold-backup")
+    return volume_folder(claim["spec"]["volumeName"]) / "ringhold"
+
+
+def backups_on_the_volume(store, state="complete"):
+    """Their ids, the oldest first."""
+    return [each.id for each in list_backups(BackupDestination(str(backup_folder(store)))) if each.state == state]
 
 
 @pytest.fixture(scope="module")
 def store(new_namespace):
     store = new_namespace("chart")
-    store.shell("helm install ringhold manifests/chart")
+    store.shell("kubectl create priorityclass databases --value=1000")
+    store.shell('helm install ringhold manifests/chart --values - <<<"$VALUES"', VALUES=VALUES)
     store.log_in()
     store.wait_for_nodes(3)
     return store
@@ -67,8 +109,15 @@ def s3_variables(plane):
 
 
 def test_helm_test(store):
-    """The chart's own test passes with the default values."""
+    """The chart's own test passes."""
     assert "Succeeded" in store.shell("helm test ringhold --logs")
+
+
+def test_priority_labels_and_variables(store):
+    """The values reach the running pods."""
+    found = [(pod["spec"]["priority"], pod["metadata"]["labels"]["team"]) for pod in store.pods().values()]
+    assert found == [(1000, "shop")] * 3
+    assert store.shell("kubectl exec ringhold-1 -- printenv GREETING") == "from ringhold-1\n"
 
 
 def test_tls_and_users_by_default(store):
@@ -102,11 +151,38 @@ def test_scaling(store):
 
 
 def test_backup_to_a_volume(store):
-    """A Job from the CronJob leaves a backup that can be verified."""
-    store.shell(f"{UPGRADE} --set backup.enabled=true")
+    """A Job from the CronJob leaves a backup that can be verified, and only with the key."""
+    store.shell(f"""
+        openssl rand -hex 32 >key
+        kubectl create secret generic backup-key --from-file=key
+        {UPGRADE} --set {TO_THE_VOLUME}""")
     run_backup_job(store, "to-volume")
-    claim = store.plane.get(f"/api/v1/namespaces/{store.name}/persistentvolumeclaims/ringhold-backup")
-    store.shell(f"ringhold backup verify {volume_folder(claim['spec']['volumeName'])}/ringhold")
+    store.shell(f"ringhold backup verify {backup_folder(store)} --key-file key")
+    assert "encrypted" in store.shell(f"! ringhold backup verify {backup_folder(store)} 2>&1")
+
+
+def test_an_evicted_backup_is_continued(store):
+    """SIGTERM reaches the command through the Job's shell, and the next Job finishes the same backup."""
+    start_job(store, "backup", "evicted", CREATE_FLAGS="--bytes-per-s-max=1000")
+    store.plane.wait_until(lambda: backups_on_the_volume(store, "unfinished"), "the backup has begun")
+    (begun,) = backups_on_the_volume(store, "unfinished")
+    store.shell("kubectl delete pod -l job-name=evicted")
+    assert re.findall(r" evicted-.*'exitCode': (\d+)", (LOGS / "kubelet.log").read_text()) == ["143"]  # not SIGKILL
+    run_job(store, "backup", "continued")
+    assert backups_on_the_volume(store)[-1] == begun
+
+
+def test_verifying_on_a_schedule(store):
+    """The CronJob starts a Job by itself, which passes. With one changed bit in a chunk, a Job fails and names it."""
+    path = f"/apis/batch/v1/namespaces/{store.name}/cronjobs/ringhold-verify"
+    store.shell(f"{UPGRADE} --set 'backup.verifySchedule=* * * * *'")
+    store.plane.wait_until(lambda: "lastSuccessfulTime" in store.plane.get(path)["status"], "a Job has verified")
+    store.shell(f"{UPGRADE} --set backup.verifySchedule=@yearly")
+    chunk = next((backup_folder(store) / backups_on_the_volume(store)[-1]).rglob(f"*{CHUNK_SUFFIX}"))
+    sound = chunk.read_bytes()
+    chunk.write_bytes(sound[:-1] + bytes([sound[-1] ^ 1]))
+    assert chunk.name in run_job(store, "verify", "rotten", "Failed")
+    chunk.write_bytes(sound)
 
 
 def test_restore_drill(store, drill, s3_variables):
@@ -117,8 +193,12 @@ def test_restore_drill(store, drill, s3_variables):
         (namespace.folder / "s3.env").write_text(s3_variables)
     store.shell(f"""
         kubectl create secret generic s3 --from-env-file=s3.env
-        {UPGRADE} --set backup.enabled=true,backup.s3.url={BACKUPS},backup.s3.existingSecret=s3""")
+        {UPGRADE} --set backup.keySecret=,backup.incremental=true,backup.s3.url={BACKUPS},backup.s3.existingSecret=s3
+    """)
+    with store.client() as client:
+        client.set("session", "Ada", ttl=3600)
     drill.acknowledged = run_backup_job(store, "to-s3")
+    run_job(store, "verify", "in-s3")
     original = store.uids(), cluster_id(store)
     with store.writing():
         drill.shell(commands(RUNBOOKS, "Restore a backup"), BACKUPS=BACKUPS)
@@ -129,7 +209,10 @@ def test_restore_drill(store, drill, s3_variables):
     assert cluster_id(drill) != cluster_id(store)
     drill.client_options["token"] = store.client_options["token"]  # programs keep their tokens
     drill.assert_has(drill.acknowledged)
+    with store.client() as client:
+        left_s = client.get("session").ttl_s
     with drill.client() as client:
+        assert client.get("session").ttl_s < left_s + 10  # the backup is older than a start of three pods
         assert client.get(store.acknowledged[-1], default=None) is None
 
 
@@ -142,3 +225,25 @@ def test_recover_from_two_lost_volumes(store):
     store.wait_for_nodes(3)
     assert cluster_id(store) != before
     store.assert_has(store.acknowledged)
+
+
+def test_a_failed_backup_prunes_and_fails(store):
+    """The recovered cluster is another one, so its Job adds no backup. It still prunes, and keeps the newest."""
+    store.shell(f"{UPGRADE} --set {TO_THE_VOLUME},backup.keep=1")
+    _, newest = backups_on_the_volume(store)
+    assert "--new-cluster" in run_job(store, "backup", "refused", "Failed")
+    assert backups_on_the_volume(store) == [newest]
+
+
+def test_continue_the_backups(store):
+    """After the first backup the usual Job works, and the earlier cluster's backup stays until it is pruned."""
+    (earlier,) = backups_on_the_volume(store)
+    store.shell(commands(RUNBOOKS, "Make the first backup"))
+    _, first = backups_on_the_volume(store)
+    run_job(store, "backup", "as-usual")
+    kept, second = backups_on_the_volume(store)
+    assert kept == earlier
+    assert second > first
+    store.shell(commands(RUNBOOKS, "Prune those of the earlier cluster"))
+    (last,) = backups_on_the_volume(store)
+    assert last > second
