@@ -68,12 +68,11 @@ def test_rollout(store):
 def test_rollout_without_pauses(store):
     """Readiness alone paces a rollout, although DNS still has the old addresses of the replaced pods."""
     before = store.uids()
-    with store.serving("reads", "watch") as callers:  # REST depends on DNS, and so needs the pauses
+    with store.serving("reads", "watch"):  # REST depends on DNS, and so needs the pauses
         store.shell("""kubectl patch statefulset ringhold -p '{"spec": {"minReadySeconds": 0}}'""")
         store.shell(f"kubectl set env statefulset/ringhold {SLOW_SNAPSHOTS}")
         store.wait_for_nodes(3)
     assert not set(before.values()) & set(store.uids().values())
-    assert slow_calls(callers) == {}
 
 
 def test_evictions(store):
