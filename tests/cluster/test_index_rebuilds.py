@@ -67,6 +67,15 @@ def test_each_front_changes_only_what_it_is_given(shared_one, client, run):
         client.namespace("other/").rebuild_index("anew")
 
 
+def test_earlier_rules_do_not_change_the_exit_code_of_doctor(client, run):
+    client.create_index("a_first", prefix="anew/", fields=["a"], rules=1)
+    findings = json.loads(run("doctor", "cluster", "-o", "json").out)["findings"]
+    client.drop_index("a_first")
+    (finding,) = [each for each in findings if "'a_first' has the rules" in each["message"]]
+    assert finding["level"] == "ok"
+    assert "index rebuild" in finding["advice"]
+
+
 def test_health_doctor_and_the_console_show_a_failed_index_and_a_failed_successor(shared_one, client, run):
     with pytest.raises(Conflict, match=r"the old index stays.*'anew/1'"):
         client.rebuild_index("anew", fields=["bad"])

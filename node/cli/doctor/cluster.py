@@ -82,7 +82,8 @@ def check_index_rules(client: Client) -> Iterator[Finding]:
     for index in indexes:
         if text := outdated_text(index):
             advice = "Run `ringhold index rebuild NAME`, which needs feature level 3. The index serves meanwhile."
-            yield Finding("warning", "indexes", f"{format_key(index.name.encode())} {text}", advice)
+            # The index answers as it always has, so a mere upgrade must not change the exit code.
+            yield Finding("ok", "indexes", f"{format_key(index.name.encode())} {text}", advice)
 
 
 def check_versions(status: ClusterStatus, reachable: Sequence[NodeStatus]) -> Finding:

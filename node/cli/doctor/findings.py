@@ -32,7 +32,7 @@ CONNECTIONS_MAX = 32
 
 
 class Finding(NamedTuple):
-    """`advice` says what to do, unless all is well. `node` is empty unless it concerns one node of a cluster."""
+    """`advice` says what to do, if anything. `node` is empty unless it concerns one node of a cluster."""
 
     level: Literal["ok", "warning", "failure"]
     check: str
