@@ -27,7 +27,7 @@ left_out = (
 )
 for module in pkgutil.walk_packages(ringhold.__path__, "ringhold."):
     if not module.name.startswith(left_out):
-        __import__(module.name)
+        pkgutil.resolve_name(module.name + ":")  # without the colon, an ImportError becomes a missing attribute
 """
 DEVICES = {"null": 3, "zero": 5, "random": 8, "urandom": 9}
 
