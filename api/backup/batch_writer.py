@@ -1,5 +1,6 @@
 """Writes the batches of a restore in parts that the cluster can take now, and counts what became of each record."""
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from threading import Lock
@@ -30,10 +31,16 @@ class Tally:
     expired: int = 0
     rejected: int = 0
     first_rejections: list[str] = field(default_factory=list)
+    by_lifetime_ms: Counter[int] = field(default_factory=Counter)
+    """The records with a TTL, by a time that they last at least. It is 0 or a power of two, so there are few."""
 
     @property
     def total(self) -> int:
         return self.records + self.kept + self.expired + self.rejected
+
+    def lasting(self, duration_ms: float) -> int:
+        """At least so many of the `records` do not expire within that time after they were written."""
+        return self.records - sum(count for lifetime, count in self.by_lifetime_ms.items() if lifetime <= duration_ms)
 
 
 class BatchWriter:
@@ -72,12 +79,17 @@ class BatchWriter:
         except PASSING_ERRORS:
             self._shrink(len(part))  # a part that takes longer than the timeout would never succeed
             raise
+        ttls_ms = [each.ttl_ms for each in wanted if each.ttl_ms]
         with self._lock:
             self._part_records = min(self._part_records * GROWTH, BATCH_RECORDS)
             tally = self.tally
             tally.records += answer.restored + answer.renumbered + answer.unchanged
             tally.renumbered += answer.renumbered
-            tally.with_ttl += sum(1 for each in wanted if each.ttl_ms)
+            tally.with_ttl += len(ttls_ms)
+            if answer.unchanged:  # such a record keeps what is left of the TTL from an earlier attempt
+                tally.by_lifetime_ms[0] += len(ttls_ms)
+            else:
+                tally.by_lifetime_ms.update(1 << (each.bit_length() - 1) for each in ttls_ms)
             tally.kept += len(live) - len(wanted) + answer.conflicts
             tally.expired += len(part) - len(live)
             tally.rejected += len(answer.failures)

@@ -21,7 +21,7 @@ from .batch_writer import BatchWriter
 from .contents import ArchivedIndex, ArchivedRecord, BackupManifest
 from .errors import BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded
 from .patience import Patience
-from .restore_plans import RestorePlan
+from .restore_plans import CLOCK_SKEW_MS_MAX, RestorePlan, stands_for
 from .saved_positions import PositionRecord, count_records, delete_records
 from .selection import size_of
 from .workers import BackupEvents, SegmentWorkers
@@ -87,6 +87,7 @@ class BackupRestorer:
         self._lock = Lock()
         """Guards the position."""
         self._save_at = 0.0
+        self._began_s = time.time()  # TTLs also run while this machine sleeps
 
     def run(self) -> RestoreCounts:
         admin = self._client.admin
@@ -138,7 +139,10 @@ class BackupRestorer:
             time.sleep(DROP_POLL_S)
         check_no_rebuild(declared, self._plan.selection.target)
         checked = {*map(definition_of, self._plan.declared), *map(definition_of, self._early_indexes())}
+        had_failed = {each.name for each in self._plan.declared if each.state == "FAILED"}
         for index in declared:
+            if index.name in had_failed and index.state != "FAILED":  # now it refuses records
+                raise RestoreRefused(f"index {index.name!r} was built while the backup was checked: try again")
             if definition_of(index) not in checked:
                 raise RestoreRefused(f"index {index.name!r} was declared while the backup was checked: try again")
 
@@ -189,8 +193,11 @@ class BackupRestorer:
         return None
 
     def _rules_of(self, index: ArchivedIndex) -> int:
-        """An index that the cluster has keeps its rules, which may be later ones."""
-        return next((each.rules for each in self._plan.declared if each.name == index.name), index.rules)
+        """An index that the cluster has keeps its rules, which may be later ones, also by a rebuild since the plan."""
+        for present in self._patience.call(self._client.list_indexes):
+            if present.name == index.name and stands_for(present, index):
+                return present.rules
+        return index.rules
 
     def _wait_for_indexes(self) -> tuple[str, ...]:
         """Returns the names of those that are not as they were."""
@@ -211,13 +218,12 @@ class BackupRestorer:
         return tuple(failed)
 
     def _count_vanished(self) -> int:
-        """A lower bound, which new records of clients can hide. With `only_missing`, the present ones would."""
-        if self._position.only_missing:
-            return 0
+        """A lower bound, because the other records under the prefix can hide a deletion."""
         tally = self._writer.tally
         self._events.progress("counting", tally.total, self._plan.survey.total)
         present = self._patience.call(count_records, self._client, self._plan.selection.target)
-        return max(0, tally.records - tally.with_ttl - present)
+        duration_ms = 1000 * (time.time() - self._began_s)
+        return max(0, tally.lasting(duration_ms + CLOCK_SKEW_MS_MAX) - present)
 
     def _in_threads(self, work: Callable[[int, SegmentWorkers], None], segments: Iterable[int]) -> None:
         workers = SegmentWorkers(self._plan.options.bytes_per_s_max)

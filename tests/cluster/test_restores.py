@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from support.backups import archived, handmade_backup
 from support.command_line import runner_for
-from support.nodes import node_processes, running_nodes
+from support.nodes import node_processes, running_nodes, wait_until
 
 from ringhold import Client, Conflict, DuplicateValue, Set
 from ringhold.api import backup
@@ -422,3 +422,44 @@ def test_a_restore_waits_for_a_node_that_restarts_but_not_forever(node, client, 
         before_batch(3, node.kill)
         assert backup.run_restore(hasty, plan, backup.BackupEvents(note=start_node)).is_complete
     assert values(client) == RECORDS
+
+
+@pytest.mark.parametrize(("mode", "ttl"), [("--overwrite", 3_600), ("--only-missing", None)])
+def test_neither_ttls_nor_only_missing_hide_a_deletion(client, destination, restore, before_batch, mode, ttl):
+    client.batch([Set(key, value, ttl=ttl) for key, value in RECORDS.items()])
+    backup.create_backup(client, destination)
+    client.delete_range(prefix="r/")
+    before_batch(3, lambda: client.delete_range(prefix="r/"))
+    assert restore(mode, code=1)["vanished"] == 40 - client.count() > 0
+
+
+def test_records_that_expire_during_a_restore_were_not_deleted(client, destination, restore, before_batch):
+    handmade_backup(destination, [[ArchivedRecord(key, b"", 1, 1, 1) for key in RECORDS]], records=40)
+    before_batch(3, lambda: wait_until(lambda: not client.count(prefix="r/"), "the first records have expired"))
+    assert restore("--overwrite")["vanished"] == 0
+
+
+def test_an_index_that_is_rebuilt_during_a_restore_has_not_failed(client, destination, restore, before_batch):
+    """The backup of a rebuilt index comes back too."""
+    client.create_index("n", prefix="r/", fields=["n"], unique=True, rules=1)
+    backup.create_backup(client, destination)
+    before_batch(3, lambda: client.rebuild_index("n"))
+    restore("--overwrite")
+    backup.create_backup(client, destination)
+    client.drop_index("n")
+    restore("--overwrite")
+    assert (client.count_matches("n"), client.list_indexes()[0].rules) == (40, 2)
+
+
+def test_nothing_is_deleted_if_a_failed_index_was_mended_since_the_plan(client, destination):
+    client.set("r/odd", RECORDS[b"r/01"])
+    with suppress(Conflict):
+        declare_unique(client)
+    backup.create_backup(client, destination)
+    plan = backup.plan_restore(client, destination, backup.RestoreOptions(overwrite=True))
+    client.delete("r/odd")
+    declare_unique(client)
+    before = list(client.scan())
+    with pytest.raises(backup.RestoreRefused, match="try again"):
+        backup.run_restore(client, plan)
+    assert list(client.scan()) == before
