@@ -199,7 +199,7 @@ def begin_backup(
             if not options.during_restore:
                 raise RestoreUnfinished(f"{problem}; {HOW_TO_FINISH}")
             note(f"warning: {problem}")
-        origin = continued_origin(destination, cluster_id, begun.partitions)
+        origin = continued_origin(destination, cluster_id, begun)
         if origin is None:
             if not options.new_cluster:
                 raise DestinationTaken(f"the newest backup in {destination} is of another cluster; {HOW_TO_TAKE_OVER}")

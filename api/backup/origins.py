@@ -4,9 +4,9 @@ Otherwise a cluster that was installed again, empty, would add its backups until
 recorded no cluster. See docs/operate/backup-destinations.md.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
-from ..proto.ringhold.v1.backups_pb2 import PartitionAtInstant
+from ..proto.ringhold.v1.backups_pb2 import BeginInstantResponse
 from .contents import BackupManifest, BackupOrigin
 from .destination import BackupDestination
 from .errors import BackupDamaged, BackupTooNew, WrongBackupKey
@@ -24,21 +24,22 @@ def readable_manifests(destination: BackupDestination) -> Iterator[BackupManifes
 
 
 def continued_origin(
-    destination: BackupDestination, cluster_id: str, partitions: Sequence[PartitionAtInstant]
+    destination: BackupDestination, cluster_id: str, begun: BeginInstantResponse
 ) -> BackupOrigin | None:
     """The origin of the next backup of a cluster. None if the destination has last served another cluster."""
     for newer, manifest in enumerate(readable_manifests(destination)):
         if manifest.origin is not None:
             return manifest.origin if manifest.origin.cluster_id == cluster_id else None
-        if newer == 0 and not may_have_made(destination, manifest, partitions):
+        if newer == 0 and not may_have_made(destination, manifest, begun):
             return None
     return BackupOrigin(cluster_id)
 
 
-def may_have_made(
-    destination: BackupDestination, manifest: BackupManifest, partitions: Sequence[PartitionAtInstant]
-) -> bool:
+def may_have_made(destination: BackupDestination, manifest: BackupManifest, begun: BeginInstantResponse) -> bool:
     """Whether a backup without an origin fits a cluster, which keeps its partitions and never lowers a revision."""
+    if begun.was_never_backed_up:  # the writes of applications soon give a new cluster revisions that fit
+        return False
+    partitions = begun.partitions
     try:
         segments = destination.backup(manifest.id).inventory().segments
     except (BackupDamaged, WrongBackupKey):  # only the manifest is known

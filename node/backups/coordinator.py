@@ -130,6 +130,7 @@ class InstantCoordinator:
             if SYSTEM_GROUP in groups:
                 response.definitions.extend(part.definitions)
                 response.access = part.access
+                response.was_never_backed_up = part.was_never_backed_up
 
         for failure in filter(None, await asyncio.gather(*map(mark, led), return_exceptions=True)):
             raise failure

@@ -161,7 +161,7 @@ class BackupLeader:
             self._holds.release(group, number)
 
     def _read_system_group(self, part: BeginInstantResponse) -> AccessRules:
-        """Add the definitions to `part`, and return the rules."""
+        """Add what the group knows of indexes and backups to `part`, and return the rules."""
         machine = self._groups.state_machine(SYSTEM_GROUP)
         assert isinstance(machine, TopologyStateMachine)
         try:
@@ -173,6 +173,7 @@ class BackupLeader:
                 part.definitions.add(
                     name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique, rules=entry.rules
                 )
+        part.was_never_backed_up = not machine.state.last_backup.index
         return machine.topology.access
 
     def _describe_partition(self, group: int, instant_id: bytes, part: BeginInstantResponse) -> None:

@@ -4,6 +4,7 @@ import json
 
 import pytest
 from backup.steps import after_step
+from support.backups import handmade_backup
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes
 from support.releases import FORMAT_3
@@ -68,6 +69,17 @@ def test_an_empty_cluster_displaces_no_backup(shared_one, reinstalled, run, tmp_
     pruned = run("prune")
     assert (output(pruned)["removed"], "--all-clusters" in pruned.err) == ([first["id"]], True)
     assert output(run("prune", "--all-clusters"))["removed"] == [real["id"]]
+
+
+def test_writes_do_not_make_a_new_cluster_the_owner_of_backups_without_an_id(run, tmp_path):
+    """Applications soon reach the versions of a small backup, and a new key hides those of any backup."""
+    handmade_backup(BackupDestination(tmp_path), revision=2)
+    with running_nodes(node_processes(tmp_path / "cluster", 1, ["--partitions", "1"])) as (node,):
+        with Client(node.grpc, timeout=60) as client:
+            client.batch([Set(f"session/{number}", "") for number in range(3)])
+        for options in [(), key_option(tmp_path, "a")]:
+            refused = run("create", "--endpoints", node.grpc, *options)
+            assert (refused.code, "--new-cluster" in refused.err) == (1, True), refused.err
 
 
 def test_a_chain_of_the_last_release_goes_on(shared_one, run, tmp_path):

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n,ringhold/api/proto/ringhold/v1/backups.proto\x12\x0bringhold.v1\"\xbb\x01\n\x0c\x42\x61\x63kupRecord\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x0f\n\x07version\x18\x03 \x01(\x04\x12\x16\n\x0e\x63reate_version\x18\x04 \x01(\x04\x12\x30\n\x07indexes\x18\x05 \x03(\x0b\x32\x1f.ringhold.v1.BackupRecord.Entry\x12\x0e\n\x06ttl_ms\x18\x06 \x01(\x04\x1a$\n\x05\x45ntry\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\"h\n\x12PartitionAtInstant\x12\x0e\n\x06marker\x18\x01 \x01(\x04\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x13\n\x0blog_time_ms\x18\x03 \x01(\x04\x12\x0c\n\x04keys\x18\x04 \x01(\x04\x12\r\n\x05\x62ytes\x18\x05 \x01(\x04\"_\n\x10\x42\x61\x63kupDefinition\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\x12\x0e\n\x06\x66ields\x18\x03 \x03(\t\x12\x0e\n\x06unique\x18\x04 \x01(\x08\x12\r\n\x05rules\x18\x05 \x01(\r\"-\n\x0eRestoreFailure\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0e\n\x06reason\x18\x02 \x01(\t\";\n\x13\x42\x65ginInstantRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x10\n\x08lease_ms\x18\x02 \x01(\x04\"\xa0\x01\n\x14\x42\x65ginInstantResponse\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\x12\x33\n\npartitions\x18\x02 \x03(\x0b\x32\x1f.ringhold.v1.PartitionAtInstant\x12\x32\n\x0b\x64\x65\x66initions\x18\x03 \x03(\x0b\x32\x1d.ringhold.v1.BackupDefinition\x12\x0e\n\x06\x61\x63\x63\x65ss\x18\x04 \x01(\x0c\"W\n\x12ReadInstantRequest\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\x0c\x12\x0e\n\x06prefix\x18\x04 \x01(\x0c\"Z\n\x13ReadInstantResponse\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12\x12\n\nnext_after\x18\x02 \x01(\x0c\x12\x0c\n\x04rows\x18\x03 \x03(\x0c\x12\x13\n\x0blog_time_ms\x18\x04 \x01(\x04\"7\n\x12KeepInstantRequest\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\x12\x10\n\x08lease_ms\x18\x02 \x01(\x04\"\x15\n\x13KeepInstantResponse\"$\n\x11\x45ndInstantRequest\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\"\x14\n\x12\x45ndInstantResponse\"\\\n\x13RecordBackupRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x17\n\x0f\x63ompleted_at_ms\x18\x02 \x01(\x04\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\r\n\x05\x62ytes\x18\x04 \x01(\x04\"\x16\n\x14RecordBackupResponse\">\n\x15PrepareRestoreRequest\x12\x11\n\trevisions\x18\x01 \x03(\x04\x12\x12\n\nrestore_id\x18\x02 \x01(\x0c\"\x18\n\x16PrepareRestoreResponse\"j\n\x15RestoreRecordsRequest\x12*\n\x07records\x18\x01 \x03(\x0b\x32\x19.ringhold.v1.BackupRecord\x12\x11\n\toverwrite\x18\x02 \x01(\x08\x12\x12\n\ncheck_only\x18\x03 \x01(\x08\"\x93\x01\n\x16RestoreRecordsResponse\x12\x10\n\x08restored\x18\x01 \x01(\r\x12\x12\n\nrenumbered\x18\x02 \x01(\r\x12\x11\n\tunchanged\x18\x03 \x01(\r\x12\x11\n\tconflicts\x18\x04 \x01(\r\x12-\n\x08\x66\x61ilures\x18\x05 \x03(\x0b\x32\x1b.ringhold.v1.RestoreFailure2\xdc\x04\n\x07\x42\x61\x63kups\x12S\n\x0c\x42\x65ginInstant\x12 .ringhold.v1.BeginInstantRequest\x1a!.ringhold.v1.BeginInstantResponse\x12P\n\x0bReadInstant\x12\x1f.ringhold.v1.ReadInstantRequest\x1a .ringhold.v1.ReadInstantResponse\x12P\n\x0bKeepInstant\x12\x1f.ringhold.v1.KeepInstantRequest\x1a .ringhold.v1.KeepInstantResponse\x12M\n\nEndInstant\x12\x1e.ringhold.v1.EndInstantRequest\x1a\x1f.ringhold.v1.EndInstantResponse\x12S\n\x0cRecordBackup\x12 .ringhold.v1.RecordBackupRequest\x1a!.ringhold.v1.RecordBackupResponse\x12Y\n\x0ePrepareRestore\x12\".ringhold.v1.PrepareRestoreRequest\x1a#.ringhold.v1.PrepareRestoreResponse\x12Y\n\x0eRestoreRecords\x12\".ringhold.v1.RestoreRecordsRequest\x1a#.ringhold.v1.RestoreRecordsResponseB5\n\x0bringhold.v1B\x0c\x42\x61\x63kupsProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n,ringhold/api/proto/ringhold/v1/backups.proto\x12\x0bringhold.v1\"\xbb\x01\n\x0c\x42\x61\x63kupRecord\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x0f\n\x07version\x18\x03 \x01(\x04\x12\x16\n\x0e\x63reate_version\x18\x04 \x01(\x04\x12\x30\n\x07indexes\x18\x05 \x03(\x0b\x32\x1f.ringhold.v1.BackupRecord.Entry\x12\x0e\n\x06ttl_ms\x18\x06 \x01(\x04\x1a$\n\x05\x45ntry\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\"h\n\x12PartitionAtInstant\x12\x0e\n\x06marker\x18\x01 \x01(\x04\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x13\n\x0blog_time_ms\x18\x03 \x01(\x04\x12\x0c\n\x04keys\x18\x04 \x01(\x04\x12\r\n\x05\x62ytes\x18\x05 \x01(\x04\"_\n\x10\x42\x61\x63kupDefinition\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\x12\x0e\n\x06\x66ields\x18\x03 \x03(\t\x12\x0e\n\x06unique\x18\x04 \x01(\x08\x12\r\n\x05rules\x18\x05 \x01(\r\"-\n\x0eRestoreFailure\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x0e\n\x06reason\x18\x02 \x01(\t\";\n\x13\x42\x65ginInstantRequest\x12\x12\n\nrequest_id\x18\x01 \x01(\x0c\x12\x10\n\x08lease_ms\x18\x02 \x01(\x04\"\xbd\x01\n\x14\x42\x65ginInstantResponse\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\x12\x33\n\npartitions\x18\x02 \x03(\x0b\x32\x1f.ringhold.v1.PartitionAtInstant\x12\x32\n\x0b\x64\x65\x66initions\x18\x03 \x03(\x0b\x32\x1d.ringhold.v1.BackupDefinition\x12\x0e\n\x06\x61\x63\x63\x65ss\x18\x04 \x01(\x0c\x12\x1b\n\x13was_never_backed_up\x18\x05 \x01(\x08\"W\n\x12ReadInstantRequest\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\x12\x11\n\tpartition\x18\x02 \x01(\r\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\x0c\x12\x0e\n\x06prefix\x18\x04 \x01(\x0c\"Z\n\x13ReadInstantResponse\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12\x12\n\nnext_after\x18\x02 \x01(\x0c\x12\x0c\n\x04rows\x18\x03 \x03(\x0c\x12\x13\n\x0blog_time_ms\x18\x04 \x01(\x04\"7\n\x12KeepInstantRequest\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\x12\x10\n\x08lease_ms\x18\x02 \x01(\x04\"\x15\n\x13KeepInstantResponse\"$\n\x11\x45ndInstantRequest\x12\x0f\n\x07instant\x18\x01 \x01(\x0c\"\x14\n\x12\x45ndInstantResponse\"\\\n\x13RecordBackupRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x17\n\x0f\x63ompleted_at_ms\x18\x02 \x01(\x04\x12\x0f\n\x07records\x18\x03 \x01(\x04\x12\r\n\x05\x62ytes\x18\x04 \x01(\x04\"\x16\n\x14RecordBackupResponse\">\n\x15PrepareRestoreRequest\x12\x11\n\trevisions\x18\x01 \x03(\x04\x12\x12\n\nrestore_id\x18\x02 \x01(\x0c\"\x18\n\x16PrepareRestoreResponse\"j\n\x15RestoreRecordsRequest\x12*\n\x07records\x18\x01 \x03(\x0b\x32\x19.ringhold.v1.BackupRecord\x12\x11\n\toverwrite\x18\x02 \x01(\x08\x12\x12\n\ncheck_only\x18\x03 \x01(\x08\"\x93\x01\n\x16RestoreRecordsResponse\x12\x10\n\x08restored\x18\x01 \x01(\r\x12\x12\n\nrenumbered\x18\x02 \x01(\r\x12\x11\n\tunchanged\x18\x03 \x01(\r\x12\x11\n\tconflicts\x18\x04 \x01(\r\x12-\n\x08\x66\x61ilures\x18\x05 \x03(\x0b\x32\x1b.ringhold.v1.RestoreFailure2\xdc\x04\n\x07\x42\x61\x63kups\x12S\n\x0c\x42\x65ginInstant\x12 .ringhold.v1.BeginInstantRequest\x1a!.ringhold.v1.BeginInstantResponse\x12P\n\x0bReadInstant\x12\x1f.ringhold.v1.ReadInstantRequest\x1a .ringhold.v1.ReadInstantResponse\x12P\n\x0bKeepInstant\x12\x1f.ringhold.v1.KeepInstantRequest\x1a .ringhold.v1.KeepInstantResponse\x12M\n\nEndInstant\x12\x1e.ringhold.v1.EndInstantRequest\x1a\x1f.ringhold.v1.EndInstantResponse\x12S\n\x0cRecordBackup\x12 .ringhold.v1.RecordBackupRequest\x1a!.ringhold.v1.RecordBackupResponse\x12Y\n\x0ePrepareRestore\x12\".ringhold.v1.PrepareRestoreRequest\x1a#.ringhold.v1.PrepareRestoreResponse\x12Y\n\x0eRestoreRecords\x12\".ringhold.v1.RestoreRecordsRequest\x1a#.ringhold.v1.RestoreRecordsResponseB5\n\x0bringhold.v1B\x0c\x42\x61\x63kupsProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,31 +35,31 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['_BEGININSTANTREQUEST']._serialized_start=501
   _globals['_BEGININSTANTREQUEST']._serialized_end=560
   _globals['_BEGININSTANTRESPONSE']._serialized_start=563
-  _globals['_BEGININSTANTRESPONSE']._serialized_end=723
-  _globals['_READINSTANTREQUEST']._serialized_start=725
-  _globals['_READINSTANTREQUEST']._serialized_end=812
-  _globals['_READINSTANTRESPONSE']._serialized_start=814
-  _globals['_READINSTANTRESPONSE']._serialized_end=904
-  _globals['_KEEPINSTANTREQUEST']._serialized_start=906
-  _globals['_KEEPINSTANTREQUEST']._serialized_end=961
-  _globals['_KEEPINSTANTRESPONSE']._serialized_start=963
-  _globals['_KEEPINSTANTRESPONSE']._serialized_end=984
-  _globals['_ENDINSTANTREQUEST']._serialized_start=986
-  _globals['_ENDINSTANTREQUEST']._serialized_end=1022
-  _globals['_ENDINSTANTRESPONSE']._serialized_start=1024
-  _globals['_ENDINSTANTRESPONSE']._serialized_end=1044
-  _globals['_RECORDBACKUPREQUEST']._serialized_start=1046
-  _globals['_RECORDBACKUPREQUEST']._serialized_end=1138
-  _globals['_RECORDBACKUPRESPONSE']._serialized_start=1140
-  _globals['_RECORDBACKUPRESPONSE']._serialized_end=1162
-  _globals['_PREPARERESTOREREQUEST']._serialized_start=1164
-  _globals['_PREPARERESTOREREQUEST']._serialized_end=1226
-  _globals['_PREPARERESTORERESPONSE']._serialized_start=1228
-  _globals['_PREPARERESTORERESPONSE']._serialized_end=1252
-  _globals['_RESTORERECORDSREQUEST']._serialized_start=1254
-  _globals['_RESTORERECORDSREQUEST']._serialized_end=1360
-  _globals['_RESTORERECORDSRESPONSE']._serialized_start=1363
-  _globals['_RESTORERECORDSRESPONSE']._serialized_end=1510
-  _globals['_BACKUPS']._serialized_start=1513
-  _globals['_BACKUPS']._serialized_end=2117
+  _globals['_BEGININSTANTRESPONSE']._serialized_end=752
+  _globals['_READINSTANTREQUEST']._serialized_start=754
+  _globals['_READINSTANTREQUEST']._serialized_end=841
+  _globals['_READINSTANTRESPONSE']._serialized_start=843
+  _globals['_READINSTANTRESPONSE']._serialized_end=933
+  _globals['_KEEPINSTANTREQUEST']._serialized_start=935
+  _globals['_KEEPINSTANTREQUEST']._serialized_end=990
+  _globals['_KEEPINSTANTRESPONSE']._serialized_start=992
+  _globals['_KEEPINSTANTRESPONSE']._serialized_end=1013
+  _globals['_ENDINSTANTREQUEST']._serialized_start=1015
+  _globals['_ENDINSTANTREQUEST']._serialized_end=1051
+  _globals['_ENDINSTANTRESPONSE']._serialized_start=1053
+  _globals['_ENDINSTANTRESPONSE']._serialized_end=1073
+  _globals['_RECORDBACKUPREQUEST']._serialized_start=1075
+  _globals['_RECORDBACKUPREQUEST']._serialized_end=1167
+  _globals['_RECORDBACKUPRESPONSE']._serialized_start=1169
+  _globals['_RECORDBACKUPRESPONSE']._serialized_end=1191
+  _globals['_PREPARERESTOREREQUEST']._serialized_start=1193
+  _globals['_PREPARERESTOREREQUEST']._serialized_end=1255
+  _globals['_PREPARERESTORERESPONSE']._serialized_start=1257
+  _globals['_PREPARERESTORERESPONSE']._serialized_end=1281
+  _globals['_RESTORERECORDSREQUEST']._serialized_start=1283
+  _globals['_RESTORERECORDSREQUEST']._serialized_end=1389
+  _globals['_RESTORERECORDSRESPONSE']._serialized_start=1392
+  _globals['_RESTORERECORDSRESPONSE']._serialized_end=1539
+  _globals['_BACKUPS']._serialized_start=1542
+  _globals['_BACKUPS']._serialized_end=2146
 # @@protoc_insertion_point(module_scope)

@@ -73,16 +73,18 @@ class BeginInstantRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., lease_ms: _Optional[int] = ...) -> None: ...
 
 class BeginInstantResponse(_message.Message):
-    __slots__ = ("instant", "partitions", "definitions", "access")
+    __slots__ = ("instant", "partitions", "definitions", "access", "was_never_backed_up")
     INSTANT_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     DEFINITIONS_FIELD_NUMBER: _ClassVar[int]
     ACCESS_FIELD_NUMBER: _ClassVar[int]
+    WAS_NEVER_BACKED_UP_FIELD_NUMBER: _ClassVar[int]
     instant: bytes
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionAtInstant]
     definitions: _containers.RepeatedCompositeFieldContainer[BackupDefinition]
     access: bytes
-    def __init__(self, instant: _Optional[bytes] = ..., partitions: _Optional[_Iterable[_Union[PartitionAtInstant, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[BackupDefinition, _Mapping]]] = ..., access: _Optional[bytes] = ...) -> None: ...
+    was_never_backed_up: bool
+    def __init__(self, instant: _Optional[bytes] = ..., partitions: _Optional[_Iterable[_Union[PartitionAtInstant, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[BackupDefinition, _Mapping]]] = ..., access: _Optional[bytes] = ..., was_never_backed_up: bool = ...) -> None: ...
 
 class ReadInstantRequest(_message.Message):
     __slots__ = ("instant", "partition", "after", "prefix")
