@@ -14,7 +14,7 @@ from celery.result import GroupResult, allow_join_result
 from ...api.client import Client, ClusterMismatch, Incomplete, InDoubt, InvalidRequest, Overloaded, Unavailable
 from ..process_clients import ConnectedBackend, process_connection, ttl_of
 from .chords import ChordRecords, ChordState
-from .chunks import CONTENT_BYTES_MAX, LargeRecord
+from .chunks import CONTENT_BYTES_MAX, ChunksMissing, LargeRecord
 
 Result = TypeVar("Result")
 
@@ -106,6 +106,10 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
         """A success that can't be stored becomes a failure. Other states are shortened, or the task stayed PENDING."""
         try:
             return super()._store_result(task_id, result, state, traceback, request, **options)
+        except ChunksMissing as error:  # Celery reads the earlier state first, so the task could never end
+            logger.warning("The earlier state of task %r is replaced unread: %s", task_id, error)
+            self.delete(self.get_key_for_task(task_id))
+            return self._store_result(task_id, result, state, traceback, request, **options)
         except BackendStoreError as error:
             if state == states.SUCCESS:
                 raise

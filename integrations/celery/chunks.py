@@ -31,6 +31,10 @@ CHUNK_GRACE_S = 600
 """Chunks outlive their reference, although their TTLs start earlier."""
 
 
+class ChunksMissing(BackendError):  # type: ignore[misc]  # Celery has no types
+    """A record refers to chunks that the cluster does not have."""
+
+
 class Chunks:
     """The chunks whose keys begin with `folder`."""
 
@@ -94,14 +98,14 @@ class LargeRecord:
         return self.content_of(self._client.get(self._key, default=None))
 
     def content_of(self, record: Record | None) -> bytes | None:
-        """Reads the record again if it was replaced meanwhile. Raises BackendError if only its chunks are gone."""
+        """Reads the record again if it was replaced meanwhile. Raises ChunksMissing if only its chunks are gone."""
         while record is not None:
             if (content := self._chunks.content_of(record.value)) is not None:
                 return content
             reference = record.value
             record = self._client.get(self._key, default=None)
             if record is not None and record.value == reference:
-                raise BackendError(f"chunks of {self._key!r} have been deleted: forget this result")
+                raise ChunksMissing(f"chunks of {self._key!r} have been deleted, or are not restored yet")
         return None
 
     def write(self, content: bytes, ttl: float | None) -> None:

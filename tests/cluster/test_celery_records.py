@@ -1,6 +1,8 @@
 """Large results and chords of the backend for Celery. tests/integrations has Celery's own tests, and real workers."""
 
 import json
+import subprocess
+import sys
 from uuid import uuid4
 
 import pytest
@@ -207,3 +209,41 @@ def test_the_body_waits_for_a_full_broker(app, monkeypatch):
     (only,) = header_of(app, 1)
     app.backend.mark_as_done(only.id, 1, only)
     assert bodies(app) == [[1]]
+
+
+def test_a_task_ends_although_its_earlier_state_has_lost_chunks(app, ringhold_client):
+    """Celery reads the earlier state before each write. After `ringhold recover`, some of its chunks may be gone."""
+    (only,) = header_of(app, 1)
+    only.args = ["x" * MIB]
+    app.backend.store_result(only.id, None, "STARTED", request=only)
+    _, chunk, *_ = ringhold_client.scan(prefix="celery-task-meta-", keys_only=True)
+    ringhold_client.delete(chunk)
+    only.args = []
+    app.backend.mark_as_done(only.id, 1, only)
+    assert bodies(app) == [[app.backend.get_result(only.id)]] == [[1]]
+    assert keys(ringhold_client, "celery-task-meta-") == [only.id]
+
+
+@pytest.mark.exhaustive
+def test_a_cluster_that_is_restored_at_the_same_addresses(app, ringhold_cluster, ringhold_client, tmp_path):
+    """The backends write to it while it is empty. `--only-missing` keeps that, and a chord of the backup goes on."""
+    from ringhold.integrations.django.cache import RingholdCache
+
+    def backup(verb, *options):
+        command = [sys.executable, "-m", "ringhold", "backup", verb, tmp_path / "backups", *options]
+        return subprocess.run([*command, "--endpoints", ringhold_cluster.endpoints[0]], check=False).returncode
+
+    cache = RingholdCache(ringhold_cluster.endpoints, {"TIMEOUT": None})
+    cache.set_many({"kept": "old", "changed": "old"})
+    large = "x" * (MIB + 1)
+    first, last = header_of(app, 2)
+    app.backend.mark_as_done(first.id, large, first)
+    assert backup("create") == 0
+    ringhold_client.admin.create_user("root", roles=["admin"])  # so that the reset makes a new cluster
+    ringhold_cluster.reset()
+    cache.set("changed", "new")
+    assert backup("restore") != 0
+    assert backup("restore", "--only-missing", "--ttl=elapsed") == 0
+    assert cache.get_many(["kept", "changed"]) == {"kept": "old", "changed": "new"}
+    app.backend.mark_as_done(last.id, 2, last)
+    assert bodies(app) == [[app.backend.get_result(first.id), 2]] == [[large, 2]]
