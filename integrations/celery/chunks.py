@@ -55,24 +55,19 @@ class Chunks:
 
     def content_of(self, value: bytes) -> bytes | None:
         """What a stored value stands for. None if one of its chunks is gone."""
-        if not (keys := self.keys_of(value)):
+        if not (keys := chunk_keys(self._folder, value)):
             return value
         chunks = [chunk.value for chunk in self._client.get_many(keys) if chunk is not None]
         return b"".join(chunks) if len(chunks) == len(keys) else None
-
-    def keys_of(self, value: bytes) -> list[bytes]:
-        """The keys of the chunks that a stored value refers to."""
-        if (reference := REFERENCE.fullmatch(value)) is None:
-            return []
-        return [self._key(reference[1], number) for number in range(int(reference[2]))]
 
     def _divide(self, content: bytes, ttl: float | None) -> bytes:
         name = token_hex(8).encode()
         size = CHUNK_BYTES_MAX
         start = count = 0
         while start < len(content):
+            key = chunk_key(self._folder, name, count)
             try:
-                self._client.set(self._key(name, count), content[start : start + size], ttl=chunk_ttl(ttl))
+                self._client.set(key, content[start : start + size], ttl=chunk_ttl(ttl))
             except InvalidRequest as error:
                 if error.reason not in TOO_LARGE or size == CHUNK_BYTES_MIN:
                     raise
@@ -82,9 +77,6 @@ class Chunks:
                 count += 1
         return b"%s%s:%d" % (MARK, name, count)
 
-    def _key(self, name: bytes, number: int) -> bytes:
-        return b"%s%s/%d" % (self._folder, name, number)
-
 
 class LargeRecord:
     """The record of a task or a group, together with its chunks."""
@@ -92,7 +84,8 @@ class LargeRecord:
     def __init__(self, client: Client, key: bytes | str) -> None:
         self._client = client
         self._key = key.encode() if isinstance(key, str) else key
-        self._chunks = Chunks(client, self._key + b"/chunks/")
+        self._folder = self._key + b"/chunks/"
+        self._chunks = Chunks(client, self._folder)
 
     def read(self) -> bytes | None:
         return self.content_of(self._client.get(self._key, default=None))
@@ -114,9 +107,9 @@ class LargeRecord:
         change_present(self._client, map(Delete, replaced))
 
     def delete(self) -> None:
-        chunk_keys = self._chunk_keys()
+        keys = self._chunk_keys()
         self._client.delete(self._key)
-        change_present(self._client, map(Delete, chunk_keys))
+        change_present(self._client, map(Delete, keys))
 
     def touch(self, ttl: float | None) -> None:
         change_present(self._client, [Touch(key, chunk_ttl(ttl)) for key in self._chunk_keys()])
@@ -124,7 +117,18 @@ class LargeRecord:
 
     def _chunk_keys(self) -> list[bytes]:
         record = self._client.get(self._key, default=None)
-        return [] if record is None else self._chunks.keys_of(record.value)
+        return [] if record is None else chunk_keys(self._folder, record.value)
+
+
+def chunk_keys(folder: bytes, value: bytes) -> list[bytes]:
+    """The keys of the chunks that a stored value refers to."""
+    if (reference := REFERENCE.fullmatch(value)) is None:
+        return []
+    return [chunk_key(folder, reference[1], number) for number in range(int(reference[2]))]
+
+
+def chunk_key(folder: bytes, name: bytes, number: int) -> bytes:
+    return b"%s%s/%d" % (folder, name, number)
 
 
 def chunk_ttl(ttl: float | None) -> float | None:
