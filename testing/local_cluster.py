@@ -166,6 +166,8 @@ class LocalCluster:
                 self.kill(node.name)
                 shutil.rmtree(node.data_dir)
             self._run(self._nodes)
+            if not self._kept_indexes:  # with `first_users_dir`, the new cluster refuses calls without a token
+                return
         with self.client() as client:
             client.delete_range(prefix=b"")
             declare_only(client, [index for index in self._kept_indexes if index.state != "DROPPING"])
@@ -185,6 +187,8 @@ class LocalCluster:
         return self._nodes[self.names.index(name)]
 
     def _is_as_started(self, client: "Client") -> bool:
+        if "first_users_dir" in self._settings:  # its users may appear at any moment
+            return False
         access, topology = client.admin.list_access(), client.admin.topology()
         serving = sorted(node.name for node in topology.nodes if node.state == "NORMAL" and not node.cordoned)
         has_its_factor = topology.replication_factor == int(self._settings["replication_factor"])

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Generator, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -81,13 +81,15 @@ def ringhold_cluster(
     _ringhold_test: ExitStack,
 ) -> LocalCluster:
     """A running LocalCluster without records, but with the indexes of wider fixtures. A Client() connects to it."""
+    from ..api.errors import AccessDenied
+
     cluster = ringhold_session_cluster
     cluster.reset(keep_indexes=True)
     redirect_clients(cluster, monkeypatch)  # an autouse fixture may have changed the environment
-    with cluster.client() as client:
-        indexes = client.list_indexes()
     if not pytestconfig.getini("ringhold_keep_indexes"):
-        _ringhold_test.callback(cluster.reset, keep_indexes=indexes)
+        # A cluster that starts with users has nothing to undo, because each reset replaces it.
+        with suppress(AccessDenied), cluster.client() as client:
+            _ringhold_test.callback(cluster.reset, keep_indexes=client.list_indexes())
     return cluster
 
 

@@ -48,6 +48,25 @@ def test_it(ringhold_client, change):
         ringhold_client.admin.create_user("root", roles=["admin"])
 """
 
+WITH_FIRST_USERS = """
+import pytest
+from ringhold.testing import LocalCluster
+
+TOKEN = "rh_" + "a" * 43
+
+@pytest.fixture(scope="session")
+def ringhold_session_cluster(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("users")
+    (folder / "admin").write_text(TOKEN)
+    with LocalCluster(settings={"first_users_dir": str(folder)}) as cluster:
+        yield cluster
+
+@pytest.mark.parametrize("turn", [1, 2])
+def test_it(ringhold_cluster, turn):
+    with ringhold_cluster.client(token=TOKEN) as client:
+        assert client.increment("key") == 1
+"""
+
 KILLED_WITH_A_FORK = """
 import os, sys
 from ringhold.testing import LocalCluster
@@ -84,6 +103,13 @@ def test_the_indexes_of_tests_stay_on_request(pytester):
     later = "def test_later(ringhold_client): assert ringhold_client.list_indexes()[0].name == 'city'"
     pytester.makepyfile(WITH_FIXTURES + later)
     pytester.runpytest_subprocess(*PLUGIN, "-o", "ringhold_keep_indexes=true").assert_outcomes(passed=3)
+
+
+@pytest.mark.exhaustive
+def test_a_cluster_that_starts_with_users(pytester):
+    """The fixtures have no token for it, so each test gets a new cluster."""
+    pytester.makepyfile(WITH_FIRST_USERS)
+    pytester.runpytest_subprocess(*PLUGIN).assert_outcomes(passed=2)
 
 
 def test_the_plugin_disturbs_no_pytest(pytester):
