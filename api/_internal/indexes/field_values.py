@@ -73,8 +73,9 @@ class Lookup(NamedTuple):
                 return bytes(members[position])
         return self.fallback
 
-    def source_in(self, members: Sequence[Raw]) -> int | None:
-        return next((each for each in self.positions if members[each] is not _MISSING), None)
+    def source_in(self, members: Sequence[Raw]) -> int:
+        """A default stands under the step's own name, so that equal defaults of two names are not one array."""
+        return next((each for each in self.positions if members[each] is not _MISSING), self.positions[0])
 
 
 class IndexPaths:
@@ -149,7 +150,7 @@ class PathWalk:
     def _rows_of_object(self, members: Sequence[Raw], places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:
         """All combinations of the rows of the members that the paths lead into."""
         paths = self._paths
-        groups: dict[tuple[int | None, bytes], tuple[int, ...]] = {}
+        groups: dict[tuple[int, bytes], tuple[int, ...]] = {}
         for place in places:
             lookup = paths.lookups[place][depth]
             source = (lookup.source_in(members) if paths.keeps_objects_together else place), lookup.text_in(members)

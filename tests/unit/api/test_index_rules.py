@@ -67,6 +67,12 @@ def test_each_version_of_the_rules_keeps_its_entries(fields, value, first, lates
     assert [values(fields.split(), value, rules) for rules in (1, 2)] == [first, latest]
 
 
+@pytest.mark.parametrize("value", [{}, {"a": {}}, {"a": {"x": [1, 2]}}, {"a": [{"x": [1, 2], "y": [1, 2]}]}])
+def test_equal_defaults_of_two_fields_are_two_arrays(value):
+    """A record that lacks them has the entries of one that has them."""
+    assert values(["a.x:default=[1,2]", "a.y:default=[1,2]"], value) == [(1, 1), (1, 2), (2, 1), (2, 2)]
+
+
 def test_indexes_of_both_versions_cover_one_record():
     """Only the older one is outdated."""
     both = [IndexDefinition.parse(str(rules), b"", ["a.x", "a.y"], rules=rules) for rules in (1, 2)]
