@@ -6,7 +6,7 @@ import sys
 from collections.abc import Mapping
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from functools import update_wrapper
-from inspect import isfunction
+from inspect import iscoroutinefunction, isfunction, signature
 from itertools import product
 from typing import TYPE_CHECKING, Any
 
@@ -100,6 +100,7 @@ def add_to_client(name: str) -> None:
             add_keywords(kind, method, timeout_s="timeout")
         add_keywords(kind, "resolve", timeout_s="timeout", doubt="error")
         add_methods(kind, indexes="index_sizes")
+        adapt_subclasses(kind)
     for reader in (Client, AsyncClient, View, AsyncView):
         add_methods(reader, index_definitions="list_indexes")
         add_keywords(reader, "get_many", consistent="atomic")
@@ -122,6 +123,28 @@ def add_to_client(name: str) -> None:
             public.__setstate__ = load_fields  # type: ignore[attr-defined]
     create_match: Any = Match.__init__
     create_match.__defaults__ = (None, *create_match.__defaults__)  # `record` may be left out
+
+
+def adapt_subclasses(client_class: Any) -> None:
+    """Views and transactions call `get_many` with `atomic`. An override written for 0.2.0 gets that as `consistent`."""
+
+    def adapt(subclass: Any, /, **options: Any) -> None:
+        super(client_class, subclass).__init_subclass__(**options)
+        own = subclass.get_many
+        if not isfunction(own) or signature(own).parameters.keys() & {"consistent", "atomic"} != {"consistent"}:
+            return
+
+        def call(*arguments: Any, **keywords: Any) -> Any:
+            if "atomic" in keywords:
+                keywords["consistent"] = keywords.pop("atomic")
+            return own(*arguments, **keywords)
+
+        async def call_and_await(*arguments: Any, **keywords: Any) -> Any:
+            return await call(*arguments, **keywords)
+
+        subclass.get_many = update_wrapper(call_and_await if iscoroutinefunction(own) else call, own)
+
+    client_class.__init_subclass__ = classmethod(adapt)
 
 
 def add_admin_methods(client_class: type, admin_class: type) -> None:

@@ -42,6 +42,35 @@ with Client(endpoint, timeout=60) as client:
     assert request.key == b"k"
 
 
+class OwnClient(Client):
+    """It has the parameters of its release, and a method whose name was free."""
+
+    def get_many(self, keys, *, consistent=False, **options):
+        assert consistent
+        return super().get_many(keys, consistent=consistent, **options)
+
+    def create_index(self, name, *, fields, prefix=b"", unique=False, wait=True, timeout=None):
+        return super().create_index(name, fields=fields, prefix=prefix, unique=unique, wait=wait, timeout=timeout)
+
+    def list_indexes(self):
+        return [each.name for each in self.index_definitions()]
+
+
+@dataclass
+class UniqueUser:
+    __indexes__ = (Index(f"{name}.unique", "age", unique=True),)
+    age: int
+
+
+with OwnClient(endpoint, timeout=60) as client:
+    view = client.namespace(f"own {name}")
+    assert view.get_many(["a", "b"], consistent=True) == [None, None]
+    assert view.transaction(lambda tx: [tx.exists("a"), tx.exists("b")]) == [False, False]
+    view.create_index(f"{name}.unique", fields=["age"], unique=True)
+    view.collection(UniqueUser).put("a", UniqueUser(1))
+    assert view.drop_index(f"{name}.unique")
+
+
 async def use_asyncio():
     async with AsyncClient(endpoint, timeout=60) as client:
         users = client.collection(User, prefix=name)

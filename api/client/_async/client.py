@@ -1005,14 +1005,14 @@ class AsyncClient:
         return list((await self._index_listing(timeout)).indexes.values())
 
     async def _index_listing(self, timeout: Duration | None) -> IndexListing:
+        """For the client's own use: a subclass written for 0.2.0 may have another `list_indexes`."""
         return listing_of(await self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout)))
 
     async def _index_after_pause(
         self, name: str, pauses: Iterator[float], timeout: Duration | None
     ) -> DeclaredIndex | None:
         await asyncio.sleep(next(pauses, PAUSE_S_MAX))
-        indexes = await self.list_indexes(timeout=timeout)
-        return next((each for each in indexes if each.name == name), None)
+        return (await self._index_listing(timeout)).indexes.get(name)
 
     async def watch(
         self,

@@ -141,9 +141,10 @@ class AsyncView(Generic[Decoded]):
     ) -> DeclaredIndex:
         """Declares an index on the records of the view under `prefix`. Its name is that of the whole cluster."""
         whole = self.key(prefix)
+        optional = {} if rules is None else {"rules": rules}  # a subclass written for 0.2.0 lacks the parameter
         return self._index(
             await self.client.create_index(
-                name, fields=fields, prefix=whole, unique=unique, rules=rules, wait=wait, timeout=timeout
+                name, fields=fields, prefix=whole, unique=unique, wait=wait, timeout=timeout, **optional
             )
         )
 
@@ -177,12 +178,12 @@ class AsyncView(Generic[Decoded]):
 
     async def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Returns the declared indexes whose prefixes are within the view."""
-        indexes = await self.client.list_indexes(timeout=timeout)
+        indexes = (await self.client._index_listing(timeout)).indexes.values()
         return [self._index(each) for each in indexes if each.prefix.startswith(self.prefix)]
 
     async def _has_index(self, name: str, timeout: Duration | None) -> bool:
-        indexes = await self.list_indexes(timeout=timeout)
-        return any(each.name == name for each in indexes)
+        found = (await self.client._index_listing(timeout)).indexes.get(name)
+        return found is not None and found.prefix.startswith(self.prefix)
 
     def _index(self, index: DeclaredIndex) -> DeclaredIndex:
         failures = {key.removeprefix(self.prefix): reason for key, reason in index.failures.items()}

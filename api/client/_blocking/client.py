@@ -1005,12 +1005,12 @@ class Client:
         return list((self._index_listing(timeout)).indexes.values())
 
     def _index_listing(self, timeout: Duration | None) -> IndexListing:
+        """For the client's own use: a subclass written for 0.2.0 may have another `list_indexes`."""
         return listing_of(self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout)))
 
     def _index_after_pause(self, name: str, pauses: Iterator[float], timeout: Duration | None) -> DeclaredIndex | None:
         time.sleep(next(pauses, PAUSE_S_MAX))
-        indexes = self.list_indexes(timeout=timeout)
-        return next((each for each in indexes if each.name == name), None)
+        return (self._index_listing(timeout)).indexes.get(name)
 
     def watch(
         self,

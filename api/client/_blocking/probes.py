@@ -18,7 +18,7 @@ def warn_of_missing_unique(client: "Client", model: type, wanted: Iterable[Model
     if not (new := [each for each in wanted if client._suspicions.take("unique index", each.definition)]):
         return
     try:
-        existing = {each.name: each for each in client.list_indexes(timeout=PROBE_TIMEOUT_S)}
+        existing = (client._index_listing(PROBE_TIMEOUT_S)).indexes
     except RingholdError:  # the write may need fewer partitions and rights than the list
         return
     for index in new:
