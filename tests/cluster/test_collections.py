@@ -196,6 +196,14 @@ def test_an_upsert_builds_required_objects(client):
     assert stocks.get("a").value == Stock(Total=2, place=Place("van", 2), sold={"total": 3}, bought={"total": 1})
 
 
+def test_a_patch_stores_all_elements_of_an_iterator(client):
+    """An upsert uses its values several times."""
+    model = pydantic.create_model("Sizes", flat=list[int], nested=dict[str, list[int]])
+    sizes = client.collection(model, prefix="tool sizes/")
+    sizes.patch("a", {"flat": map(int, "12"), "nested": {"x": iter([3])}}, upsert=True)
+    assert sizes.get("a").value == model(flat=[1, 2], nested={"x": [3]})
+
+
 async def test_concurrent_upserts_and_updates_lose_nothing(tools, shared_one):
     """One of them creates the record. A function that changes its argument leaves the default as it is."""
 

@@ -4,7 +4,7 @@ The cluster does the same in one step for the shapes that plain_models.py lists.
 """
 
 import decimal
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from decimal import Decimal
@@ -43,7 +43,10 @@ class ModelPatch:
                 raise wrong_type(name, "a mapping from the names of fields", given)
         self._writer = writer
         self._model = writer.model
-        self._changes = dict(changes or {})
+        try:
+            self._changes: dict[str, object] = without_iterators(dict(changes or {}))
+        except RecursionError:
+            raise ModelMismatch("a value of the patch contains itself, or is nested too deeply") from None
         self._amounts = dict(amounts or {})
         paths = [check_str("the name of a field", each) for each in (*self._changes, *self._amounts)]
         choices = {path: path_choices(self._model, path) for path in paths}
@@ -181,6 +184,21 @@ class ModelPatch:
         except decimal.DecimalException:
             raise ModelMismatch(f"the sum in {self._label(path)} has no exact value", path) from None
         return total if Decimal in kinds and not isinstance(start, float) else float(total)
+
+
+def without_iterators(value: Any) -> Any:
+    """pydantic takes an iterator for an array. It would be empty when an upsert or a retry applies the patch again.
+
+    >>> without_iterators({"a": map(int, "12")})
+    {'a': [1, 2]}
+    """
+    if isinstance(value, Iterator):
+        value = list(value)
+    if type(value) is dict:
+        return {name: without_iterators(each) for name, each in value.items()}
+    if type(value) in (list, tuple):
+        return type(value)(without_iterators(each) for each in value)
+    return value
 
 
 def exact(number: Amount) -> Decimal:
