@@ -117,6 +117,25 @@ def test_matches_are_counted_and_deleted_in_the_terms_of_the_model(tools):
     assert [each.key for each in tools.find("name", page_size=1)] == [b"b", b"c"]
 
 
+def test_nothing_is_deleted_by_the_default_of_another_model(tools, client):
+    """The index has the record under May, and the model shows it with June."""
+
+    @dataclass
+    class LaterTool(Tool):
+        bought: date = JUNE
+
+    client.set("tool/d", '{"name": "drill"}')
+    later = client.collection(LaterTool, prefix="tool/", index_prefix="tool.")
+    with pytest.warns(UserWarning, match="another definition"):
+        later.ensure_indexes(check_records=False)
+    with pytest.raises(ChangeRefused, match="rebuild_indexes"):
+        later.delete_matches("bought", MAY)
+    with pytest.raises(ChangeRefused, match="rebuild_indexes"):
+        later.delete_matches("name", "drill", where={"bought": MAY})
+    assert later.delete_matches("name", "axe") == 1
+    assert tools.delete_matches("bought", MAY) == 2
+
+
 @pytest.mark.usefixtures("tools")
 @pytest.mark.parametrize(("index_prefix", "error"), [("tool.", ChangeRefused), ("none.", Conflict)])
 def test_a_missing_or_foreign_index_gives_no_answer(client, index_prefix, error):

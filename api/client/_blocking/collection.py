@@ -626,8 +626,16 @@ class Collection(Generic[Model]):
         dry_run: bool = False,
         **options: Unpack[ModelMatchOptions],
     ) -> int:
-        """Removes the records that `find` has, like `Client.delete_matches`, and returns their number."""
+        """Removes the records that `find` has, like `Client.delete_matches`, and returns their number.
+
+        Raises ChangeRefused if an index has the defaults or earlier names of another model.
+        """
         query = self._checked_query(name, value, options)
+        # Another program may have rebuilt an index since it was checked.
+        existing = (self.client._index_listing(options.get("timeout"))).indexes
+        for index in map(self._index, (name, *(options.get("where") or ()))):
+            if found := existing.get(index.definition.name):
+                index.check_for_deleting(found)
         return self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
 
     def explain_query(

@@ -285,6 +285,16 @@ class ModelIndex:
             raise ChangeRefused(Reason.CHANGE_REFUSED, f"{problem}. {remedy}")
         warn_program(f"{problem}. {effect}. When no program of version 0.2.0 or with another model is left, {REBUILD}")
 
+    def check_for_deleting(self, found: DeclaredIndex) -> None:
+        """Raises ChangeRefused if an existing index may have a record under a value that the model does not show."""
+        for text in found.fields:
+            if text not in self.fields_under(LATEST_RULES) and IndexField.parse(text).has_substitutes:
+                raise ChangeRefused(
+                    Reason.CHANGE_REFUSED,
+                    f"index {found.name!r} has the field {text}, whose default or earlier names are not those of "
+                    f"{self._model.__name__}, so other records could be deleted than are meant. First {REBUILD}",
+                )
+
     def selection(self, given: ModelSelection) -> IndexSelection:
         """What the client takes for a selection. Raises ModelMismatch."""
         if isinstance(given, Mapping):

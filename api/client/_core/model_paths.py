@@ -5,12 +5,14 @@ index misses for any other reason.
 """
 
 import dataclasses
+import dis
+import inspect
 import json
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from types import FunctionType
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -23,6 +25,19 @@ from .models import NO_DEFAULT, ModelField, annotation_parts, element_types, has
 from .plain_models import json_form
 
 CONSTANT_FACTORIES = (str, int, float, bool)
+ANNOTATED_VALIDATORS = {
+    "BeforeValidator": "before",
+    "WrapValidator": "wrap",
+    "PlainValidator": "plain",
+    "AfterValidator": "after",
+}
+
+
+class Validator(NamedTuple):
+    """Code of the program that runs at a load. In the `mode` "after" it gets loaded objects, and otherwise JSON."""
+
+    mode: str
+    function: Any
 
 
 def with_substitutes(plain: IndexField, steps: Sequence[ModelField], within: Any) -> IndexField:
@@ -31,13 +46,14 @@ def with_substitutes(plain: IndexField, steps: Sequence[ModelField], within: Any
     `within` is the innermost pydantic model on the path, or None.
     """
     declared: list[PathStep] = []
+    keeps_defaults = not may_replace_default(steps)
     for depth, field in reversed(list(enumerate(steps))):
         if not field.stored_name:
             continue
         # The index can't tell which member of a union an object is, and each has names and defaults of its own.
         is_certain = all(len(element_types(each.annotation)) == 1 for each in steps[:depth])
         name, *earlier = map(escaped_name, names_read(field) if is_certain else [field.stored_name])
-        default = default_json(steps[depth:], within) if is_certain else None
+        default = default_json(steps[depth:], within) if is_certain and keeps_defaults else None
         has_inner_default = any(each.default is not None for each in declared)
         if default is None and has_inner_default and not (field.is_required or is_built_from_defaults(field)):
             default = "null"
@@ -131,10 +147,49 @@ def reads_numbers_from_text(steps: Sequence[ModelField]) -> bool:
 
 
 def has_early_validator(field: ModelField) -> bool:
-    hooks = getattr(field.owner, "__pydantic_decorators__", None)
-    for kind in ("field_validators", "model_validators", "validators", "root_validators"):
-        for each in getattr(hooks, kind, {}).values():
-            if each.info.mode != "after" and {field.name, "*"} & set(getattr(each.info, "fields", "*")):
-                return True
-    early = ("BeforeValidator", "WrapValidator", "PlainValidator")
-    return any(type(each).__name__ in early for each in annotation_parts(field.annotation))
+    return any(each.mode != "after" for each in (*model_validators(field.owner), *field_validators(field)))
+
+
+def may_replace_default(steps: Sequence[ModelField]) -> bool:
+    """Whether code of the model may show another value, so that a query for the default would find wrong records.
+
+    Most late validators only check, and without the default the index would miss their records. So these count only if
+    they assign a field of the path.
+    """
+    *parents, last = steps
+    if validates_default(last) and field_validators(last):
+        return True
+    validators = [each for field in steps for each in model_validators(field.owner)]
+    validators += [each for field in parents for each in field_validators(field)]
+    return any(each.mode != "after" or assigns(each.function, field.name) for each in validators for field in steps)
+
+
+def validates_default(field: ModelField) -> bool:
+    config: Any = getattr(field.owner, "model_config", None) or getattr(field.owner, "__pydantic_config__", {})
+    return bool(getattr(declaration_of(field), "validate_default", None) or config.get("validate_default"))
+
+
+def assigns(function: Any, name: str) -> bool:
+    """Whether a function sets an attribute, or has its name as text, as for `setattr`. True if it has no code."""
+    code = getattr(inspect.unwrap(function), "__code__", None)
+    if code is None or name in code.co_consts:
+        return True
+    return any(each.opname == "STORE_ATTR" and each.argval == name for each in dis.get_instructions(code))
+
+
+def model_validators(model: Any) -> list[Validator]:
+    hooks = decorated_with(model, "model_validators", "root_validators")
+    last = [getattr(model, name, None) for name in ("__post_init__", "model_post_init")]
+    return [Validator(each.info.mode, each.func) for each in hooks] + [Validator("after", it) for it in last if it]
+
+
+def field_validators(field: ModelField) -> list[Validator]:
+    hooks = decorated_with(field.owner, "field_validators", "validators")
+    found = [Validator(each.info.mode, each.func) for each in hooks if {field.name, "*"} & set(each.info.fields)]
+    annotated = [each for each in annotation_parts(field.annotation) if type(each).__name__ in ANNOTATED_VALIDATORS]
+    return found + [Validator(ANNOTATED_VALIDATORS[type(each).__name__], each.func) for each in annotated]
+
+
+def decorated_with(model: Any, *kinds: str) -> list[Any]:
+    hooks = getattr(model, "__pydantic_decorators__", None)
+    return [each for kind in kinds for each in getattr(hooks, kind, {}).values()]

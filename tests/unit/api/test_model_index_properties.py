@@ -12,7 +12,17 @@ import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from pydantic import AliasChoices, AliasPath, BeforeValidator, Field, SecretStr, create_model
+from pydantic import (
+    AfterValidator,
+    AliasChoices,
+    AliasPath,
+    BaseModel,
+    BeforeValidator,
+    Field,
+    SecretStr,
+    create_model,
+    model_validator,
+)
 
 from ringhold import Index
 from ringhold.api._internal.indexes.index_derivation import Deriver
@@ -120,3 +130,52 @@ Inner = create_model("Inner", a=(str, "x"), secret=(str, "s"))
 def test_only_what_holds_for_all_records_and_processes_is_declared(annotation, field, path, expected):
     """A definition shows nothing of other fields."""
     assert index_of(create_model("Model", it=(annotation, field)), path).fields_under(2) == (expected,)
+
+
+class Renamed(BaseModel):
+    it: str = "new"
+
+    @model_validator(mode="before")
+    @classmethod
+    def read_old_name(cls, given):
+        return {"it": given["old"]} if "old" in given else given
+
+
+class Filled(BaseModel):
+    old: str
+    it: str = "new"
+
+    @model_validator(mode="after")
+    def fill(self):
+        self.it = self.old
+        return self
+
+
+@dataclasses.dataclass(frozen=True)
+class FilledWhenFrozen:
+    old: str
+    it: str = "new"
+
+    def __post_init__(self):
+        object.__setattr__(self, "it", self.old)
+
+
+class Validated(BaseModel, validate_default=True):
+    it: Annotated[str, AfterValidator(str.upper)] = "new"
+
+
+class OnlyChecked(BaseModel):
+    it: Annotated[str, BeforeValidator(str.upper)] = "new"
+
+    @model_validator(mode="after")
+    def check(self):
+        assert self.it
+        return self
+
+
+@pytest.mark.parametrize("model", [Renamed, Filled, FilledWhenFrozen, Validated, OnlyChecked])
+def test_no_record_is_found_by_a_default_that_the_model_replaces(model):
+    """A query for the default would return it, or delete it, although it shows another value."""
+    text = b'{"old": "paid"}'
+    entries = Deriver([index_of(model, "it").definition]).entries(b"k", text)
+    assert entries == ([("i", b"new")] if load_model(model, text).it == "new" else [])
