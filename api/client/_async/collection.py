@@ -705,7 +705,8 @@ class AsyncCollection(Generic[Model]):
         for index in indexes:
             if (name := index.definition.name) not in listing.indexes:
                 raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
-            index.check_definition(listing.indexes[name], listing.latest_rules)
+        for index in indexes:
+            index.check_definition(listing.indexes[index.definition.name], listing.latest_rules)
         self._known_to_exist |= indexes
 
 
