@@ -145,7 +145,7 @@ class NodeCollector:
         watches = self._node.gateway.watches
         yield gauge("ringhold_watchers", "Watches of all streams.", watches.count)
         yield gauge("ringhold_watch_streams", "Streams that carry watches.", len(watches.streams))
-        invalid = "Replies of other nodes with changes that could not be read."
+        invalid = "Responses of other nodes with changes that could not be read."
         yield counter("ringhold_watch_replies_invalid", invalid, watches.feed.invalid_replies)
         unread = "Answers that clients have not read yet."
         yield gauge("ringhold_unread_answer_bytes", unread, self._calls.unread_answers.bytes)
@@ -154,7 +154,7 @@ class NodeCollector:
         if (resident := resident_bytes()) is not None:
             yield gauge("ringhold_memory_resident_bytes", "Memory that the node uses (RSS).", resident)
         pending = self._node.peering.requests.pending_requests
-        yield gauge("ringhold_peer_requests_pending", "Requests to other nodes that have no reply yet.", pending)
+        yield gauge("ringhold_peer_requests_pending", "Requests to other nodes that have no response yet.", pending)
 
     def _load(self) -> Iterable[Family]:
         lanes = self._admission.lanes.items()
