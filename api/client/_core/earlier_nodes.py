@@ -47,7 +47,8 @@ def refusal_for_first_release(request: Message) -> RingholdError | None:
         return None
     for field, value in request.ListFields():
         if field.number > last_field and field.name not in HARMLESS_FIELDS:
-            message = f"the nodes run release 21e0793, which does not know `{field.name}`: upgrade the cluster"
+            release = "0.1.0 with storage format 1"
+            message = f"the nodes run {release}, which does not know `{field.name}`: upgrade the cluster"
             return error_for(Reason.UNIMPLEMENTED, message)
         if field.message_type is None:
             continue

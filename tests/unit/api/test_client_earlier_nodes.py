@@ -8,8 +8,12 @@ from surface.facts import RELEASES
 
 from ringhold import Unsupported
 from ringhold.api.client._core.access import access_list_of, authenticated_user_of
-from ringhold.api.client._core.earlier_nodes import LAST_FIELD_OF_FIRST_RELEASE, is_of_first_release
-from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2
+from ringhold.api.client._core.earlier_nodes import (
+    LAST_FIELD_OF_FIRST_RELEASE,
+    is_of_first_release,
+    refusal_for_first_release,
+)
+from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 
 
 def test_the_table_has_the_fields_of_the_first_release():
@@ -18,6 +22,12 @@ def test_the_table_has_the_fields_of_the_first_release():
     for kind, last in LAST_FIELD_OF_FIRST_RELEASE.items():
         (fields,) = re.findall(rf"ringhold/v1/\w+.proto: message {kind.__name__} (.*)", contract)
         assert sorted(map(int, re.findall(r"= (\d+);", fields))) == list(range(1, last + 1))
+
+
+def test_a_refusal_names_the_version_of_the_nodes():
+    """Users know a release by the name that the manual gives it."""
+    refusal = refusal_for_first_release(kv_pb2.SetRequest(key=b"a", ttl_ms=1))
+    assert "0.1.0 with storage format 1, which does not know `ttl_ms`" in str(refusal)
 
 
 def test_a_node_that_knows_no_leader_is_not_of_the_first_release():
