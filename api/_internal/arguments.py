@@ -38,8 +38,11 @@ def wrong_type(name: str, wanted: str, value: object) -> TypeError:
 
     >>> wrong_type("timeout", "a number of seconds", "5")
     TypeError('timeout must be a number of seconds, not str')
+    >>> wrong_type("model", "a dataclass", dict)
+    TypeError('model must be a dataclass, not the class dict')
     """
-    return TypeError(f"{name} must be {wanted}, not {type(value).__name__}")
+    given = f"the class {value.__name__}" if isinstance(value, type) else type(value).__name__
+    return TypeError(f"{name} must be {wanted}, not {given}")
 
 
 def to_bytes(name: str, text: Text) -> bytes:
