@@ -176,6 +176,20 @@ def test_an_index_is_built_and_a_node_cordoned(page: Page, shop: Shop) -> None:
         expect(page.get_by_text("cordoned", exact=True)).to_have_count(int(is_cordoned))
 
 
+def test_a_failed_index_leaves_its_buttons_in_view(page: Page, shop: Shop) -> None:
+    """The explanation of the failure wraps, so the table is no wider than its card."""
+    for key in ("twin/1", "twin/2"):
+        shop.client.set(key, '{"name": "Ann"}')
+    shop.client.create_index("twins_by_name", prefix="twin/", fields=["name"], unique=True, wait=False)
+    page.set_viewport_size({"width": 1280, "height": 720})
+    page.goto(shop.url("indexes"))
+    expect(page.get_by_role("row", name="twins_by_name")).to_contain_text("does not keep values unique")
+    hidden_px = page.locator("#live .scroll").evaluate("box => box.scrollWidth - box.clientWidth")
+    shop.client.drop_index("twins_by_name")
+    shop.client.delete_range(prefix="twin/")
+    assert hidden_px == 0
+
+
 def test_a_user_is_refused_and_signed_out(stranger: Page, shop: Shop) -> None:
     """The session holds at another node, with the user's rights, until its token is revoked."""
     token = shop.client.admin.create_token("dana", description="revoked")
