@@ -261,6 +261,9 @@ class Batch(Call):
         for position, (operation, its) in enumerate(zip(self.operations, results, strict=True)):
             if its == TOO_MANY_PATCHES and isinstance(operation, Patch) and world.has_small_patch_budget:
                 continue
+            # After an attempt without an answer, the limit of one node does not prove that no other took the write.
+            if its == Failure("IN_DOUBT") and world.has_slow_disks and value_bytes(operation) > world.value_bytes_max:
+                continue
             sequence = sequences.setdefault(position if isinstance(operation, Get) else operation.key, [])
             sequence += operation.parts(its, world)[0]
         return list(sequences.values())
@@ -512,6 +515,12 @@ class Identified(Call):
         if repr(request) != repr(self.request):
             raise Refused("REQUEST_ID_REUSED")
         return result
+
+
+def value_bytes(operation: Any) -> int:
+    if isinstance(operation, Patch):
+        return len(operation.merge or b"")
+    return len(operation.value) if isinstance(operation, Set) else 0
 
 
 def is_invalid(result: Any) -> bool:

@@ -14,8 +14,8 @@ LONG_SEEDS = range(30, 130)
 
 LIKELY_SEEDS = {
     "cancelled_caller_leaves_locks": 6,
-    "patch_computed_from_a_duplicate": 11,
-    "batch_goes_on_behind_a_failed_command": 28,
+    "patch_computed_from_a_duplicate": 6,
+    "batch_goes_on_behind_a_failed_command": 19,
     "refused_branch_commits_without_claims": 139,
 }
 """Any change of the product's timing changes what a seed does, so an outdated one is followed by a search."""
