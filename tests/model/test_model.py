@@ -3,7 +3,10 @@
 from functools import cache
 
 import pytest
-from model.runs import run_seed, shrunk
+from model.query_calls import CreateIndex
+from model.record_calls import Patch, Transact
+from model.runs import draw_steps, run_seed, shrunk
+from model.worlds import draw_world
 from simulation.planted_bugs import ALL_BUGS
 from simulation.transaction_bugs import write_passes_a_lock
 
@@ -16,10 +19,10 @@ LIKELY_SEEDS = {
     "cancelled_caller_leaves_locks": 6,
     "patch_computed_from_a_duplicate": 6,
     "batch_goes_on_behind_a_failed_command": 19,
-    "refused_branch_commits_without_claims": 139,
+    "refused_branch_commits_without_claims": 317,
 }
 """Any change of the product's timing changes what a seed does, so an outdated one is followed by a search."""
-SEARCHED_SEEDS_MAX = 1_000
+SEARCHED_SEEDS_MAX = 10_000
 
 LEFT_OUT = {
     "they concern nodes, and change no record": [
@@ -62,12 +65,26 @@ def test_a_planted_bug_is_found() -> None:
         assert any(run_seed(seed).problem for seed in range(LONG_SEEDS.stop))
 
 
+def may_refuse_a_branch_at_first(seed: int) -> bool:
+    """Whether a seed has drawn a small budget, a unique index and patches in both branches. Drawing costs little."""
+    world = draw_world(seed)
+    if not world.has_small_patch_budget:
+        return False
+    calls = [start.call for step in draw_steps(world) for start in step]
+    has_unique_index = any(isinstance(each, CreateIndex) and each.definition.unique for each in calls)
+    transactions = [each for each in calls if isinstance(each, Transact)]
+    return has_unique_index and any(Patch in {*map(type, it.then)} & {*map(type, it.otherwise)} for it in transactions)
+
+
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("bug", LIKELY_SEEDS)
 def test_a_bug_where_features_meet_is_found(bug: str) -> None:
     """Random calls expose it, and the same seed has no problem without it."""
+    seeds = iter((LIKELY_SEEDS[bug], *range(SEARCHED_SEEDS_MAX)))
+    if bug == "refused_branch_commits_without_claims":
+        seeds = filter(may_refuse_a_branch_at_first, seeds)
     with ALL_BUGS[bug]():
-        seed = next(seed for seed in (LIKELY_SEEDS[bug], *range(SEARCHED_SEEDS_MAX)) if run_seed(seed).problem)
+        seed = next(seed for seed in seeds if run_seed(seed).problem)
     print(f"{bug}: seed {seed}")
     assert not run_seed(seed).problem
