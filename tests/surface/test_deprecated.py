@@ -22,6 +22,7 @@ from support.releases import FORMAT_1, FORMAT_2, FORMAT_3
 import ringhold
 from ringhold import AsyncClient, Change, Client, ClientConfig, InDoubt, Match, MutationResult, RequestOutcome
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, cluster_pb2_grpc
+from ringhold.integrations.process_clients import ConnectedBackend
 from ringhold.node.cli import deprecated as cli_aliases
 from ringhold.node.cli.settings import given_settings, make_config
 from ringhold.node.server import deprecated as server_aliases
@@ -308,3 +309,12 @@ def test_old_metrics_have_the_values_of_the_present_ones(node):
     for present, old in server_aliases.OLD_METRICS.items():
         assert [each.value for each in families[old].samples] == [each.value for each in families[present].samples]
         assert f"| `{old}` | `{present}` |".replace("ringhold_", "") in rows
+
+
+def test_the_client_of_a_backend_can_be_mocked():
+    """It was a plain attribute in version 0.2.0."""
+    backend = ConnectedBackend()
+    backend.client = real = object()
+    with mock.patch.object(backend, "client") as fake:
+        assert backend.client is fake
+    assert backend.client is real
