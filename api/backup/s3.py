@@ -40,7 +40,8 @@ FIRST_PAUSE_S = 0.25
 PAUSE_S_MAX = 8.0
 
 LONE_FAILURES_MAX = 6
-"""An object is damaged if so many reads in a row fail in the way of a rotten one, while another object can be read."""
+"""An object is damaged if it can't be read within PATIENCE_S, and so many of the last reads have failed in the way of
+a rotten one, while another object could be read. For a while, a bad network looks the same."""
 
 FAILURES = (BotoCoreError, ClientError, HTTPError)
 """While it reads a body, boto3 lets some errors of urllib3 pass, such as those of TLS."""
@@ -59,6 +60,8 @@ class S3Store:
         self._prefix = f"{prefix}/" if prefix else ""
         self._note = note
         self._has_answered = False
+        self._damaged: set[str] = set()
+        """A command may read a file several times, and waits for it only once."""
         try:
             self._client = boto3.session.Session().client("s3", config=CONFIG)
         except (BotoCoreError, ValueError) as error:
@@ -88,12 +91,19 @@ class S3Store:
                 return self._download(name, bytes_max)
             except FAILURES as error:
                 is_lone = may_be_rotten(error) and self._delivers_other_than(name)
+                self._has_answered |= is_lone
                 lone_failures = lone_failures + 1 if is_lone else 0
-                if lone_failures < LONE_FAILURES_MAX:
-                    raise
-                raise BackupDamaged(f"{name} is damaged: the server delivers others, but not it: {error}") from error
+                if is_lone and name in self._damaged:
+                    raise undelivered(name, error) from error
+                raise
 
-        return self._repeated("read", name, attempt)
+        try:
+            return self._repeated("read", name, attempt)
+        except DestinationFailed as error:
+            if lone_failures < LONE_FAILURES_MAX:
+                raise
+            self._damaged.add(name)
+            raise undelivered(name, error.__cause__ or error) from error
 
     def write(self, name: str, content: bytes) -> None:
         request = partial(self._client.put_object, Bucket=self._bucket, Key=self._prefix + name, Body=content)
@@ -159,6 +169,10 @@ class S3Store:
                 return result
             pause_work(longest_pause_s(failures, FIRST_PAUSE_S, PAUSE_S_MAX))
             failures += 1
+
+
+def undelivered(name: str, error: BaseException) -> BackupDamaged:
+    return BackupDamaged(f"{name} is damaged: the server delivers others, but not it: {error}")
 
 
 def code_of(error: Exception) -> str | None:

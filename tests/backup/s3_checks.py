@@ -21,6 +21,7 @@ from support.nodes import node_processes, running_nodes, wait_until
 from support.ports import free_ports
 
 from ringhold import Client
+from ringhold.api.backup import BackupDamaged
 from ringhold.api.backup import s3 as s3_store
 from ringhold.api.backup.destination import open_store
 
@@ -163,6 +164,13 @@ def short_pauses(monkeypatch):
     monkeypatch.setattr(s3_store, "FIRST_PAUSE_S", 0.005)
 
 
+@pytest.fixture
+def little_patience(monkeypatch):
+    """A busy machine may make only one attempt in this time."""
+    monkeypatch.setattr(s3_store, "PATIENCE_S", 0.5)
+    monkeypatch.setattr(s3_store, "LONE_FAILURES_MAX", 1)
+
+
 def root_client(service, minio):
     credentials = {"aws_access_key_id": USER, "aws_secret_access_key": PASSWORD, "region_name": "us-east-1"}
     return closing(boto3.session.Session(**credentials).client(service, endpoint_url=minio))
@@ -216,7 +224,7 @@ def test_a_bucket_with_versions_shows_no_pruned_backup(minio, bucket, run, succe
     assert f"has no backup {old}" in run("backup", "verify", bucket, "--id", old).err
 
 
-@pytest.mark.usefixtures("short_pauses")
+@pytest.mark.usefixtures("little_patience")
 @pytest.mark.parametrize("position", [100, -100], ids=["first block", "last block"])
 def test_a_chunk_that_rots_on_the_server_leads_to_a_full_backup(minio_folder, bucket, node, run, succeed, position):
     """Until then, the older backup is not pruned."""
@@ -258,6 +266,34 @@ def test_every_kind_of_request_is_repeated(node, succeed, spoil, fault):
         assert succeed("prune", "--keep", "1", "--yes")["removed"] == [old["id"]]
         succeed("restore", "--overwrite", "--yes")
         assert_same_records(expected, client, with_versions=False)
+
+
+def store_with_faults(bucket, spoil, faults):
+    """Each download of `backup/chunk` takes one of the faults, as long as there are any."""
+    for name in ("backup/chunk", "backup/other"):
+        open_store(bucket).write(name, b"content")
+    spoil(lambda request: faults.pop() if faults and request.path.endswith("/chunk") else None)
+    store = open_store(bucket)
+    assert store.folders() == ["backup"]
+    return store
+
+
+@pytest.mark.parametrize("fault", [BREAK_OFF, (503, "SlowDownRead")], ids=str)
+def test_many_failed_downloads_of_one_chunk_are_no_damage(bucket, spoil, monkeypatch, fault):
+    monkeypatch.setattr(s3_store, "PAUSE_S_MAX", 0.005)
+    faults = [fault] * 12
+    assert (store_with_faults(bucket, spoil, faults).read("backup/chunk", 100), faults) == (b"content", [])
+
+
+@pytest.mark.usefixtures("little_patience")
+def test_a_damaged_object_is_waited_for_once(bucket, spoil):
+    faults = [BREAK_OFF] * 100
+    store = store_with_faults(bucket, spoil, faults)
+    with pytest.raises(BackupDamaged):
+        store.read("backup/chunk", 100)
+    del faults[1:]
+    with pytest.raises(BackupDamaged):
+        store.read("backup/chunk", 100)
 
 
 def test_a_minute_of_503_is_waited_out(succeed, spoil):
