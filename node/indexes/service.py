@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from ...api._internal.access_rules import Permissions, Right, permissions_of
+from ...api._internal.indexes.index_definitions import FIRST_RULES
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
@@ -15,7 +16,7 @@ from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, DROPPING, NAME_TAKEN, definition_of, entry_of, has_failed, rules_of
 from ..statemachine.levels import REBUILDS_LEVEL, not_enabled
-from ..statemachine.stored_names import public_name
+from ..statemachine.stored_names import public_name, stored_name
 from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
@@ -59,9 +60,9 @@ class IndexService:
             catalog, copies = await coordinator.reconcile(deadline)
             entry = current_entry(catalog, name)
             if entry is None:
-                check_not_reserved(name)
                 check_new_index(user, sent.prefix, catalog)
                 wanted = new_definition(sent, self._context.topology_store.topology.feature_level)
+                check_new_name(name, wanted.rules, catalog)
                 if keys := await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline):
                     if (await coordinator.reconcile(deadline))[0] != catalog:
                         continue  # they may be those of the same index, which another caller has just created
@@ -139,6 +140,7 @@ class IndexService:
         if (level := self._context.topology_store.topology.feature_level) < REBUILDS_LEVEL:
             raise not_enabled(REBUILDS_LEVEL, level)
         user = self._permissions(author)
+        check_not_reserved(request.name)  # under later rules, no restore could declare it again
         begun: CatalogEntry | None = None
         while True:
             catalog, copies = await self.coordinator.reconcile(deadline)
@@ -218,6 +220,12 @@ class IndexService:
 
     def _all_permissions(self) -> Iterator[Permissions]:
         yield from self._context.topology_store.topology.access.permissions().values()
+
+
+def check_new_name(name: str, rules: int, catalog: Catalog) -> None:
+    """0.2.0 reserved no names, and the indexes of its backups must come back."""
+    if rules != FIRST_RULES or name in map(stored_name, catalog.entries):
+        check_not_reserved(name)
 
 
 def check_not_reserved(name: str) -> None:
