@@ -10,7 +10,7 @@ from pathlib import Path
 from threading import Event
 
 from ringhold import Client, Record, Set
-from ringhold.api._internal.access_rules import AccessRules
+from ringhold.api._internal.access_rules import AccessRules, Role
 from ringhold.api.backup import BackupDestination, BackupManifest
 from ringhold.api.backup.chains import BackupChain
 from ringhold.api.backup.contents import (
@@ -47,6 +47,7 @@ def handmade_backup(
     age_s: float = 0,
     origin: BackupOrigin | None = None,
     indexes: Sequence[ArchivedIndex] = (),
+    roles: Sequence[Role] = (),
 ) -> str:
     """Write a backup with one segment, whose state has `records`. Returns its id."""
     files = destination.backup(next_id([each.id for each in destination.backups()]))
@@ -55,7 +56,8 @@ def handmade_backup(
     created_ms = now_ms() - int(1000 * age_s)
     manifest = BackupManifest(files.id, parent, created_ms, destination.key is not None, records, size, origin)
     segment = BackupSegment(chunks=len(chunks), records=records, revision=revision)
-    files.write_document(INVENTORY, BackupInventory(manifest, tuple(indexes), AccessRules(), (segment,)))
+    access = AccessRules(roles=tuple(roles))
+    files.write_document(INVENTORY, BackupInventory(manifest, tuple(indexes), access, (segment,)))
     files.write_document(MANIFEST, manifest)
     return files.id
 
