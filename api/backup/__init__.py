@@ -27,9 +27,10 @@ from .errors import (
     RestoreUnfinished,
     WrongBackupKey,
 )
+from .restore_counts import RestoreCounts, RestoreIncomplete
 from .restore_options import RestoreOptions
 from .restore_plans import RestorePlan, plan_restore
-from .restoring import RestoreCounts, run_restore
+from .restoring import run_restore
 from .retention import BackupState, ListedBackup, list_backups, prunable_backups, remove_backups
 from .workers import BackupEvents
 
@@ -51,6 +52,7 @@ __all__ = [
     "InvalidBackupOptions",
     "ListedBackup",
     "RestoreCounts",
+    "RestoreIncomplete",
     "RestoreOptions",
     "RestorePlan",
     "RestoreRefused",

@@ -9,18 +9,18 @@ from contextlib import suppress
 from copy import deepcopy
 from hashlib import sha256
 from threading import Lock
-from typing import NamedTuple
 
 from .._internal.access_rules import User
 from .._internal.wire.changes import OPERATIONS_MAX
 from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
-from ..errors import ChangeRefused, Conflict, Reason, RingholdError
+from ..errors import ChangeRefused, Conflict, InvalidRequest, Reason, RingholdError
 from .admissibility import check_no_rebuild, definition_of
 from .batch_writer import BatchWriter
-from .contents import ArchivedIndex, ArchivedRecord, BackupManifest
+from .contents import ArchivedIndex, ArchivedRecord
 from .errors import BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded
 from .patience import Patience
+from .restore_counts import RestoreCounts, RestoreIncomplete
 from .restore_plans import CLOCK_SKEW_MS_MAX, RestorePlan, stands_for
 from .saved_positions import PositionRecord, count_records, delete_records
 from .selection import size_of
@@ -31,38 +31,15 @@ DROP_POLL_S = 0.2
 HOW_TO_CONTINUE = "the restore is unfinished: add --resume to continue it"
 
 
-class RestoreCounts(NamedTuple):
-    """Of the `records`, those `renumbered` have a higher version, because the cluster may have used theirs before.
-
-    Not among them are those whose key `kept` a record of the cluster, those that had `expired`, and those that a
-    declared index has `rejected`. At least `vanished` of them were deleted again before the end of the restore.
-    """
-
-    manifest: BackupManifest
-    records: int
-    renumbered: int
-    kept: int
-    rejected: int
-    indexes: int
-    users: int
-    with_ttl: int = 0
-    expired: int = 0
-    vanished: int = 0
-    failed_indexes: tuple[str, ...] = ()
-
-    @property
-    def is_complete(self) -> bool:
-        """Whether every record is there, and every index is as it was (P20)."""
-        return not (self.rejected or self.vanished or self.failed_indexes)
-
-
 def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None = None) -> RestoreCounts:
-    """Carry out a plan. Returns when the records are committed and the indexes are built: see `is_complete` then.
+    """Carry out a plan. Returns when the records are committed and the indexes are built.
+
+    Check `rejected` in the result. If anything else is missing at the end, the error is RestoreIncomplete.
 
     Raises BackupError. An error of the client becomes BackupStopped, and Ctrl-C BackupInterrupted.
     """
     try:
-        return BackupRestorer(client=client, plan=plan, events=events or BackupEvents()).run()
+        counts = BackupRestorer(client=client, plan=plan, events=events or BackupEvents()).run()
     except RingholdError as error:
         raise BackupStopped(error, HOW_TO_CONTINUE) from error
     except KeyboardInterrupt as error:
@@ -71,6 +48,10 @@ def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None =
         raise
     except BackupError as error:
         raise type(error)(f"{error}; {HOW_TO_CONTINUE}") from error
+    # A program for 0.2.0 expects rejected records in the result, and would overlook anything else there (P20).
+    if counts.vanished or counts.failed_indexes:
+        raise RestoreIncomplete(counts)
+    return counts
 
 
 class BackupRestorer:
@@ -115,7 +96,7 @@ class BackupRestorer:
         for rejection in tally.first_rejections:
             self._events.note(rejection)
         renumbered = min(tally.records, plan.position.renumbered + tally.renumbered)
-        return RestoreCounts(
+        counts = RestoreCounts(
             manifest=plan.chain.inventory.manifest,
             records=tally.records,
             renumbered=tally.records if plan.selection.to_prefix else renumbered,
@@ -123,11 +104,12 @@ class BackupRestorer:
             rejected=tally.rejected,
             indexes=len(plan.indexes) - len(failed_indexes),
             users=sum(isinstance(each, User) for each in plan.access),
-            with_ttl=tally.with_ttl,
-            expired=tally.expired,
-            vanished=vanished,
-            failed_indexes=failed_indexes,
         )
+        counts.with_ttl = tally.with_ttl
+        counts.expired = tally.expired
+        counts.vanished = vanished
+        counts.failed_indexes = failed_indexes
+        return counts
 
     def _check_plan_holds(self) -> None:
         """A long time may have passed since the plan. An index that is being dropped still occupies its name."""
@@ -186,8 +168,8 @@ class BackupRestorer:
                 rules=self._rules_of(index),
                 wait=wait,
             )
-        except (Conflict, ChangeRefused) as error:
-            if error.reason not in (Reason.INDEX_NOT_READY, Reason.CHANGE_REFUSED):
+        except (Conflict, ChangeRefused, InvalidRequest) as error:
+            if error.reason not in (Reason.INDEX_NOT_READY, Reason.CHANGE_REFUSED, Reason.INDEX_NAME_INVALID):
                 raise
             return error
         return None
@@ -199,9 +181,9 @@ class BackupRestorer:
                 return present.rules
         return index.rules
 
-    def _wait_for_indexes(self) -> tuple[str, ...]:
-        """Returns the names of those that are not as they were."""
-        failed = []
+    def _wait_for_indexes(self) -> dict[str, str]:
+        """Returns those that are not as they were, as in `RestoreCounts.failed_indexes`."""
+        failed = {}
         for index in self._plan.indexes:
             self._events.progress("indexing", self._writer.tally.total, self._plan.survey.total)
             error = self._create(index, wait=True)
@@ -214,8 +196,19 @@ class BackupRestorer:
                 self._events.note(f"warning: as in the original, {error.message}")
             else:
                 self._events.note(error.message)
-                failed.append(index.name)
-        return tuple(failed)
+                failed[index.name] = self._explain_failure(index, error)
+        return failed
+
+    def _explain_failure(self, index: ArchivedIndex, error: RingholdError) -> str:
+        declared = self._patience.call(self._client.list_indexes)
+        if any(each.name == index.name and not stands_for(each, index) for each in declared):
+            return (
+                f"index {index.name!r} got another definition during the restore: unless that was intended, drop it "
+                "and restore with --only-missing"
+            )
+        if error.reason == Reason.INDEX_NOT_READY:
+            return f"index {index.name!r} has failed: correct its records and create it again"
+        return f"index {index.name!r} was not restored: {error.message}"
 
     def _count_vanished(self) -> int:
         """A lower bound, because the other records under the prefix can hide a deletion."""

@@ -463,3 +463,33 @@ def test_nothing_is_deleted_if_a_failed_index_was_mended_since_the_plan(client, 
     with pytest.raises(backup.RestoreRefused, match="try again"):
         backup.run_restore(client, plan)
     assert list(client.scan()) == before
+
+
+def test_a_program_that_only_unpacks_the_result_overlooks_no_loss(client, destination, before_batch):
+    def restore():
+        plan = backup.plan_restore(client, destination, backup.RestoreOptions(overwrite=True))
+        _, records, _, kept, rejected, indexes, users = backup.run_restore(client, plan)
+        return records, kept, rejected, indexes, users
+
+    backup.create_backup(client, destination)
+    assert restore() == (40, 0, 0, 0, 0)
+    before_batch(3, lambda: client.delete_range(prefix="r/"))
+    with pytest.raises(backup.RestoreIncomplete, match="somebody has deleted") as caught:
+        restore()
+    assert caught.value.counts.vanished == 40 - client.count()
+    twins = [ArchivedRecord(key, b'{"n": 1}', 1, 1) for key in (b"r/a", b"r/b")]
+    handmade_backup(destination, [twins], indexes=[ArchivedIndex("n", b"r/", ("n",), unique=True)])
+    with pytest.raises(backup.RestoreIncomplete, match="'n' has failed: correct its records"):
+        restore()
+
+
+def test_records_are_not_blamed_for_an_index_that_gets_other_fields(client, destination, restore, run, before_batch):
+    """The advice that is given instead works."""
+    declare_unique(client)
+    backup.create_backup(client, destination)
+    before_batch(3, lambda: client.rebuild_index("n", fields=["n", "m"]))
+    ended = run("backup", "restore", str(destination), "--overwrite", "--yes", "--timeout", "60")
+    assert (ended.code, b"correct its" in ended.out, b"got another definition" in ended.out) == (1, False, True)
+    client.drop_index("n")
+    restore("--only-missing")
+    assert (client.list_indexes()[0].fields, client.count_matches("n")) == (("n",), 40)

@@ -18,7 +18,7 @@ HEADER = "# What release {0} offers to programs. Written by `make surface RELEAS
 PROGRAM = """
 import sys
 sys.path.append({tests!r})
-from surface import commands, facts, outputs, python_api
+from surface import commands, facts, outputs, python_api, tuples
 print(facts.text_of({surface}), end="")
 """
 
@@ -34,7 +34,7 @@ def described_by(release, surface):
 def record(release):
     package = release.unpack() / "ringhold"
     static = "python_api.python_surface({}) | commands.command_surface({}) | commands.declared_settings()"
-    surface = described_by(release, static)
+    surface = described_by(release, f"{static} | tuples.tuple_surface()")
     with tempfile.TemporaryDirectory() as folder:
         (node,) = node_processes(Path(folder), 1, ["--partitions", "2"])
         node.release = release

@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 from support.nodes import node_processes, running_nodes
-from surface import commands, contracts, facts, outputs, python_api
+from surface import commands, contracts, facts, outputs, python_api, tuples
 
 import ringhold
 from ringhold.api import errors
+from ringhold.api.backup import RestoreCounts
 from ringhold.api.cli import deprecated as cli_aliases
 from ringhold.api.cli.errors import ExitCode
 from ringhold.api.proto.api import distributed_storage_engine_pb2
@@ -100,6 +101,12 @@ def test_python_names_and_arguments(commit):
 
 
 @each_release
+def test_tuples(commit):
+    """A named tuple keeps exactly its items, because programs unpack it."""
+    assert breaks(commit, ["tuple"], tuples.tuple_surface()) == set()
+
+
+@each_release
 def test_commands_and_exit_codes(commit):
     """Commands keep their arguments, options, defaults and variables, and demand no new ones."""
     assert command_breaks(commit) == set()
@@ -137,7 +144,7 @@ def test_output_and_metrics(commit, served):
 
 def test_every_kind_of_subject_is_checked():
     """No line of a release's file is ignored."""
-    checked = {*python_api.KINDS, *commands.KINDS, *outputs.KINDS, "setting", "route", "schema"}
+    checked = {*python_api.KINDS, *commands.KINDS, *outputs.KINDS, "setting", "route", "schema", "tuple"}
     assert {subject.split()[0] for release in RELEASES.values() for subject in release} == checked
 
 
@@ -156,6 +163,12 @@ def test_a_lost_python_name_is_found(monkeypatch):
         "module ringhold.api.errors: in_doubt",
         "reason TIMED_OUT: Unavailable",
     }
+
+
+def test_a_longer_tuple_is_found(monkeypatch):
+    monkeypatch.setattr(RestoreCounts, "_fields", (*RestoreCounts._fields, "vanished"))
+    (found,) = breaks("305be814", ["tuple"], tuples.tuple_surface())
+    assert found.startswith("tuple RestoreCounts:")
 
 
 def test_a_lost_command_setting_or_exit_code_is_found(monkeypatch):

@@ -177,7 +177,10 @@ def restore_backup(
         if plan.deleted and not yes:
             confirm_or_fail(f"This will {views.plan_text(plan)}. Continue?", "nothing was restored")
         with shown_events() as events:
-            counts = backup.run_restore(client, plan, events)
+            try:
+                counts = backup.run_restore(client, plan, events)
+            except backup.RestoreIncomplete as error:
+                counts = error.counts
     options.show(views.restored_view(plan, counts))
     if not counts.is_complete:
         raise typer.Exit(ExitCode.FAILURE)

@@ -90,6 +90,12 @@ def planned_view(plan: "RestorePlan") -> OutputView:
 
 def restored_view(plan: "RestorePlan", counts: "RestoreCounts") -> OutputView:
     fields = {name: value for name, value in counts._asdict().items() if name != "manifest"}
+    fields |= {
+        "with_ttl": counts.with_ttl,
+        "expired": counts.expired,
+        "vanished": counts.vanished,
+        "failed_indexes": list(counts.failed_indexes),
+    }
     parts = [count_text(counts.records, "record")]
     parts += [f"{counts.indexes} declared {'index' if counts.indexes == 1 else 'indexes'}"] if counts.indexes else []
     parts += [count_text(counts.users, "user")] if counts.users else []
@@ -102,7 +108,7 @@ def restored_view(plan: "RestorePlan", counts: "RestoreCounts") -> OutputView:
     }
     done = "restored" if counts.is_complete else "incompletely restored"
     lines = [f"{done} backup {counts.manifest.id}: {', '.join(parts)}{remarks_text(remarks)}"]
-    lines += [f"index {name!r} has failed: correct its records and create it again" for name in counts.failed_indexes]
+    lines += counts.failed_indexes.values()
     lines += ttl_lines(plan, counts.with_ttl)
     lines += [f"added {each}" for each in access_lines(plan)]
     return summary_view(
