@@ -38,7 +38,7 @@ class CountingClient(Client):
             self.found += 1
             return match
 
-        return super().find(*arguments, **options).converted(counted)
+        return super().find(*arguments, **options)._converted(counted)
 
 
 class FailingClient(Client):

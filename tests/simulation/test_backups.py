@@ -193,7 +193,7 @@ async def test_a_new_cluster_gets_everything_back(has_other_partitions):
         await node.backups.record(pb2.RecordBackupRequest(name="first", completed_at_ms=7), soon(node))
         assert (await node.administration.status.status(soon(node))).last_backup.name == "first"
     assert AccessRules().changed(operations_of(auth_pb2.ChangeAccessRequest.FromString(begun.access))) == rules
-    assert list(begun.definitions) == [pb2.BackupDefinition(name="d", fields=["a"])]
+    assert list(begun.definitions) == [pb2.BackupDefinition(name="d", fields=["a"], rules=2)]
     revisions = [each.revision for each in begun.partitions] + [0] * has_other_partitions
     async with cluster(1) as made:
         node = made.node(0)

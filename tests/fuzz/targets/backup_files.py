@@ -39,6 +39,9 @@ class MemoryStore(dict[str, bytes]):
     def folders(self) -> list[str]:
         return [ID]
 
+    def is_link(self, folder: str) -> bool:
+        return False
+
     def files(self, folder: str) -> Iterator[StoredFile]:
         return (StoredFile(name.removeprefix(f"{folder}/"), len(file), 0.0) for name, file in self.items())
 

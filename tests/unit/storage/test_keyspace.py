@@ -38,7 +38,7 @@ def test_numbers_of_kinds() -> None:
     """The numbers are stored on disk."""
     assert {kind.name: kind.value for kind in Kind} == {
         "NODE": 1, "STATE": 2, "VOTE": 3, "LOG": 4, "ROW": 5, "INDEX": 6, "DEDUPE": 7, "EXPIRY": 8, "REPLICA": 9,
-        "HISTORY": 10, "CATALOG": 11, "PRESERVED": 12, "PREPARED": 13, "DECISION": 14, "CLAIM": 15,
+        "HISTORY": 10, "CATALOG": 11, "PRESERVED": 12, "PREPARED": 13, "DECISION": 14, "CLAIM": 15, "POSTPONED": 16,
     }  # fmt: skip
 
 
