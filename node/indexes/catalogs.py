@@ -35,10 +35,10 @@ class Catalogs:
         self._replica_set = replica_set
         self._builder = builder
 
-    def check_enabled(self) -> None:
+    def check_enabled(self, needed_level: int = INDEXES_LEVEL) -> None:
         topology = self._context.topology_store.current
-        if (level := topology.feature_level if topology else 1) < INDEXES_LEVEL:
-            raise not_enabled(INDEXES_LEVEL, level)
+        if (level := topology.feature_level if topology else 1) < needed_level:
+            raise not_enabled(needed_level, level)
 
     async def read(self, groups: Iterable[int], deadline: float) -> dict[int, GroupCatalog]:
         return await self._catalogs(groups, CatalogRequest(), deadline)

@@ -15,7 +15,7 @@ from ..gateway.submitter import Submitter
 from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, DROPPING, NAME_TAKEN, definition_of, entry_of, has_failed, rules_of
-from ..statemachine.levels import REBUILDS_LEVEL, not_enabled
+from ..statemachine.levels import REBUILDS_LEVEL
 from ..statemachine.stored_names import public_name, stored_name
 from .builder import IndexBuilder
 from .catalogs import Catalogs
@@ -137,8 +137,8 @@ class IndexService:
     async def rebuild(
         self, request: pb2.RebuildIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.RebuildIndexResponse:
-        if (level := self._context.topology_store.topology.feature_level) < REBUILDS_LEVEL:
-            raise not_enabled(REBUILDS_LEVEL, level)
+        self.catalogs.check_enabled(REBUILDS_LEVEL)
+        level = self._context.topology_store.topology.feature_level
         user = self._permissions(author)
         check_not_reserved(request.name)  # under later rules, no restore could declare it again
         begun: CatalogEntry | None = None
@@ -277,6 +277,7 @@ def describe(
     parts = [index for copy in copies for index in copy.indexes if index.entry.id == entry.id]
     described = pb2.DeclaredIndex(
         id=entry.id,
+        silent_partitions=silent,
         definition=pb2.IndexDefinition(
             name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique, rules=rules_of(entry)
         ),

@@ -8,6 +8,7 @@ from support.damage import replace
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
+from ringhold.api.client._core.declared_indexes import declared_index_of, not_built
 from ringhold.api.errors import InvalidRequest, Unavailable
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, indexes_pb2, kv_pb2
@@ -140,6 +141,9 @@ async def test_the_list_answers_while_partitions_are_down():
             made.machines[ids.index(node_id)].crash(0.0, silently=True)
         await pass_time(5)
         assert [(each.definition.name, each.state) for each in await listed(node)] == [("i", INDEX_STATE_UNKNOWN)]
+        lost = sum({*targets[:2]} <= {*each} for each in node.topology_store.topology.targets)
+        (index,) = map(declared_index_of, await listed(node))
+        assert f"not counting {lost} of the partitions" in not_built("i", index).message
         with pytest.raises(Unavailable):
             await create(node, "other")
 

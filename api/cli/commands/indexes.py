@@ -68,11 +68,14 @@ def create_index(
 
 
 def advice_after_failure(failed: "DeclaredIndex") -> str:
-    if not failed.records_failed:
+    from ...client._core.declared_indexes import uncounted
+
+    if not failed.records_failed and not failed.silent_partitions:
         return f"records have explicit entries named {failed.name}: drop the index, and create it with another name"
     return (
-        f"index {failed.name} can't take {count_text(failed.records_failed, 'record')}. Correct or delete them and "
-        "repeat this command, or remove the index with `ringhold index drop` and declare other fields"
+        f"index {failed.name} can't take {count_text(failed.records_failed, 'record')}{uncounted(failed)}. "
+        "Correct or delete them and repeat this command, or remove the index with `ringhold index drop` and declare "
+        "other fields"
     )
 
 

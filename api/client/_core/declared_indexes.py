@@ -37,7 +37,7 @@ class DeclaredIndex:
     all keys. `rules` is the version of the rules by which its entries are derived.
 
     The index has a `successor` while it is rebuilt, and after that has failed. `id` tells an index from earlier and
-    later ones of its name.
+    later ones of its name. Numbers and failures leave out the `silent_partitions`, which did not answer.
     """
 
     name: str
@@ -53,6 +53,7 @@ class DeclaredIndex:
     rules: int = FIRST_RULES
     id: int = field(default=0, compare=False)
     successor: "DeclaredIndex | None" = None
+    silent_partitions: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +90,7 @@ def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
         rules,
         id=message.id,
         successor=declared_index_of(message.successor) if message.HasField("successor") else None,
+        silent_partitions=message.silent_partitions,
     )
 
 
@@ -181,4 +183,13 @@ def not_built(name: str, index: DeclaredIndex | None) -> Conflict:
         return Conflict(Reason.INDEX_NOT_READY, f"index {name!r} was dropped during its build")
     first = "".join(f"; {format_key(key)}: {reason}" for key, reason in list(index.failures.items())[:3])
     count = index.records_failed or "some"  # the user may read none of them
-    return Conflict(Reason.INDEX_NOT_READY, f"index {name!r} can't take {count} of the records{first}")
+    return Conflict(
+        Reason.INDEX_NOT_READY, f"index {name!r} can't take {count} of the records{uncounted(index)}{first}"
+    )
+
+
+def uncounted(index: DeclaredIndex) -> str:
+    """What must follow the number of failed records, so that nobody takes a part for all of them."""
+    if not index.silent_partitions:
+        return ""
+    return f" (not counting {index.silent_partitions} of the partitions, which did not answer)"

@@ -46,7 +46,7 @@ class IndexFailure(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ..., other_key: _Optional[bytes] = ...) -> None: ...
 
 class DeclaredIndex(_message.Message):
-    __slots__ = ("definition", "state", "records_done", "records_total", "records_failed", "failures", "id", "successor")
+    __slots__ = ("definition", "state", "records_done", "records_total", "records_failed", "failures", "id", "successor", "silent_partitions")
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     RECORDS_DONE_FIELD_NUMBER: _ClassVar[int]
@@ -55,6 +55,7 @@ class DeclaredIndex(_message.Message):
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     SUCCESSOR_FIELD_NUMBER: _ClassVar[int]
+    SILENT_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     definition: IndexDefinition
     state: IndexState
     records_done: int
@@ -63,7 +64,8 @@ class DeclaredIndex(_message.Message):
     failures: _containers.RepeatedCompositeFieldContainer[IndexFailure]
     id: int
     successor: DeclaredIndex
-    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., state: _Optional[_Union[IndexState, str]] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[IndexFailure, _Mapping]]] = ..., id: _Optional[int] = ..., successor: _Optional[_Union[DeclaredIndex, _Mapping]] = ...) -> None: ...
+    silent_partitions: int
+    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., state: _Optional[_Union[IndexState, str]] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[IndexFailure, _Mapping]]] = ..., id: _Optional[int] = ..., successor: _Optional[_Union[DeclaredIndex, _Mapping]] = ..., silent_partitions: _Optional[int] = ...) -> None: ...
 
 class CreateIndexRequest(_message.Message):
     __slots__ = ("definition",)
