@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from ringhold.api.client import Client
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -40,6 +42,7 @@ def test_demo_in_ci() -> None:
     assert output.endswith("stopped\n")
 
 
+@pytest.mark.long
 def test_demo_runs_until_stdin_ends() -> None:
     """The cluster runs until stdin is closed."""
     demo = subprocess.Popen(DEMO, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment(), text=True)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from itertools import chain
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.ring_nodes import node_record
@@ -24,6 +25,8 @@ from ringhold.ring.changes import (
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.plans import plan_change, with_added_nodes
 from ringhold.ring.topology import NodeRecord, NodeState, Topology
+
+pytestmark = pytest.mark.long
 
 STEPS_MAX = 12
 

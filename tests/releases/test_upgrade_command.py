@@ -26,6 +26,8 @@ from ringhold.node.upgrade.old_nodes import REPORTED_PREFIX
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import FEATURE_LEVEL
 
+pytestmark = pytest.mark.long
+
 KEY = b"user/1"
 GROUP = old_partition_of(KEY, PARTITIONS) + 1
 ROW_KEY = keyspace.row_key(GROUP, KEY)

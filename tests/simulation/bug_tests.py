@@ -40,7 +40,7 @@ FOUND_BY_FEW_SEEDS = frozenset(
         "voter_added_without_learner_phase",
     ]
 )
-"""Found by one of the first seeds: `make test` has time for them."""
+"""Found by one of the first seeds: `make test-long` has time for them."""
 
 LONG_TESTS_ONLY = frozenset(
     [

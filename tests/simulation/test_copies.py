@@ -15,6 +15,8 @@ from support.virtual_time import pass_time
 
 from ringhold.node.membership.identity_conflict import IdentityConflict
 
+pytestmark = pytest.mark.long
+
 RESTARTS = 12
 
 

@@ -11,6 +11,7 @@ from simulation.planted_bugs import ALL_BUGS
 from simulation.script_tables import BUG_SCRIPTS, TRANSACTION_SCRIPTS
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("bug", sorted(FOUND_BY_FEW_SEEDS))
 def test_a_planted_bug_is_detected(bug: str) -> None:
     """The first few seeds detect the bug."""
