@@ -228,7 +228,9 @@ class DocumentClient(WorkloadClient):
     def _set_of(self, key: bytes, fields: dict[str, Any] | None, **indexes: str) -> Step:
         """Without fields, the value is no JSON object."""
         mark = f"#{len(self._ledger.writes)}"
-        if fields is not None and len(self._ledger.writes) % LAX_EVERY == 0:
+        # The checkers know only the latest rules. Those of the previous level skip lax values.
+        may_be_lax = not self._draw.has("previous_level")
+        if fields is not None and may_be_lax and len(self._ledger.writes) % LAX_EVERY == 0:
             fields = fields | LAX_FIELDS
         value = mark.encode() if fields is None else json.dumps({"write": mark, **fields}).encode()
         explicit = frozenset((name, text.encode()) for name, text in indexes.items())
@@ -651,7 +653,10 @@ class IndexAdministrator(DocumentClient):
         self._kinds = {self._administer if self.names else self._write_one: 1}
 
     def new_definition(self, name: str) -> Definition:
-        return UNIQUE_DEFINITIONS.get(name) or self._rng.choice(DEFINITIONS)
+        definition = UNIQUE_DEFINITIONS.get(name) or self._rng.choice(DEFINITIONS)
+        if self._draw.has("previous_level"):  # its rules know no defaults and no earlier names
+            return definition._replace(fields=tuple(each for each in definition.fields if "=" not in each))
+        return definition
 
     async def _administer(self) -> None:
         await asyncio.sleep(self._rng.uniform(0, 1))
