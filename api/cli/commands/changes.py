@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from ..._internal.escaping import escaped
-from ...errors import InvalidRequest, Reason, error_for
+from ...errors import Reason, RingholdError, error_for
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..options import ClientOptions
@@ -152,8 +152,8 @@ def upgrade_cluster(
         level = client.admin.status().feature_level or 1  # only the releases of level 1 don't report it
         try:
             change = client.admin.change(RaiseFeatureLevel(), dry_run=dry_run)
-        except InvalidRequest as error:
-            if error.reason != Reason.CHANGE_INVALID:
+        except RingholdError as error:
+            if error.reason not in (Reason.CHANGE_INVALID, Reason.FEATURE_NOT_ENABLED):
                 raise
             # The request is valid, so the node that got it does not know the operation.
             refusal = "a node runs a release without feature level 2: restart all nodes with the new release first"
