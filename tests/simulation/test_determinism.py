@@ -30,6 +30,7 @@ def digest_in_another_process(hash_seed: str) -> str:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 def test_a_seed_gives_the_same_trace_again(first_run: RunResult) -> None:
     """Two runs of one seed have the same trace; another seed has a different one."""
     assert run_mixed(DRAW).trace == first_run.trace
