@@ -10,12 +10,12 @@ the query, the deletion begins again in the new index, where it finds only what 
 
 import asyncio
 import random
-from dataclasses import replace
 from functools import partial
 from itertools import chain, repeat
 from typing import Annotated
 
 import msgspec
+from msgspec.structs import replace
 
 from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.indexes.selections import SELECTION_LEVEL, selects_whole_index

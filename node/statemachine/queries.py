@@ -8,11 +8,14 @@ one pass.
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass
 from itertools import zip_longest
 from operator import itemgetter
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
 
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
@@ -103,8 +106,7 @@ class RowsDamaged(Exception):
         self.reason = reason
 
 
-@dataclass(frozen=True, slots=True)
-class QuerySpec:
+class QuerySpec(Struct, frozen=True):
     """An index query or a scan: the first `limit` pairs within `bounds` (storage/keyspace.py).
 
     `index` is empty for a scan. With `count_only` the pairs are counted; see `count_in_slices`. With `all_indexes`
@@ -117,6 +119,8 @@ class QuerySpec:
     If there are `ranges`, only these parts of `bounds` are read. `declared` has the ids that the gateway has assumed
     for declared indexes. `counted_fields` makes a count by that many leading fields, or by the WHOLE_VALUE.
     Records are cut to `fields`. With `once` a record matches only with its first entry in the last item of `where`.
+
+    It is a struct because each layer narrows it, and `dataclasses.replace` would be a twentieth of a small query.
     """
 
     index: str
@@ -132,7 +136,7 @@ class QuerySpec:
     key_prefixes: tuple[bytes, ...] = ()
     ranges: Sequence[Bounds] = ()
     hash_tag: bytes = b""
-    declared: Mapping[str, int] = field(default_factory=dict)
+    declared: Mapping[str, int] = MappingProxyType({})
     counted_fields: int = 0
     fields: Sequence[str] = ()
     once: bool = False

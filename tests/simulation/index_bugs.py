@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import replace
 from typing import Any
 
 from msgspec import structs
+from msgspec.structs import replace
 from xxhash import xxh3_64_digest
 
 from ringhold.node.statemachine.catalog import BUILDING, DROPPING, load_catalog

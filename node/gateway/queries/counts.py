@@ -6,7 +6,8 @@ token has the next group (4 bytes), and the last pair that was counted there, if
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from ....api._internal.indexes.index_values import split_fields
 from ....api._internal.wire import page_token

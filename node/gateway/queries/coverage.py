@@ -9,10 +9,12 @@ A stale page is read from any replica: from this node where it has one, otherwis
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import lru_cache
 from math import ceil, exp, lgamma, log, log1p, log10, sqrt
 from typing import TypeAlias
+
+from msgspec.structs import replace
 
 from ....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ....api.errors import InvalidRequest

@@ -1,7 +1,8 @@
 """Answers GetByIndex: checks the query, gathers the matches of all partitions (coverage.py), and builds a page."""
 
 from collections.abc import Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.wire import page_token

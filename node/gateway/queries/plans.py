@@ -4,9 +4,10 @@ Each partition checks what was assumed, so a page never mixes partitions that di
 """
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import replace
 from itertools import chain
 from typing import NamedTuple, TypeVar
+
+from msgspec.structs import replace
 
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.index_definitions import LATEST_RULES_LEVEL, IndexDefinition

@@ -6,11 +6,11 @@ sweep asks as many partitions at once as answer completely, and scans only one t
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
 from itertools import chain
 from typing import Annotated
 
 import msgspec
+from msgspec.structs import replace
 
 from ....api._internal.wire.merge import Page
 from ....api.proto.ringhold.v1 import kv_pb2

@@ -6,7 +6,8 @@ that takes too long, the page ends early. See docs/operate/security.md.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import replace
+
+from msgspec.structs import replace
 
 from ....api._internal.keys import prefix_end
 from ....api._internal.wire.merge import Match, Page, response_bytes, truncate_to_bytes

@@ -2,12 +2,12 @@
 
 import asyncio
 from contextlib import suppress
-from dataclasses import replace
 from itertools import product
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 from support.client_core import set_request
 from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import pass_time, virtual_time
