@@ -137,6 +137,8 @@ class NodeWork:
 class QueryExplanation:
     """How the first page of a query was found.
 
+    `route` is CLAIM for a lookup of a unique value, ONE_PARTITION for a hash tag, or ALL_PARTITIONS.
+
     `fields` are those of a declared index. Each of `partitions` has read `ranges` of index values. The gateway has
     waited `gather_ms` for the `nodes`, and built the page in `merge_ms`. For a user who may not read all keys, `nodes`
     is empty, and `examined` and the times are 0.
@@ -150,6 +152,7 @@ class QueryExplanation:
     nodes: tuple[NodeWork, ...]
     gather_ms: float
     merge_ms: float
+    route: str = "ALL_PARTITIONS"
 
 
 class RequestOutcome(Enum):

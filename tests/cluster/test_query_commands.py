@@ -150,7 +150,7 @@ def test_rest_finds_counts_and_deletes(shared_one, tokens, root):
     page = ask("GET /v1/index/by_buyer", eq="7", fields="day", hash_tag="t", explain=True, limit=1)
     (match,), explained = page["matches"], page["explanation"]
     assert (match["index_value"], match["record"]["value"]) == ([SEVEN, {"date": "2026-01-01"}], '{"day":"2026-01-01"}')
-    assert (explained["partitions"], len(explained["nodes"])) == (1, 1)
+    assert (explained["route"], explained["partitions"], len(explained["nodes"])) == ("ONE_PARTITION", 1, 1)
     assert ask("GET /v1/count/by_buyer", leading=match["index_value"])["count"] == 2
     assert ask("GET /v1/count/by_day", where=[{"index": "by_buyer", "leading": [["7", "9"]]}])["count"] == 6
     assert ask("GET /v1/values/by_buyer")["counts"][0] == {"value": SEVEN, "count": 6}

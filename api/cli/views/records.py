@@ -224,6 +224,7 @@ def value_counts_view(counts: Sequence["ValueCount"]) -> OutputView:
 def query_explanation_view(explained: "QueryExplanation") -> OutputView:
     rows = [
         ("fields", ", ".join(explained.fields) or "not declared"),
+        ("route", explained.route.lower().replace("_", " ")),
         ("asked", f"{count_text(explained.partitions, 'partition')}, {count_text(explained.ranges, 'range')} in each"),
         ("matches", f"{explained.matches:,}"),
     ]

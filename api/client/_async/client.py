@@ -859,7 +859,12 @@ class AsyncClient:
         request = pages.next_request()
         assert request is not None, "there is always a first page"
         page = await self._run(self._core.bulk_read(request, options.get("timeout")))
-        return wire.result_of(QueryExplanation, page.explanation, matches=len(page.matches), examined=page.examined)
+        explained = page.explanation
+        if not explained.route:  # the node runs an earlier release
+            explained.route = (
+                explained.ROUTE_ONE_PARTITION if options.get("hash_tag") else explained.ROUTE_ALL_PARTITIONS
+            )
+        return wire.result_of(QueryExplanation, explained, matches=len(page.matches), examined=page.examined)
 
     async def delete_matches(
         self,

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from ....api._internal.indexes.index_values import split_fields
 from ....api._internal.wire import page_token
+from ....api._internal.wire.hash_tags import tagged_key
 from ....api._internal.wire.page_token import GROUP_BYTES
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
@@ -18,6 +19,7 @@ from ...statemachine.queries import WHOLE_VALUE, QuerySpec, sum_indexes
 from ...storage.keyspace import Bounds, bounds_after
 from ..records import incomplete_error
 from .coverage import Coverage, GatheredPage, PageRequest
+from .index_query import groups_of
 from .plans import Plan
 from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys
 from .selections import fields_of
@@ -99,7 +101,10 @@ class Counts:
         checksum = count_checksum(spec, request, plan)
         groups, last = plan.groups if plan else selected_groups(request, topology), b""
         if request.page_token:
-            groups, last = decode_count_position(page_token.decode_position(request.page_token, checksum), groups)
+            position = page_token.decode_position(request.page_token, checksum)
+            if plan is None and tagged_key(request) and int.from_bytes(position[:GROUP_BYTES]) != groups[0]:
+                groups = groups_of(topology)  # the token is from an earlier release, which counts in all partitions
+            groups, last = decode_count_position(position, groups)
         if last:
             spec = replace(spec, bounds=bounds_after(spec.bounds, last, descending=False))
         asked = groups[:1] if last else groups  # the narrowed bounds hold only for this group

@@ -119,6 +119,7 @@ def explain_gathering(
 def explain_plan(explanation: kv_pb2.QueryExplanation, plan: Plan, elapsed_s: float) -> None:
     explanation.fields.extend(map(str, plan.definition.fields) if plan.definition else ())
     explanation.ranges, explanation.partitions = len(plan.spec.ranges) or 1, len(plan.groups)
+    explanation.route = explanation.ROUTE_ONE_PARTITION if plan.spec.hash_tag else explanation.ROUTE_ALL_PARTITIONS
     explanation.merge_ms = max(0, 1000 * elapsed_s - explanation.gather_ms)
 
 

@@ -1,16 +1,18 @@
 """Answers Scan: pages of records in the order of their keys.
 
 A scan is a query whose pairs are keys. Nodes are queried, and their answers merged, as for an index query
-(coverage.py). A scan of a segment asks only the partitions of that segment.
+(coverage.py). A scan of a segment asks only the partitions of that segment, and one of a hash tag only its partition.
 """
 
 from collections.abc import Sequence
 from typing import TypeAlias
 
 from ....api._internal.wire import page_token
+from ....api._internal.wire.hash_tags import tagged_key
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.event_loop import next_slice
 from ...statemachine.encoding import decode_row
@@ -92,7 +94,9 @@ def selected_keys(request: RangeRequest) -> Bounds:
 
 
 def selected_groups(request: PageRequest, topology: Topology) -> Sequence[int]:
-    """The groups of the request's segment, or all if it has none. Raises InvalidRequest."""
+    """The group of the request's hash tag, those of its segment, or all. Raises InvalidRequest."""
+    if (key := tagged_key(request)) is not None:
+        return [group_of_partition(partition_of(key, topology.partitions))]
     if not isinstance(request, kv_pb2.ScanRequest) or not request.HasField("segment"):
         return groups_of(topology)
     number, total, partitions = request.segment.number, request.segment.total, topology.partitions

@@ -357,8 +357,12 @@ class NodeWorkJson(models.AnswerModel, kw_only=True):
 
 
 class ExplanationJson(models.AnswerModel, kw_only=True):
-    """How a page was found. A user who may not read all keys gets no nodes and no times."""
+    """How a page was found. A user who may not read all keys gets no nodes and no times.
 
+    `route` is CLAIM for a lookup of a unique value, ONE_PARTITION for a hash tag, or ALL_PARTITIONS.
+    """
+
+    route: str
     fields: list[str]
     ranges: int
     partitions: int
@@ -373,6 +377,7 @@ def explanation_json(explained: kv_pb2.QueryExplanation) -> ExplanationJson:
         for each in explained.nodes
     ]
     return ExplanationJson(
+        route=explained.Route.Name(explained.route).removeprefix("ROUTE_"),
         fields=list(explained.fields),
         ranges=explained.ranges,
         partitions=explained.partitions,

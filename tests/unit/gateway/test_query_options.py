@@ -59,7 +59,7 @@ async def test_an_explanation_shows_no_hidden_entries():
         explained = (await ask(request, cluster.deadline)).explanation
         assert (explained.partitions, explained.ranges, [each.examined for each in explained.nodes]) == (1, 2, [2])
         page = await ask(request, cluster.deadline, Permissions("u", {Right.READ: (b"{t}1",)}))
-        assert page.explanation == kv_pb2.QueryExplanation(partitions=1, ranges=2)
+        assert page.explanation == kv_pb2.QueryExplanation(partitions=1, ranges=2, route="ROUTE_ONE_PARTITION")
 
 
 @virtual_time

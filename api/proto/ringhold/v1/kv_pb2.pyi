@@ -440,7 +440,17 @@ class GetByIndexResponse(_message.Message):
     def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ...) -> None: ...
 
 class QueryExplanation(_message.Message):
-    __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms")
+    __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms", "route")
+    class Route(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        ROUTE_UNSPECIFIED: _ClassVar[QueryExplanation.Route]
+        ROUTE_ALL_PARTITIONS: _ClassVar[QueryExplanation.Route]
+        ROUTE_ONE_PARTITION: _ClassVar[QueryExplanation.Route]
+        ROUTE_CLAIM: _ClassVar[QueryExplanation.Route]
+    ROUTE_UNSPECIFIED: QueryExplanation.Route
+    ROUTE_ALL_PARTITIONS: QueryExplanation.Route
+    ROUTE_ONE_PARTITION: QueryExplanation.Route
+    ROUTE_CLAIM: QueryExplanation.Route
     class NodeWork(_message.Message):
         __slots__ = ("node", "partitions", "examined", "matches", "elapsed_ms")
         NODE_FIELD_NUMBER: _ClassVar[int]
@@ -460,13 +470,15 @@ class QueryExplanation(_message.Message):
     NODES_FIELD_NUMBER: _ClassVar[int]
     GATHER_MS_FIELD_NUMBER: _ClassVar[int]
     MERGE_MS_FIELD_NUMBER: _ClassVar[int]
+    ROUTE_FIELD_NUMBER: _ClassVar[int]
     fields: _containers.RepeatedScalarFieldContainer[str]
     ranges: int
     partitions: int
     nodes: _containers.RepeatedCompositeFieldContainer[QueryExplanation.NodeWork]
     gather_ms: float
     merge_ms: float
-    def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ...) -> None: ...
+    route: QueryExplanation.Route
+    def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ..., route: _Optional[_Union[QueryExplanation.Route, str]] = ...) -> None: ...
 
 class DeleteMatchesRequest(_message.Message):
     __slots__ = ("query", "key_prefix", "page_token", "dry_run", "whole_index")

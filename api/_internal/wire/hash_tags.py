@@ -1,0 +1,35 @@
+"""Finds the hash tag that all results of a query or a scan have, so that clients and gateways ask only its partition.
+
+See docs/internals/pages.md.
+"""
+
+from ...proto.ringhold.v1 import kv_pb2
+from ..keys import prefix_end
+
+
+def tagged_key(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bytes | None:
+    """A key of the partition that has all results. None if they may be in several.
+
+    >>> tagged_key(kv_pb2.ScanRequest(prefix=b"order/{ann}/2025")), tagged_key(kv_pb2.ScanRequest(prefix=b"order/{an"))
+    (b'order/{ann}', None)
+    >>> tagged_key(kv_pb2.ScanRequest(range={"start": b"{ann}/1", "end": b"{ann}/5"}))
+    b'{ann}'
+    >>> tagged_key(kv_pb2.ScanRequest(range={"start": b"{ann}/1", "end": b"{bob}/5"}))
+    """
+    if isinstance(request, kv_pb2.GetByIndexRequest):
+        return b"{%b}" % request.hash_tag if request.hash_tag else None
+    if request.HasField("segment"):
+        return None
+    if request.HasField("prefix"):
+        return _up_to_end_of_tag(request.prefix)
+    shared = _up_to_end_of_tag(request.range.start)
+    if shared is None or not request.range.HasField("end") or request.range.end > prefix_end(shared):
+        return None
+    return shared
+
+
+def _up_to_end_of_tag(key_prefix: bytes) -> bytes | None:
+    """Only the first braces of a key count (ring/hashing.py), so no continuation of this prefix has another tag."""
+    start = key_prefix.find(b"{") + 1
+    end = key_prefix.find(b"}", start)
+    return key_prefix[: end + 1] if start and end > start else None
