@@ -30,6 +30,9 @@ ROUND_TRIP_MS_DEFAULT = 150
 ROUND_TRIP_MS_MAX = 500
 """A lease lasts for 0.9 s whatever the setting. Its renewal takes a round trip and two intervals of heartbeats."""
 
+PROCESSES_MAX = 32
+"""Three such machines stay within the 100 nodes that the design is for."""
+
 GIB = 1024 * MIB
 TIB = 1024 * GIB
 
@@ -108,6 +111,14 @@ def check_origin(origin: str) -> str:
     return origin
 
 
+def parse_processes(value: object) -> object:
+    if value == "auto":
+        return value
+    if re.fullmatch(r"[1-9][0-9]?", str(value)) and int(str(value)) <= PROCESSES_MAX:
+        return int(str(value))
+    raise ValueError(f"must be auto or a whole number from 1 to {PROCESSES_MAX}, not {value!r}")
+
+
 def split_list(value: object) -> object:
     """The items of a list that is given as text, by a flag or a variable."""
     if not isinstance(value, str):
@@ -122,6 +133,11 @@ Folder: TypeAlias = Annotated[Path, BeforeValidator(check_path)]
 Name: TypeAlias = Annotated[str, AfterValidator(check_name)]
 OptionalName: TypeAlias = Annotated[str, AfterValidator(lambda name: name and check_name(name))]
 Origin: TypeAlias = Annotated[str, AfterValidator(check_origin)]
+Processes: TypeAlias = Annotated[
+    int | Literal["auto"],
+    BeforeValidator(parse_processes),
+    WithJsonSchema({"type": ["integer", "string"], "minimum": 1, "maximum": PROCESSES_MAX, "pattern": "^auto$"}),
+]
 GrpcImplementation: TypeAlias = Literal["completion-queue", "aio"]
 NodeName: TypeAlias = Annotated[OptionalName, Field(max_length=128)]  # as in NodeDescriptor
 
@@ -134,7 +150,11 @@ class NodeConfig(BaseModel):
     data_dir: Annotated[Folder, Help("", "DIR")]
     """Directory for the node's data.
 
-    Only one process can use it at a time."""
+    Only one `ringhold serve` can use it at a time."""
+    processes: Annotated[Processes, Help("", "N|auto")] = 1
+    """Nodes to run on this machine, each in a process of its own. `auto` is one for each core.
+
+    They [divide the directory, the ports and the memory](../operate/deploy.md#use-all-cores)."""
 
     grpc: Annotated[AddressText, Help(ADDRESSES, "HOST:PORT")] = "127.0.0.1:50051"
     """Listen here for clients and nodes."""
@@ -226,7 +246,8 @@ class NodeConfig(BaseModel):
     bootstrap_expect: Annotated[int | None, Field(ge=1, le=1_000), Help(NEW_CLUSTER, "N")] = None
     """Form a new cluster as soon as N nodes with the same seeds are up.
 
-    Otherwise the node [joins the cluster](../operate/deploy.md#start-a-cluster) of its seeds."""
+    The `processes` of a machine count as one. Otherwise the node
+    [joins the cluster](../operate/deploy.md#start-a-cluster) of its seeds."""
     partitions: Annotated[
         int, Field(ge=1, le=PARTITIONS_MAX), AfterValidator(check_partitions), Help(NEW_CLUSTER, "P")
     ] = PARTITIONS_DEFAULT

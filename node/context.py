@@ -34,6 +34,8 @@ class NodeSettings:
     gossip: GossipConfig
     possible_members: tuple[str, ...] = ()
     """Addresses besides the seeds at which the cluster may have survived them."""
+    processes: int = 1
+    """The nodes that `serve --processes` runs on this machine."""
     scrub_bytes_per_s: int = 0
     timeout_factor: float = 1.0
     sync_wait_s_max: float = 0.0

@@ -24,10 +24,13 @@ WHOLE_FIELDS = ("operation", "exception")
 """The audit log limits the first itself, and a traceback is useless without its end."""
 
 
-def configure_logs(level: str, log_format: str, stream: TextIO | None = None) -> None:
-    """Write all log events of this process at or above `level` to `stream` (default stderr), as `text` or `json`."""
+def configure_logs(level: str, log_format: str, stream: TextIO | None = None, *, process: int | None = None) -> None:
+    """Write all log events of this process at or above `level` to `stream` (default stderr), as `text` or `json`.
+
+    Processes that share a stream give their number, which each event then has as the field `process`.
+    """
     handler = logging.StreamHandler(stream or sys.stderr)
-    handler.setFormatter(make_formatter(log_format))
+    handler.setFormatter(make_formatter(log_format, process))
     handler.addFilter(LibraryLogFilter(BootClock()))
     logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
     structlog.configure(
@@ -57,11 +60,14 @@ def event_log(write: Callable[..., object]) -> EventLog:
     return log
 
 
-def make_formatter(log_format: str) -> logging.Formatter:
+def make_formatter(log_format: str, process: int | None = None) -> logging.Formatter:
+    def add_process(_logger: Any, _method: str, event: MutableMapping[str, Any]) -> MutableMapping[str, Any]:
+        return event if process is None else {"process": process, **event}
+
     render = render_json if log_format == "json" else render_text
     return structlog.stdlib.ProcessorFormatter(
         foreign_pre_chain=[*EVERY_EVENT, add_library_fields],
-        processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, cut_long_fields, render],
+        processors=[structlog.stdlib.ProcessorFormatter.remove_processors_meta, add_process, cut_long_fields, render],
     )
 
 

@@ -104,7 +104,15 @@ def default_budget_bytes(root: Path = Path("/")) -> int:
 
 
 def cgroup_limits(root: Path) -> Iterator[int]:
-    """The memory limits of this process's cgroup and of those above it, in both versions. None on other systems.
+    """The memory limits of this process's cgroup and of those above it, in both versions. None on other systems."""
+    for folder in cgroup_folders(root, "memory"):
+        for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
+            with suppress(OSError, ValueError):  # no such cgroup here, the other version, or "max"
+                yield int((folder / name).read_text())
+
+
+def cgroup_folders(root: Path, controller: str) -> Iterator[Path]:
+    """The folders that may have a controller's limits for this process.
 
     In a container, the mounted folder may be that of its own cgroup, whatever the path says. So all parents are tried.
     """
@@ -115,15 +123,13 @@ def cgroup_limits(root: Path) -> Iterator[int]:
     for line in memberships:
         _, controllers, path = line.split(":", 2)
         if not controllers:
-            folder, files = root / "sys/fs/cgroup", ["memory.max", "memory.high"]
-        elif "memory" in controllers.split(","):
-            folder, files = root / "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]
+            folder = root / "sys/fs/cgroup"
+        elif controller in controllers.split(","):
+            folder = root / "sys/fs/cgroup" / controller
         else:
             continue
         own = PurePosixPath(path.lstrip("/"))
-        for file in (folder / group / name for group in (own, *own.parents) for name in files):
-            with suppress(OSError, ValueError):  # no such cgroup here, or "max"
-                yield int(file.read_text())
+        yield from (folder / group for group in (own, *own.parents))
 
 
 def resident_bytes() -> int | None:

@@ -12,6 +12,9 @@ from msgspec import Meta
 NAME_CHARACTERS_MAX = 128
 WEIGHT_MAX = 256
 
+PROCESS_SEPARATOR = "~"
+"""Stands before the number in the name of a further process of a machine. No operator can put it into a name."""
+
 PRINTABLE = r"^[ -~]*\Z"
 """ASCII without control characters: each character takes one byte, and none can forge a line of a log."""
 
@@ -42,3 +45,21 @@ class NodeDescriptor:
     host: Annotated[str, Meta(max_length=255, pattern=PRINTABLE)]
     zone: Annotated[str, Meta(max_length=128, pattern=PRINTABLE)]
     weight: Annotated[int, Meta(ge=1, le=WEIGHT_MAX)]
+
+
+def process_name(first_name: str, number: int) -> str:
+    """The name of a node that `serve --processes` runs.
+
+    >>> process_name("a", 1), process_name("a", 2)
+    ('a', 'a~2')
+    """
+    return first_name if number == 1 else f"{first_name}{PROCESS_SEPARATOR}{number}"
+
+
+def first_process_name(name: str) -> str:
+    """The name of the first process of a node's machine. It is also that of their certificate, and of their pod.
+
+    >>> first_process_name("a~2"), first_process_name("a")
+    ('a', 'a')
+    """
+    return name.partition(PROCESS_SEPARATOR)[0]

@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Any, Self
 
 from ..api._internal.host.system import IS_POSIX
 from ..api.errors import AccessDenied
-from ..node.cli.processes import PROBE_TIMEOUT_S, READY_TIMEOUT_S, LocalNode, exit_text, local_nodes, serve_command
+from ..node.cli.processes import PROBE_TIMEOUT_S, READY_TIMEOUT_S, LocalNode, local_nodes, serve_command
 from ..node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
+from ..node.runtime.signals import exit_text
 
 if TYPE_CHECKING:
     from ..api.client import AsyncClient, Client, DeclaredIndex

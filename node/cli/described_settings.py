@@ -168,7 +168,7 @@ def allowed_values(schema: Schema) -> str:
         "array": "a list of strings",
         "boolean": "true or false",
     }
-    kind = kinds[schema["type"]]
+    kind = "auto or a whole number" if schema.get("pattern") == "^auto$" else kinds[schema["type"]]
     if "maxLength" in schema:
         return f"{kind} of at most {schema['maxLength']} characters"
     if "maximum" in schema:

@@ -15,7 +15,7 @@ from ...api._internal.host.durability import make_folder
 from ...api._internal.wire.addresses import parse_address
 from ...api.cli.errors import CommandFailed
 from ..datadir.cluster_secret import SECRET_FILE, ClusterSecretError, create_cluster_secret
-from ..runtime.signals import stop_signals
+from ..runtime.signals import exit_text, stop_signals
 
 HOST = "127.0.0.1"
 READY_TIMEOUT_S = 60.0
@@ -196,17 +196,6 @@ async def read_lines(stream: asyncio.StreamReader) -> AsyncIterator[str]:
             rest = b""
     if rest:
         yield rest.decode(errors="replace")
-
-
-def exit_text(code: int | None) -> str:
-    """Describe how a process ended.
-
-    >>> exit_text(1), exit_text(-9)
-    ('exited with code 1', 'was killed by SIGKILL')
-    """
-    if code is not None and code < 0:
-        return f"was killed by {signal.Signals(-code).name}"
-    return f"exited with code {code}"
 
 
 async def is_ready(http: str) -> bool:

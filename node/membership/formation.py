@@ -5,14 +5,17 @@ the same settings. So a node that has lost its disk never creates a second clust
 """
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from ...ring.node import NodeDescriptor
+from ...ring.node import NodeDescriptor, process_name
 from ...ring.topology import FEATURE_LEVEL_MAX
+
+PROCESSES_LEVEL = 3
+"""The feature level of the first release whose nodes accept one certificate for all processes of a machine."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +24,7 @@ class FormationState:
 
     `cluster_id` is empty and `epoch` is 0 if the node belongs to no cluster. `seeds` is the hash of its list of seeds.
     `feature_level_max` is the highest level that its release supports; the releases of level 1 don't send it.
+    `processes` is the number of nodes that one command runs on its machine.
     """
 
     node: NodeDescriptor
@@ -32,6 +36,7 @@ class FormationState:
     replication_factor: int
     seeds: str
     feature_level_max: Annotated[int, Meta(ge=1, le=FEATURE_LEVEL_MAX)] = 1
+    processes: Annotated[int, Meta(ge=1, le=1_000)] = 1
 
     def differing_flags(self, other: "FormationState") -> list[str]:
         """The flags whose values differ between the two nodes, of those that must be equal on all founding nodes."""
@@ -99,7 +104,21 @@ def decide(own: FormationState, first_seed: str, answers: Mapping[str, Formation
     creator = answers.get(first_seed)
     if creator is None or creator.node.id != own.node.id:
         return Wait(f"the node at the first seed, {first_seed}, creates the cluster")
-    return CreateCluster(nodes)
+    return with_further_processes(nodes, answers.values())
+
+
+def with_further_processes(founders: Sequence[FormationState], answers: Iterable[FormationState]) -> Decision:
+    """Create the cluster with all processes of the founders' machines, so that it does not begin by moving replicas.
+
+    They don't count for `bootstrap_expect`, because a cluster of too few machines would not survive the loss of one.
+    """
+    if any(state.feature_level_max < PROCESSES_LEVEL for state in founders):
+        return CreateCluster(founders)  # the others join later
+    names = [process_name(state.node.name, number) for state in founders for number in range(2, state.processes + 1)]
+    by_name = {state.node.name: state for state in answers}
+    if missing := [name for name in names if name not in by_name]:
+        return Wait(f"processes of the founding machines have not answered yet: {', '.join(missing)}")
+    return CreateCluster([*founders, *(by_name[name] for name in names)])
 
 
 def decide_after_engine_loss(cluster_id: str, answers: Mapping[str, FormationState]) -> JoinCluster | Wait:

@@ -19,6 +19,7 @@ def formation_state(settings: NodeSettings, store: TopologyStore) -> FormationSt
         replication_factor=settings.replication_factor,
         seeds=hash_of_seeds(settings.seeds),
         feature_level_max=settings.feature_level_max,
+        processes=settings.processes,
     )
 
 

@@ -34,6 +34,7 @@ from ..runtime.log_limit import LogRateLimit
 from ..runtime.supervisor import ErrorHandler, Supervisor
 from ..server.grpc.standard_services import HealthService
 from ..server.http import ClusterChecks
+from .division import fitting_processes
 from .pod_seeds import later_pods, only_joins
 from .startup import OpenedFolder
 
@@ -151,6 +152,7 @@ def node_settings(config: NodeConfig, identity: Identity) -> NodeSettings:
         cluster=config.cluster,
         seeds=config.seeds,
         possible_members=later_pods(config),
+        processes=fitting_processes(config),
         bootstrap_expect=0 if identity.former or only_joins(config) else bootstrap_expect,
         partitions=config.partitions,
         replication_factor=config.replication_factor,

@@ -28,6 +28,7 @@ from .pod import start_pod_upkeep, with_zone
 from .servers import bind_grpc, make_grpc_server, start_servers
 from .startup import STARTUP_ERRORS, StartupError, open_cluster_secrets, open_storage, open_tls, prepare_process
 from .stopping import drain, install_signal_handlers, make_shutdown, wait_for_library_tasks
+from .supervisor_link import SupervisorLink
 from .upkeep import start_upkeep
 
 
@@ -55,7 +56,7 @@ class RunResult:
         self.stop_requested.set()
 
 
-async def run_node(config: NodeConfig) -> int:
+async def run_node(config: NodeConfig, link: SupervisorLink | None = None) -> int:
     """Run a node until it is stopped or has left its cluster, and return the exit code: 1 if a part has failed, else 0.
 
     Raises StartupError.
@@ -65,11 +66,12 @@ async def run_node(config: NodeConfig) -> int:
     if config.is_exposed:
         log.warning("node_insecure", reason="other machines can connect to this node, and nothing is encrypted")
     signals = StopSignals()
-    install_signal_handlers(signals)
+    # systemd signals all processes of a service, and the supervisor passes its own signal on. That is no second one.
+    install_signal_handlers(signals, on_sigterm=signals.graceful.set if link else None)
     try:
-        result = await run_once(config, signals, above_generation=0)
+        result = await run_once(config, signals, link, above_generation=0)
         while result.newer_generation is not None:
-            result = await run_once(config, signals, above_generation=result.newer_generation)
+            result = await run_once(config, signals, link, above_generation=result.newer_generation)
     except STARTUP_ERRORS as error:
         raise StartupError(str(error)) from error
     except Damaged as error:
@@ -81,7 +83,9 @@ async def run_node(config: NodeConfig) -> int:
     return 1 if result.failed_part else 0
 
 
-async def run_once(config: NodeConfig, signals: StopSignals, above_generation: int) -> RunResult:
+async def run_once(
+    config: NodeConfig, signals: StopSignals, link: SupervisorLink | None, above_generation: int
+) -> RunResult:
     """Start a node with a generation greater than `above_generation`, run it until it should stop, and drain it.
 
     Raises StartupError, Damaged and STARTUP_ERRORS.
@@ -114,7 +118,7 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
 
         health = await add_standard_services(server)
         node = make_node(config, opened, checks, exchange, health, note_damage_and_fail)
-        direct, peer_server = await start_servers(node, opened.engine, checks, config, server, listeners, stack)
+        direct, peer_server = await start_servers(node, opened.engine, checks, config, server, listeners, stack, link)
         start_upkeep(node, opened, config, checks)
         start_pod_upkeep(node, folder, config, signals.graceful)
         if first_users is not None:
@@ -124,6 +128,8 @@ async def run_once(config: NodeConfig, signals: StopSignals, above_generation: i
             await node.start(peer_server)
             freeze_existing_objects()
             make_shutdown(node, folder, config, signals, result.stop_requested.set).start()
+            if link is not None:
+                node.supervisor.spawn("reports to the supervisor", link.report(node, BootClock()))
             await result.stop_requested.wait()
         finally:
             await drain(node, server, direct, config.drain_timeout_s)

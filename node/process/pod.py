@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable, Collection
 from functools import partial
 
+from ...ring.node import first_process_name
 from ...ring.topology import NodeRecord, NodeState, Topology
 from ..config import NodeConfig, check_name
 from ..datadir.folder import DataFolder
@@ -35,9 +36,13 @@ def stateful_set_api(config: NodeConfig, clock: Clock) -> StatefulSetApi:
     return StatefulSetApi(api=config.kubernetes_api, account=account, name=config.stateful_set or name[0], clock=clock)
 
 
+def asks_for_zone(config: NodeConfig) -> bool:
+    return not config.zone and bool(config.peers_service) and config.on_sigterm == "kubernetes"
+
+
 async def with_zone(config: NodeConfig, opened: OpenedFolder) -> NodeConfig:
     """The settings with the zone of the pod's machine, unless they have a zone, or do not ask for it."""
-    if config.zone or not config.peers_service or config.on_sigterm != "kubernetes":
+    if not asks_for_zone(config):
         return config
     topology, clock = stored_topology(opened.engine, TOPOLOGY_KEY), BootClock()
     own = topology and topology.node(opened.identity.node_id)
@@ -155,4 +160,4 @@ def replicas_needed(topology: Topology, down: Collection[str], pod: str, found: 
 def domain_of(node: NodeRecord) -> str:
     """What follows the name of a pod in its address; empty if it advertises something else."""
     name, _, domain = node.grpc_address.partition(".")
-    return domain if name == node.name else ""
+    return domain if name == first_process_name(node.name) else ""

@@ -36,6 +36,7 @@ from ..server.rest.browsers import BrowserPolicy
 from ..storage.engine import Engine
 from ..tls.node_tls import NodeTls
 from .startup import StartupError
+from .supervisor_link import SupervisorLink
 from .traces import observer_of
 
 MESSAGE_BYTES_HARD_MAX_FACTOR = 4
@@ -167,6 +168,7 @@ async def start_servers(
     server: grpc.aio.Server,
     listeners: Sequence[socket.socket],
     stack: AsyncExitStack,
+    link: SupervisorLink | None,
 ) -> tuple[DirectFront, RequestServer]:
     """Start the gRPC server, and the HTTP server on `listeners`. `stack` stops the latter.
 
@@ -197,7 +199,9 @@ async def start_servers(
         refused_callers=checks.refused_callers,
         clock=clock,
     )
-    others = application(node, transport.accept_raft, checks, access, collector)
+    others = application(
+        node, transport.accept_raft, checks, access, collector, lambda: link.others_waiting_for if link else ""
+    )
     context = checks.tls.server_context if checks.tls else None
     direct = DirectFront(
         dispatcher=dispatcher,

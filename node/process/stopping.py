@@ -31,13 +31,13 @@ LIBRARY_TASKS_S_MAX = 0.5
 """How long the process waits at its end for the tasks of libraries."""
 
 
-def install_signal_handlers(signals: StopSignals) -> None:
-    """SIGTERM stops or decommissions the node, depending on `on_sigterm`. The other signals always stop it."""
+def install_signal_handlers(signals: StopSignals, on_sigterm: Callable[[], None] | None = None) -> None:
+    """SIGTERM stops or decommissions the node, depending on its settings. The other signals always stop it."""
     log, loop = get_logger("node"), asyncio.get_running_loop()
 
     def receive(number: signal.Signals) -> None:
         log.info("signal_received", signal=number.name)
-        (signals.terminate if number is signal.SIGTERM else signals.interrupt)()
+        ((on_sigterm or signals.terminate) if number is signal.SIGTERM else signals.interrupt)()
 
     for number in stop_signals():
         loop.add_signal_handler(number, receive, number)

@@ -56,3 +56,14 @@ def interrupt_at_end_of_stdin() -> None:
         os.kill(os.getpid(), signal.SIGINT)
 
     threading.Thread(target=wait_for_end, daemon=True, name="end of stdin").start()
+
+
+def exit_text(code: int | None) -> str:
+    """Describe how a process ended.
+
+    >>> exit_text(1), exit_text(-9)
+    ('exited with code 1', 'was killed by SIGKILL')
+    """
+    if code is not None and code < 0:
+        return f"was killed by {signal.Signals(-code).name}"
+    return f"exited with code {code}"

@@ -58,8 +58,12 @@ def application(
     checks: ClusterChecks,
     access: AccessControl,
     collector: NodeCollector,
+    others_waiting_for: Callable[[], str],
 ) -> web.Application:
-    """Build the web application of a node. The REST API is not a part of it: see `serving_http`."""
+    """Build the web application of a node. The REST API is not a part of it: see `serving_http`.
+
+    `others_waiting_for` says why another process of the machine has not caught up: an orchestrator asks only one port.
+    """
     middlewares = [log_refusals(node.membership.refusal_log)]
     if checks.tls is not None and checks.tls.client_auth:
         middlewares.append(require_certificates(checks.tls.cluster))
@@ -76,7 +80,8 @@ def application(
     app.add_routes([*gossip_routes, raft_route(accept_raft)])
     app.router.add_get(f"{HEALTH_PREFIX}live", live)
     app.router.add_get(f"{HEALTH_PREFIX}ready", health_check("ready", node.reason_not_ready))
-    app.router.add_get(f"{HEALTH_PREFIX}caught-up", health_check("caught up", node.reason_not_caught_up))
+    caught_up = health_check("caught up", lambda: node.reason_not_caught_up() or others_waiting_for())
+    app.router.add_get(f"{HEALTH_PREFIX}caught-up", caught_up)
     page = MetricsPage([collector.collect, partial(collect_process, ProcessCollector(registry=None))], LoopClock())
     app.router.add_get(METRICS.name, metrics(page, access))
     return app

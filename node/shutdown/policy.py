@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any
 
+from ...ring.node import first_process_name
+
 NUMBER_MAX = 2**31 - 1
 POD_NAME = re.compile(r"(?P<set>.+)-(?P<ordinal>0|[1-9][0-9]{0,8})")
 
@@ -64,12 +66,12 @@ def decide_stop_action(ordinal: int, stateful_set: StatefulSet) -> StopAction:
 
 
 def parse_pod_name(name: str) -> tuple[str, int] | None:
-    """The StatefulSet and the ordinal in the name of a pod; None if the name has another form.
+    """The StatefulSet and the ordinal in the name of a pod, or of one of its nodes; None if it has another form.
 
-    >>> parse_pod_name("ringhold-12")
-    ('ringhold', 12)
+    >>> parse_pod_name("ringhold-12"), parse_pod_name("ringhold-12~2")
+    (('ringhold', 12), ('ringhold', 12))
     """
-    match = POD_NAME.fullmatch(name)
+    match = POD_NAME.fullmatch(first_process_name(name))
     return (match["set"], int(match["ordinal"])) if match else None
 
 

@@ -1,6 +1,7 @@
 """TLS of one node: what its servers and its connections to other nodes use.
 
 Each new handshake uses the newest credentials, so files can be replaced while the node runs. Open connections go on.
+All processes of a machine show the certificate of the first one.
 """
 
 import asyncio
@@ -12,6 +13,7 @@ import grpc
 
 from ...api._internal.wire.channels import ChannelTls
 from ...gossip.http import HttpTls
+from ...ring.node import first_process_name
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from .credentials import Credentials, TlsFiles, current_time, is_valid_for, load_credentials, read_files
@@ -131,13 +133,13 @@ class NodeTls:
 
     def http_to_node(self, name: str) -> HttpTls:
         """For HTTP to the node with this name."""
-        return HttpTls(self._client_context, node_server_name(self.cluster, name))
+        return HttpTls(self._client_context, node_server_name(self.cluster, first_process_name(name)))
 
     def grpc_to_node(self, name: str) -> ChannelTls:
         """For a gRPC channel to the node with this name."""
         own = self.credentials
         credentials = grpc.ssl_channel_credentials(own.authority, own.key, own.certificate)
-        return ChannelTls(credentials, node_server_name(self.cluster, name))
+        return ChannelTls(credentials, node_server_name(self.cluster, first_process_name(name)))
 
     @property
     def name(self) -> str:
@@ -146,7 +148,7 @@ class NodeTls:
 
     def check_name(self, name: str) -> None:
         """Raises CertificateError if the certificate is for a node with another name."""
-        check_name(self._files, self.credentials, name)
+        check_name(self._files, self.credentials, first_process_name(name))
 
     @property
     def expires_in_s(self) -> float:
@@ -155,7 +157,7 @@ class NodeTls:
 
     def is_node(self, subject: Subject | None, name: str) -> bool:
         """Whether the owner of a certificate is the node with this name."""
-        return subject == Subject(self.cluster, "node", name)
+        return subject == Subject(self.cluster, "node", first_process_name(name))
 
 
 def check_name(files: TlsFiles, credentials: Credentials, name: str) -> None:

@@ -1,6 +1,7 @@
-"""`serve`: runs one node in this process until it is stopped."""
+"""`serve`: runs one node in this process, or supervises several, until it is stopped."""
 
-from typing import Annotated
+from collections.abc import Coroutine
+from typing import Annotated, Any, NoReturn
 
 import typer
 
@@ -16,6 +17,7 @@ app = Commands("Nodes")
 @app.subcommand(
     "serve",
     "ringhold serve --data-dir /var/lib/ringhold",
+    "ringhold serve --data-dir /var/lib/ringhold --processes auto",
     "ringhold serve --config /etc/ringhold.toml --log-format json",
     "ringhold serve --data-dir d --grpc b:50051 --http b:50052 --seeds a:50052 --insecure",
     cls=CommandWithSettings,
@@ -24,10 +26,12 @@ def serve(
     context: typer.Context,
     config_file: ConfigFile = None,
     stop_with_stdin: Annotated[bool, typer.Option(hidden=True)] = False,
+    supervised: Annotated[bool, typer.Option(hidden=True)] = False,
 ) -> None:
     """Run a node.
 
-    The node runs until SIGTERM, SIGHUP or Ctrl-C and finishes running requests before it exits.
+    The node runs until SIGTERM, SIGHUP or Ctrl-C and finishes running requests before it exits. It uses one core;
+    `--processes` runs several nodes.
 
     Every option can also be set by an environment variable (`RINGHOLD_DATA_DIR`) or in the config file (`data_dir`).
     Options take precedence over variables, and variables over the file.
@@ -35,16 +39,14 @@ def serve(
     check_nodes_run_here()
     if stop_with_stdin:  # so that the node does not outlive the process that started it
         interrupt_at_end_of_stdin()
-    import asyncio
-
+    if supervised:
+        serve_for_supervisor()
     from ..settings import given_settings, make_config
 
     given = given_settings(given_flags(context), config_file)
     config = make_config(given)  # before the slow imports, so that a wrong setting is reported at once
     from ...logs import configure_logs, get_logger
-    from ...process.lifetime import run_node
-    from ...process.startup import StartupError
-    from ...runtime.event_loop import NodeEventLoop
+    from ...process.supervision import run_machine
 
     configure_logs(config.log_level, config.log_format)
     for warning in deprecated.warnings_about(given):
@@ -52,9 +54,28 @@ def serve(
     if secret := deprecated.secret_of_local_cluster(config, given):
         get_logger("node").warning("setting_deprecated", reason=f"set --cluster-secret-file; the node uses {secret}")
         config = config.model_copy(update={"cluster_secret_file": secret})
+    run_and_exit(run_machine(config, tuple(given)))
+
+
+def serve_for_supervisor() -> NoReturn:
+    from ...logs import configure_logs
+    from ...process.lifetime import run_node
+    from ...process.supervisor_link import SupervisorLink
+
+    link = SupervisorLink()
+    configure_logs(link.config.log_level, link.config.log_format, process=link.number)
+    run_and_exit(run_node(link.config, link))
+
+
+def run_and_exit(run: Coroutine[Any, Any, int]) -> NoReturn:
+    import asyncio
+
+    from ...process.startup import StartupError
+    from ...runtime.event_loop import NodeEventLoop
+
     try:
         with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
-            code = runner.run(run_node(config))
+            code = runner.run(run)
     except StartupError as error:
         raise CommandFailed(str(error)) from error
     exit_on_signals(code)  # everything is synced and closed, so a late signal must not change the exit code

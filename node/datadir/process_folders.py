@@ -1,0 +1,47 @@
+"""The data folders of the processes of one machine. See docs/operate/deploy.md, "Use all cores".
+
+The first process has the data directory itself, so a single node becomes the first of several without moving a file.
+"""
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+
+from ..storage.folder_lock import folder_error
+from .folder import Identity, read_identity
+
+FOLDER_NAME = re.compile(r"process-([2-9]|[1-9][0-9]+)")
+
+
+def process_folder(data_dir: Path, number: int) -> Path:
+    """
+    >>> [str(process_folder(Path("data"), number)) for number in (1, 2)]
+    ['data', 'data/process-2']
+    """
+    return data_dir if number == 1 else data_dir / f"process-{number}"
+
+
+def further_members(data_dir: Path) -> dict[int, Identity]:
+    """The nodes of the processes after the first that may hold replicas, by ascending number. Raises FolderError."""
+    try:
+        names = [FOLDER_NAME.fullmatch(path.name) for path in data_dir.iterdir()]
+    except (FileNotFoundError, NotADirectoryError):  # whoever opens the folder reports that
+        return {}
+    except OSError as error:
+        raise folder_error(data_dir, error) from error
+    numbers = sorted(int(name[1]) for name in names if name)
+    folders = {number: process_folder(data_dir, number) for number in numbers}
+    identities = {number: read_identity(folder) for number, folder in folders.items() if folder.is_dir()}
+    return {number: each for number, each in identities.items() if each and each.cluster_id and not each.left}
+
+
+def member_folders(data_dir: Path) -> Sequence[Path]:
+    """The folders that a data directory stands for in an offline command. Raises FolderError.
+
+    It stands for itself, unless only further processes have members.
+    """
+    further = [process_folder(data_dir, number) for number in further_members(data_dir)]
+    if not further:
+        return [data_dir]
+    first = read_identity(data_dir)
+    return [data_dir, *further] if first and not first.left else further

@@ -1,0 +1,305 @@
+"""Runs the nodes of `serve --processes` as child processes: starts them, restarts them, and passes signals on.
+
+To an operator the supervisor looks like one node. See docs/operate/deploy.md, "Use all cores".
+"""
+
+import asyncio
+import os
+import signal
+import socket
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+
+import msgspec
+
+from ...ring.node import process_name
+from ..config import NodeConfig
+from ..datadir.disk_space import FolderDevice
+from ..datadir.folder import DataFolder, Identity, format_of_level, read_identity
+from ..datadir.process_folders import process_folder
+from ..logs import get_logger
+from ..membership.formation import PROCESSES_LEVEL
+from ..runtime.signals import exit_text
+from ..server.listeners import bind
+from ..shutdown.shutdown import StopSignals
+from ..storage.folder_lock import FolderError
+from .division import DivisionRefused, count_processes, fitting_processes, how_to_shrink, machine_name, shifted
+from .first_users import read_first_users
+from .lifetime import run_node
+from .pod import asks_for_zone
+from .startup import STARTUP_ERRORS, StartupError, check_interpreter, open_cluster_secrets, open_tls
+from .stopping import install_signal_handlers
+from .supervisor_link import Assignment, Report, encode_line
+
+COMMAND = (sys.executable, "-P", "-m", "ringhold", "serve", "--supervised")
+
+RESTART_DELAY_S_MIN = 0.5
+RESTART_DELAY_S_MAX = 30.0
+STABLE_S = 60.0
+"""A process that has run for this long is restarted after the shortest delay again."""
+
+SILENT_CHECKS_MAX = 60
+CHECK_INTERVAL_S = 1.0
+"""A process that has missed so many checks hangs, and is killed. That is the patience of the chart's liveness probe.
+Checks are counted instead of seconds, because the whole machine may have been paused."""
+
+SILENT_CHECKS_CAUGHT_UP_MAX = 2
+"""After more, the last report of a process no longer counts."""
+
+STARTS_TO_LEAVE_MAX = 3
+"""How often a process that is down at a SIGTERM is started, so that it leaves the cluster with the others."""
+
+POLL_INTERVAL_S = 0.1
+
+
+async def run_machine(config: NodeConfig, given: tuple[str, ...]) -> int:
+    """Run the node or the nodes of these settings, and return the exit code. Raises StartupError.
+
+    `given` has the names of the settings that don't have their defaults.
+    """
+    try:
+        count = count_processes(config)
+        if count > (fitting := fitting_processes(config)):
+            get_logger("supervisor").warning("processes_kept", processes=count, reason=how_to_shrink(config, fitting))
+        machine = config.model_copy(update={"processes": count})
+        if count > 1:
+            machine = prepare_machine(machine, count)
+    except (DivisionRefused, *STARTUP_ERRORS) as error:
+        raise StartupError(str(error)) from error
+    return await (run_node(machine) if count == 1 else MachineSupervisor(machine, count, given).run())
+
+
+def prepare_machine(config: NodeConfig, count: int) -> NodeConfig:
+    """Find once what would stop each process again and again. Returns the settings with a name.
+
+    Raises StartupError, DivisionRefused and STARTUP_ERRORS.
+    """
+    check_interpreter()
+    os.umask(0o077)
+    tls = open_tls(config)
+    if config.first_users_dir:
+        read_first_users(config.first_users_dir)
+    FolderDevice(config.data_dir, config.disk_reserve_bytes).release_ballast()
+    DataFolder(config.data_dir).close()  # a second command on the directory must not start further processes in it
+    first = read_identity(config.data_dir)
+    if first and not first.left and (first.cluster, first.engine) != (config.cluster, config.engine):
+        raise StartupError(f"the data folder {config.data_dir} needs --cluster {first.cluster} --engine {first.engine}")
+    for number in range(1, count + 1):
+        for server, address in (("gRPC", config.grpc), ("HTTP", config.http)):
+            for listener in bind(shifted(address, number), f"{server} of process {number}"):
+                listener.close()
+    open_cluster_secrets(config)
+    name = machine_name(config, tls.name if tls else None)
+    if tls is not None:
+        tls.check_name(name)
+    return config.model_copy(update={"name": name})
+
+
+@dataclass(slots=True)
+class Child:
+    """One of the processes, across its restarts."""
+
+    number: int
+    link: asyncio.StreamWriter | None = None
+    report: Report | None = None
+    """The last one of the running process."""
+    silent_checks: int = 0
+    has_started: bool = False
+    """Whether its node has ever run."""
+    has_failed: bool = False
+    """Whether its last exit was not a clean one."""
+    is_removed: bool = False
+
+
+class MachineSupervisor:
+    """Runs `count` processes until it is stopped, or the cluster has removed all of their nodes."""
+
+    def __init__(self, machine: NodeConfig, count: int, given: tuple[str, ...]) -> None:
+        self._machine = machine
+        self._given = given
+        self._children = [Child(number) for number in range(1, count + 1)]
+        self._signals = StopSignals()
+        self._log = get_logger("supervisor")
+        self._told_first: str | None = None
+
+    async def run(self) -> int:
+        """Returns the exit code: 1 if a process has ended with a failure, else 0."""
+        install_signal_handlers(self._signals)
+        self._log.info("processes_starting", processes=len(self._children), name=self._machine.name)
+        async with asyncio.TaskGroup() as tasks:
+            for child in self._children:
+                tasks.create_task(self._keep_running(child))
+        return int(any(child.has_failed for child in self._children))
+
+    @property
+    def _is_stopping(self) -> bool:
+        return self._signals.graceful.is_set() or self._signals.immediate.is_set()
+
+    @property
+    def _may_leave(self) -> bool:
+        """Whether the stop may be a decommission. A process that missed it would stay behind as a dead member."""
+        return self._machine.on_sigterm != "restart" and not self._signals.immediate.is_set()
+
+    async def _keep_running(self, child: Child) -> None:
+        loop = asyncio.get_running_loop()
+        delay_s = RESTART_DELAY_S_MIN
+        starts_to_leave = 0
+        await self._wait_for_turn(child)
+        while not self._is_stopping or self._must_start_to_leave(child, starts_to_leave):
+            starts_to_leave += self._is_stopping
+            started_at = loop.time()
+            code, was_asked = await self._run_process(child)
+            child.has_failed = code != 0 and not (self._is_stopping and -code in (signal.SIGTERM, signal.SIGINT))
+            if child.has_started and (identity := self._identity(child)) and identity.left:
+                child.is_removed = True
+                self._log.info("process_removed", process=child.number, name=identity.name)
+                self._tell_first()
+                return
+            if was_asked and not child.has_failed:
+                return
+            if all(each.has_failed and not each.has_started for each in self._children):
+                self._signals.interrupt()  # the settings are wrong, and each process has said so
+            if loop.time() - started_at >= STABLE_S:
+                delay_s = RESTART_DELAY_S_MIN
+            restart = {} if self._is_stopping else {"restart_in_s": delay_s}
+            self._log.error("process_exited", process=child.number, reason=exit_text(code), **restart)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(delay_s):
+                    await self._wait_until(lambda: False)
+            delay_s = min(RESTART_DELAY_S_MAX, 2 * delay_s)
+
+    def _must_start_to_leave(self, child: Child, starts: int) -> bool:
+        if not self._may_leave or starts >= STARTS_TO_LEAVE_MAX:
+            return False
+        identity = self._identity(child)
+        return identity is not None and bool(identity.cluster_id) and not identity.left
+
+    async def _wait_for_turn(self, child: Child) -> None:
+        """Return when a process may start for the first time, or the supervisor stops."""
+        first = self._children[0]
+        if child is first:
+            return
+        if asks_for_zone(self._machine):
+            await self._wait_until(lambda: first.has_started or first.has_failed)
+            if not first.has_started:
+                self._signals.interrupt()  # without the zone, no other process can start
+        if self._machine.tls_cert_file is not None:
+            await self._wait_until(lambda: first.has_started or self._is_certificate_accepted())
+            if not self._is_certificate_accepted() and not self._is_stopping and child.number == 2:
+                reason = "with TLS, further processes start when the first has joined a cluster of feature level 3"
+                self._log.warning("processes_waiting", reason=reason)
+            await self._wait_until(self._is_certificate_accepted)
+
+    def _is_certificate_accepted(self) -> bool:
+        """Nodes of earlier releases would admit a further process, but refuse the certificate that it shares."""
+        identities = [each for each in map(self._identity, self._children) if each and each.cluster_id]
+        if identities:
+            return any(each.format >= format_of_level(PROCESSES_LEVEL) for each in identities)
+        return bool(self._machine.bootstrap_expect) or not self._machine.seeds  # the founders wait for all processes
+
+    async def _wait_until(self, condition: Callable[[], bool]) -> None:
+        """Also returns when the supervisor stops."""
+        while not condition() and not self._is_stopping:  # noqa: ASYNC110 - the conditions include files
+            await asyncio.sleep(POLL_INTERVAL_S)
+
+    def _identity(self, child: Child) -> Identity | None:
+        try:
+            return read_identity(process_folder(self._machine.data_dir, child.number))
+        except FolderError:  # the process reports it at each start
+            return None
+
+    async def _run_process(self, child: Child) -> tuple[int, bool]:
+        """Start the process and wait for its end. Returns its exit code, and whether it was asked to stop."""
+        own_end, other_end = socket.socketpair()
+        reader, link = await asyncio.open_connection(sock=own_end)
+        try:
+            with other_end:  # in a group of its own, the process gets a Ctrl-C only from the supervisor
+                process = await asyncio.create_subprocess_exec(*COMMAND, stdin=other_end, process_group=0)
+        except OSError as error:  # out of memory or of processes, which may pass
+            link.close()
+            self._log.error("process_not_started", process=child.number, reason=str(error))
+            return 1, False
+        self._log.info("process_started", process=child.number, pid=process.pid)
+        link.write(encode_line(Assignment(self._machine.model_dump_json(), self._given, child.number)))
+        child.link = link
+        asked = asyncio.Event()
+        async with asyncio.TaskGroup() as tasks:
+            attendants = [
+                tasks.create_task(self._read_reports(child, reader)),
+                tasks.create_task(self._kill_if_silent(child, process)),
+                tasks.create_task(self._pass_on_sigterm(child, process, asked)),
+                tasks.create_task(self._pass_on_interrupt(process, asked)),
+            ]
+            code = await process.wait()
+            for task in attendants:
+                task.cancel()
+        link.close()
+        child.link = None
+        child.report = None
+        if child.number == 1:
+            self._told_first = None
+        self._tell_first()
+        return code, asked.is_set()
+
+    async def _read_reports(self, child: Child, reader: asyncio.StreamReader) -> None:
+        with suppress(ConnectionError, asyncio.IncompleteReadError):  # the process has ended
+            while True:
+                child.report = msgspec.json.decode(await reader.readuntil(), type=Report)
+                child.silent_checks = 0
+                child.has_started = True
+                if asks_for_zone(self._machine):
+                    # Processes with different zones would count as different machines, so only one of them asks.
+                    self._machine = self._machine.model_copy(update={"zone": child.report.zone, "peers_service": ""})
+                self._tell_first()
+
+    async def _kill_if_silent(self, child: Child, process: asyncio.subprocess.Process) -> None:
+        """A drain sends no reports. A start has no limit, because it may verify the whole engine."""
+        child.silent_checks = 0
+        while child.silent_checks < SILENT_CHECKS_MAX + self._machine.drain_timeout_s / CHECK_INTERVAL_S:
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            child.silent_checks += child.report is not None
+            self._tell_first()
+        self._log.error("process_hangs", process=child.number, pid=process.pid)
+        send(process, signal.SIGKILL)
+
+    async def _pass_on_sigterm(self, child: Child, process: asyncio.subprocess.Process, asked: asyncio.Event) -> None:
+        await self._signals.graceful.wait()
+        while self._may_leave and child.report is None:  # noqa: ASYNC110 - a node that is starting would only exit
+            await asyncio.sleep(POLL_INTERVAL_S)
+        asked.set()
+        send(process, signal.SIGTERM)
+
+    async def _pass_on_interrupt(self, process: asyncio.subprocess.Process, asked: asyncio.Event) -> None:
+        await self._signals.immediate.wait()
+        asked.set()
+        send(process, signal.SIGINT)
+
+    def _tell_first(self) -> None:
+        """Keep the first process informed, because its `/health/caught-up` answers for the whole machine."""
+        first, *others = self._children
+        reasons = ((child.number, reason_not_caught_up(child)) for child in others)
+        text = next((f"{process_name(self._machine.name, number)}: {why}" for number, why in reasons if why), "")
+        if first.link is not None and not first.link.is_closing() and text != self._told_first:
+            first.link.write(encode_line(text))
+            self._told_first = text
+
+
+def reason_not_caught_up(child: Child) -> str:
+    if child.is_removed:
+        return ""
+    if child.report is None:
+        return "its process is not running yet"
+    return (
+        "its process does not respond"
+        if child.silent_checks > SILENT_CHECKS_CAUGHT_UP_MAX
+        else child.report.waiting_for
+    )
+
+
+def send(process: asyncio.subprocess.Process, number: signal.Signals) -> None:
+    """`Process.send_signal` may reap the process, and asyncio would then report a wrong exit code."""
+    if process.returncode is None:
+        with suppress(ProcessLookupError):
+            os.kill(process.pid, number)

@@ -1,0 +1,80 @@
+"""What a supervisor and its processes tell each other, and the end of the link that a process has.
+
+The link is a socket on the stdin of the process, with one JSON document on each line. The supervisor sends an
+`Assignment`, and then, whenever it changes, why the other processes have not caught up. The process sends `Report`s.
+"""
+
+import json
+import os
+import signal
+import socket
+import threading
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import BinaryIO, NoReturn
+
+import msgspec
+
+from ..config import NodeConfig
+from ..node import RunningNode
+from ..runtime.clock import Clock
+from .division import process_config
+
+STDIN = 0
+REPORT_INTERVAL_S = 0.5
+"""The health check of the first process learns this much later that another one has fallen behind."""
+
+
+@dataclass(frozen=True, slots=True)
+class Assignment:
+    """`machine` is a NodeConfig as JSON, so a process that restarts does not read a file that was edited meanwhile."""
+
+    machine: str
+    given: tuple[str, ...]
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """Proves that the event loop of a process runs. `waiting_for` is why its node has not caught up, or empty."""
+
+    waiting_for: str
+    zone: str
+
+
+def encode_line(message: Assignment | Report | str) -> bytes:
+    return msgspec.json.encode(message) + b"\n"
+
+
+class SupervisorLink:
+    """Reads the assignment of this process. From then on, the process is killed when its supervisor is."""
+
+    def __init__(self) -> None:
+        lines = open(STDIN, "rb", buffering=0, closefd=False)  # noqa: SIM115 - read until the process ends
+        assignment = msgspec.json.decode(lines.readline() or die(), type=Assignment)
+        self.number = assignment.number
+        self.config = process_config(NodeConfig.model_validate_json(assignment.machine), self.number, assignment.given)
+        self.others_waiting_for = "the other processes are starting" if self.number == 1 else ""
+        """Why another process of the machine has not caught up. Only the first process is told."""
+        threading.Thread(target=self._follow, args=(lines,), daemon=True, name="supervisor link").start()
+
+    def _follow(self, lines: BinaryIO) -> None:
+        with suppress(ConnectionError):  # the supervisor was killed before it had read a report
+            for line in lines:
+                self.others_waiting_for = json.loads(line)
+        die()
+
+    async def report(self, node: RunningNode, clock: Clock) -> None:
+        """Run until cancelled."""
+        with socket.socket(fileno=os.dup(STDIN)) as link:
+            while True:
+                line = encode_line(Report(node.reason_not_caught_up(), node.settings.node.zone))
+                with suppress(BlockingIOError, ConnectionError):  # a supervisor that is paused must not stall the node
+                    link.send(line, socket.MSG_DONTWAIT)
+                await clock.sleep(REPORT_INTERVAL_S)
+
+
+def die() -> NoReturn:
+    """A drain would keep the ports and the folder from the supervisor that is started in place of the killed one."""
+    os.kill(os.getpid(), signal.SIGKILL)
+    raise AssertionError("SIGKILL can't be caught")
