@@ -18,7 +18,7 @@ from .machine import describe_machine
 from .plan import Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
-from .versus import comparison, declared, shortcuts, transactions
+from .versus import comparison, declared, lookups, scaling, shortcuts, transactions
 from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
@@ -29,6 +29,8 @@ TABLES: Mapping[str, RunTable] = {
     "batches": batches.run_table,
     "bulk": bulk.run_table,
     "comparison": comparison.run_table,
+    "lookups": lookups.run_table,
+    "scaling": scaling.run_table,
     "declared": declared.run_table,
     "transactions": transactions.run_table,
     "shortcuts": shortcuts.run_table,
@@ -42,7 +44,7 @@ def add_shared_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("--baseline", type=clone, metavar="CLONE", help="also measure another clone, in the same rounds")
     add("--system", action="append", choices=comparison.SYSTEMS, help="compare only this system; may be repeated")
-    add("--records", type=record_count, help="records in the stores of comparison, declared and backup")
+    add("--records", type=record_count, help="records in the stores of the tables that load some")
     add("--keep", type=Path, metavar="FOLDER", help="keep the loaded stores of comparison there, or use those in it")
     add("--rounds", type=positive(int), help="number of rounds")
     add("--seconds", type=positive(float), help="duration of each run")
@@ -81,7 +83,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
         "--row",
         action="append",
         default=[],
-        help="measure only this row (unary, comparison, transactions, lifecycle), e.g. get_32",
+        help="measure only this row (unary, comparison, lookups, scaling, transactions, lifecycle), e.g. get_32",
     )
     add_shared_options(parser)
     found = parser.parse_args(arguments)

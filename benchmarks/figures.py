@@ -44,6 +44,9 @@ class Run:
     slowest_s: float = 0.0
     """The duration of the slowest call. Only the Python clients report it."""
 
+    busiest_cpu_s: float = 0.0
+    """CPU time of the server that has used most. Only runs of the Python clients have it."""
+
     @property
     def rate(self) -> float:
         """Operations per second."""
@@ -68,6 +71,11 @@ def rate(run: Run) -> float:
 
 def cpu(run: Run) -> float:
     return run.cpu_s_per_1000
+
+
+def capacity(run: Run) -> float:
+    """Operations per second if each server had a core to itself, and the clients were elsewhere."""
+    return ratio_of(run.operations, run.busiest_cpu_s)
 
 
 def p50(run: Run) -> float:

@@ -19,7 +19,7 @@ from . import backups, instructions, memory, overload
 from .__main__ import RESULTS, add_shared_options, run_and_publish, with_shared_options
 from .counted_program import OPERATIONS
 from .errors import BenchmarkFailed
-from .figures import Row, p50, p99, rate
+from .figures import Row, capacity, p50, p99, rate
 from .in_process import MEMORY, ClusterSize
 from .machine import describe_machine
 from .plan import Plan
@@ -27,6 +27,7 @@ from .report import Report, wide_console
 from .rounds import Pace
 from .systems import BASELINE_SUFFIX, ETCD, MONGODB, name_of
 from .versus.comparison import CLIENT_ROWS, SECURED, total_cpu
+from .versus.scaling import CLUSTERS, COMPARED, IDLE
 
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
 METHOD_PAGE = Path(__file__).parents[1] / "docs" / "internals" / "benchmarks.md"
@@ -42,6 +43,9 @@ BUDGET_MIB = 512
 SHOWN_FACTS = ("MB of the largest node", "Set of a new indexed value")
 """The beginnings of the titles of the facts that the page shows. The printed report has all."""
 SHORTCUT_ROUNDS = 9
+HEADLINE_LOOKUPS = ("unique_16", "equality_16")
+SCALING_RUN_S = 2.0
+"""The system counts CPU time in steps of 10 ms, and one of nine nodes gets little of it."""
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -129,9 +133,26 @@ def figures_and_facts(report: Report, heading: str) -> str:
 def transactions(report: Report) -> str:
     """Without the rate of Sets, which the comparison has, and without ratios that follow from the rates."""
     transfers = [row for row in report.rows if OURS in row.runs and row.name != "set_1"]
-    figures = [each for each in report.figures if each.name != "transfer_hot_rate"]
+    figures = [each for each in report.figures if not each.is_at_least]
     ratios = figures_and_facts(replace(report, figures=figures), "")
-    return f"{comparison(transfers, (OURS, ETCD, MONGODB), (OURS,))}\n\n{ratios}"
+    return f"{comparison(transfers, (OURS, name_of('sqlite'), ETCD, MONGODB), (OURS,))}\n\n{ratios}"
+
+
+def capacities(report: Report) -> str:
+    """The capacity of each cluster, and the ratios of the others to the smallest."""
+    smallest, *_ = CLUSTERS
+    header = [*CLUSTERS, *(f"{name} ÷ {smallest}" for name in COMPARED)]
+    lines = [
+        [
+            row.title,
+            *(rounded(row.median(name, capacity)) for name in CLUSTERS),
+            *(rounded(row.ratio(name, smallest, capacity)) for name in COMPARED),
+        ]
+        for row in report.rows
+    ]
+    idle = [f"{rounded(each.value)} %" for each in report.figures if each.name == IDLE]
+    lines.append(["Share of a core that an idle node uses", *idle, *[""] * len(COMPARED)])
+    return table(["capacity, per s", *header], lines)
 
 
 def figure_rows(report: Report, titles: Mapping[str, str]) -> Iterator[list[str]]:
@@ -238,9 +259,12 @@ def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("comparison", plan, machine)
     write(PAGE, {"comparison": full_comparison(report.rows)}, origin(machine, [report]))
     write(PAGE, {"secured": secured(report.rows)}, origin(machine))
+    lookups = measure("lookups", replace(plan, stored=None), machine)
+    write(PAGE, {"lookups": full_comparison(lookups.rows)}, origin(machine, [lookups]))
     systems = (name_of("sqlite"), OURS, ETCD, MONGODB)
     if set(systems) <= report.rows[0].runs.keys():
-        rates_alone = comparison(report.rows, systems, ours=())
+        headline = [*report.rows, *(row for row in lookups.rows if row.name in HEADLINE_LOOKUPS)]
+        rates_alone = comparison(headline, systems, ours=())
         write(README, {"headline": re.sub("sqlite|rocksdb", r"Ringhold on \g<0>", rates_alone)})
 
 
@@ -249,6 +273,11 @@ def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     large = replace(plan, stored=plan.stored or LARGE_RECORDS, systems=systems, rows=frozenset(CLIENT_ROWS))
     report = measure("comparison", large, machine)
     write(PAGE, {"large": ratios_to_others(report.rows)}, origin(machine, [report]))
+
+
+def scaling_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    report = measure("scaling", replace(plan, pace=Pace(plan.pace.rounds, SCALING_RUN_S)), machine)
+    write(PAGE, {"scaling": capacities(report)}, origin(machine))
 
 
 def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -304,6 +333,7 @@ def backup_memory_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
     "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
+    "scaling": (scaling_stage, {"rocksdict"}),
     "declared": (declared_stage, {"rocksdict"}),
     "transactions": (transactions_stage, {"rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
     "large": (large_stage, {"rocksdict"}),

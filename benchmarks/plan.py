@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TypeAlias
 
+from .errors import BenchmarkFailed
 from .rounds import Pace
 
 Progress: TypeAlias = Callable[[str], None]
@@ -31,7 +32,7 @@ class Plan:
     """The systems of the comparison. If empty, the fields above decide."""
 
     stored: int | None = None
-    """Records in the stores of the comparison, the declared indexes and backups. If None, each has its default."""
+    """Records in the stores of the tables that load some. If None, each has its default."""
 
     keep: Path | None = None
     """A folder in which the loaded stores of the comparison stay for later runs."""
@@ -52,6 +53,11 @@ class Plan:
 
     def includes(self, row: str) -> bool:
         return not self.rows or row in self.rows
+
+    def check_rows(self, known: Sequence[str]) -> None:
+        """Raises BenchmarkFailed if the plan names a row that the table lacks."""
+        if unknown := self.rows - {*known}:
+            raise BenchmarkFailed(f"no such row: {', '.join(sorted(unknown))}; the rows are {', '.join(known)}")
 
 
 def quick(plan: Plan) -> Plan:

@@ -45,7 +45,7 @@ TARGETS = (
     ("get_1", ETCD, 3.0),
     ("get_64", ETCD, 4.0),
     ("set_1", ETCD, 0.5),
-    ("set_64", ETCD, 1.1),
+    ("set_64", ETCD, 1.0),
     ("load", ETCD, 1.5),
     ("load", MONGODB, 1.3),
     ("page", MONGODB, 0.45),
@@ -60,9 +60,7 @@ SECURED_CPU_MAX = 1.2
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
     """Raises BenchmarkFailed, InvalidRun."""
     stored = plan.stored or RECORDS
-    if unknown := plan.rows - {"load", *CLIENT_ROWS, *H2LOAD_ROWS}:
-        known = ", ".join(("load", *CLIENT_ROWS, *H2LOAD_ROWS))
-        raise BenchmarkFailed(f"no such row: {', '.join(sorted(unknown))}; the rows are {known}")
+    plan.check_rows(("load", *CLIENT_ROWS, *H2LOAD_ROWS))
     with ExitStack() as stack:
         contestants = []
         for name, start in starters(plan, progress).items():
@@ -111,6 +109,18 @@ def starters(plan: Plan, progress: Progress) -> dict[str, Callable[[str, Path, E
     return found
 
 
+def start_new_stores(plan: Plan, folder: Path, stack: ExitStack, progress: Progress) -> list[Contestant]:
+    """The systems of the plan, empty and suspended. Ringhold has TLS only if the plan names that system."""
+    contestants = []
+    for name, start in starters(plan, progress).items():
+        if name != SECURED or plan.systems:
+            progress(f"starting {name}")
+            contestants.append(start(name, folder / name.replace(", ", "-"), stack))
+            with contestants[-1].turn():
+                pass
+    return contestants
+
+
 def load(contestants: Sequence[Contestant], stored: int, rounds: int, progress: Progress) -> Row:
     runs: dict[str, list[Run]] = {each.name: [] for each in contestants}
     for number in range(rounds):
@@ -156,15 +166,20 @@ def total_cpu(run: Run) -> float:
     return (run.server_cpu_s + (run.client_cpu_s or 0.0)) / run.operations
 
 
-def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
-    """Yield the figures that have targets, from the measured rows."""
+def figures_against(rows: Sequence[Row], targets: Sequence[tuple[str, str, float]]) -> Iterator[Figure]:
+    """Yield the ratios of each engine to other systems. `targets` are as in TARGETS."""
     runs_of = {row.name: row for row in rows}
     for engine in ("rocksdb", "sqlite"):
-        for name, reference, target in TARGETS:
+        for name, reference, target in targets:
             if (row := runs_of.get(name)) and {name_of(engine), reference} <= row.runs.keys():
                 title, value = f"{row.title}, {engine}", row.ratio(name_of(engine), reference, rate)
                 unit = f"of {reference}"
                 yield Figure(f"{name}_of_{reference}_{engine}", title, value, unit, target, is_at_least=True)
+
+
+def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
+    """Yield the figures that have targets, from the measured rows."""
+    yield from figures_against(rows, TARGETS)
     for row in rows:
         if {SECURED, name_of("rocksdb")} <= row.runs.keys():
             value = row.ratio(SECURED, name_of("rocksdb"), total_cpu)

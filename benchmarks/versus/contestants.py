@@ -11,9 +11,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
+from typing import Any
 
 from ringhold import Client, Grant, Right, Role
 from ringhold.node.tls.creation import CertificateAuthority, create_authority
@@ -25,7 +26,7 @@ from ..mongodb import MongoDbServers
 from ..rounds import Case
 from ..servers import NODES, Cluster, Servers, create_package_folder, free_ports
 from ..workloads import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
-from .drivers import Access, MongoDb
+from .drivers import DRIVERS, Access
 from .program import Task
 
 ROOT = Path(__file__).parents[2]
@@ -51,6 +52,10 @@ class Contestant:
 
     def client(self) -> Client:
         return Client(self.access.addresses, **self.access.for_ringhold())
+
+    def driver(self) -> AbstractContextManager[Any]:
+        """The system's blocking driver, in this process. Needs a turn."""
+        return closing(DRIVERS[self.kind][0](self.access))
 
     def suspend(self) -> None:
         self._signal(signal.SIGSTOP)
@@ -80,11 +85,18 @@ class Contestant:
         """Needs a turn. Raises BenchmarkFailed."""
         print(json.dumps([asdict(self.access), asdict(task)]), file=self._program.stdin, flush=True)
         self._next_line(task)
-        before_s = self.servers.cpu_s()
+        before_s = [server.cpu_s() for server in self.servers.servers]
         done = json.loads(self._next_line(task))
-        cpu_s, operations = self.servers.cpu_s() - before_s, task.end - task.first or done["calls"]
-        latency = Percentiles(**done["latency"])
-        return Run(operations, done["seconds"], cpu_s, latency, client_cpu_s=done["cpu_s"], slowest_s=done["slowest_s"])
+        used_s = [server.cpu_s() - before for server, before in zip(self.servers.servers, before_s, strict=True)]
+        return Run(
+            operations=task.end - task.first or done["calls"],
+            seconds=done["seconds"],
+            server_cpu_s=sum(used_s),
+            latency=Percentiles(**done["latency"]),
+            client_cpu_s=done["cpu_s"],
+            slowest_s=done["slowest_s"],
+            busiest_cpu_s=max(used_s),
+        )
 
     def _next_line(self, task: Task) -> str:
         if line := self._program.stdout.readline():
@@ -184,6 +196,6 @@ def start_mongodb(name: str, folder: Path, stack: ExitStack) -> Contestant:
     servers = stack.enter_context(MongoDbServers(folder, ports_of(folder)))
     contestant = Contestant(name, "mongodb", servers, stack)
     servers.wait_until_ready()
-    with closing(MongoDb(contestant.access)) as driver:
+    with contestant.driver() as driver:
         driver.create_indexes()
     return contestant

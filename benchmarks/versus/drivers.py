@@ -11,7 +11,7 @@ from typing import Any
 from ringhold import AsyncClient, Client, ClientConfig, Increment, Set, Tls
 from ringhold.api._internal.wire.channels import open_channel
 
-from .records import ACCOUNT_PREFIX, NEWEST, PAGE, Person, Transfer
+from .records import ACCOUNT_PREFIX, NEWEST, PAGE, TICKET_FIELDS, TICKET_PREFIX, Person, Ticket, Transfer
 
 TIMEOUT_S = 60.0
 ACCOUNTS_PER_REQUEST = 500
@@ -41,6 +41,11 @@ def transaction_of(client: Client | AsyncClient, transfer: Transfer) -> Any:
     return client.transact().when(has_amount).then(Increment(source, -amount), Increment(target, amount))
 
 
+def find_tickets(client: Client | AsyncClient, field: str, value: str) -> Any:
+    """A query for a buyer names the hash tag, as a collection with that shard key does."""
+    return client.find(field, value, hash_tag=value if field == "buyer" else None)
+
+
 class Ringhold:
     def __init__(self, access: Access) -> None:
         self._client = Client(access.addresses, **access.for_ringhold())
@@ -58,6 +63,13 @@ class Ringhold:
 
     def count(self, city: bytes) -> int:
         return self._client.count_matches("city", city)
+
+    def index_tickets(self) -> None:
+        for field in TICKET_FIELDS:
+            self._client.create_index(field, prefix=TICKET_PREFIX, fields=[field], unique=field == "serial")
+
+    def tickets(self, query: tuple[str, str]) -> list[bytes]:
+        return [match.record.value for match in find_tickets(self._client, *query)]
 
     def newest(self, customer: str) -> list[bytes]:
         return [match.record.key for match in self._client.find("by_customer", customer, descending=True, limit=NEWEST)]
@@ -100,6 +112,12 @@ class AsyncRinghold:
         sets = [Set(key, value, {"city": city, "age": age}) for key, value, city, age in people]
         raise_errors(await self._client.batch(sets))
 
+    async def load_tickets(self, tickets: Sequence[Ticket]) -> None:
+        raise_errors(await self._client.batch([Set(each.key, each.value) for each in tickets]))
+
+    async def tickets(self, query: tuple[str, str]) -> list[bytes]:
+        return [match.record.value async for match in find_tickets(self._client, *query)]
+
     async def transfer(self, transfer: Transfer) -> bool:
         return (await transaction_of(self._client, transfer).commit()).succeeded
 
@@ -138,6 +156,18 @@ def etcd_transfer(rpc: Any, transfer: Transfer) -> Generator[Any, Any, bool]:
             return True
 
 
+def etcd_entries(rpc: Any, field: str, value: str) -> Any:
+    """The request for the index entries of tickets. The value of each is the key of its ticket."""
+    return rpc.RangeRequest(key=f"{field}/{value}/".encode(), range_end=f"{field}/{value}0".encode())
+
+
+def etcd_gets(rpc: Any, entries: Any) -> Any:
+    gets = rpc.TxnRequest()
+    for entry in entries.kvs:
+        gets.success.add().request_range.key = entry.value
+    return gets
+
+
 class Etcd:
     """etcd has no maintained blocking client, so this one uses the stubs of aetcd, without the cost of a wrapper.
 
@@ -165,6 +195,13 @@ class Etcd:
 
     def count(self, city: bytes) -> int:
         return self._entries(city, count_only=True).count
+
+    def index_tickets(self) -> None:
+        """The load has written the entries."""
+
+    def tickets(self, query: tuple[str, str]) -> list[bytes]:
+        entries = self._kv.Range(etcd_entries(self._rpc, *query))
+        return [each.response_range.kvs[0].value for each in self._kv.Txn(etcd_gets(self._rpc, entries)).responses]
 
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
         puts = [self._rpc.RequestOp(request_put=self._rpc.PutRequest(key=key, value=b"%d" % balance)) for key in keys]
@@ -213,6 +250,20 @@ class AsyncEtcd:
             add().request_put.key = b"age/%s/%s" % (age, key)
         await self._client.kvstub.Txn(request)
 
+    async def load_tickets(self, tickets: Sequence[Ticket]) -> None:
+        request = self._rpc.TxnRequest()
+        for each in tickets:
+            request.success.add(request_put=self._rpc.PutRequest(key=each.key, value=each.value))
+            for field in TICKET_FIELDS:
+                entry = f"{field}/{getattr(each, field)}/".encode() + each.key
+                request.success.add(request_put=self._rpc.PutRequest(key=entry, value=each.key))
+        await self._client.kvstub.Txn(request)
+
+    async def tickets(self, query: tuple[str, str]) -> list[bytes]:
+        entries = await self._client.kvstub.Range(etcd_entries(self._rpc, *query))
+        found = await self._client.kvstub.Txn(etcd_gets(self._rpc, entries))
+        return [each.response_range.kvs[0].value for each in found.responses]
+
     async def transfer(self, transfer: Transfer) -> bool:
         requests, response = etcd_transfer(self._rpc, transfer), None
         try:
@@ -233,12 +284,19 @@ def mongodb_updates(transfer: Transfer) -> tuple[tuple[dict[str, Any], dict[str,
     return debit, ({"_id": target}, {"$inc": {"balance": amount}})
 
 
+def mongodb_tickets(tickets: Any, field: str, value: str) -> Any:
+    """The cursor of a query. Its index gives the order."""
+    found = tickets.find({field: value}, {"_id": False, "value": True})
+    return found if field == "serial" else found.sort("_id")
+
+
 class MongoDb:
     def __init__(self, access: Access) -> None:
         from pymongo import MongoClient
 
         client = MongoClient(list(access.addresses), **MONGODB_OPTIONS)
         self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
+        self._tickets = client.bench.tickets
         self._start_session = client.start_session
 
     def create_indexes(self) -> None:
@@ -258,6 +316,14 @@ class MongoDb:
 
     def count(self, city: bytes) -> int:
         return self._people.count_documents({"city": city})
+
+    def index_tickets(self) -> None:
+        self._tickets.create_index("serial", unique=True)
+        for field in ("buyer", "show"):
+            self._tickets.create_index([field, "_id"])
+
+    def tickets(self, query: tuple[str, str]) -> list[bytes]:
+        return [each["value"] for each in mongodb_tickets(self._tickets, *query)]
 
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
         self._accounts.insert_many({"_id": key, "balance": balance} for key in keys)
@@ -282,6 +348,7 @@ class AsyncMongoDb:
 
         client = AsyncMongoClient(list(access.addresses), maxConnecting=64, **MONGODB_OPTIONS)
         self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
+        self._tickets = client.bench.tickets
         self._start_session = client.start_session
         await client.admin.command("ping")
 
@@ -294,6 +361,16 @@ class AsyncMongoDb:
     async def load(self, people: Sequence[Person]) -> None:
         documents = [{"_id": key, "value": value, "city": city, "age": age} for key, value, city, age in people]
         await self._people.insert_many(documents, ordered=False)
+
+    async def load_tickets(self, tickets: Sequence[Ticket]) -> None:
+        documents = [
+            {"_id": key, "value": value, "serial": serial, "buyer": buyer, "show": show}
+            for key, value, serial, buyer, show in tickets
+        ]
+        await self._tickets.insert_many(documents, ordered=False)
+
+    async def tickets(self, query: tuple[str, str]) -> list[bytes]:
+        return [each["value"] for each in await mongodb_tickets(self._tickets, *query).to_list()]
 
     async def transfer(self, transfer: Transfer) -> bool:
         async def move(session: Any) -> bool:

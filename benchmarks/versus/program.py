@@ -9,6 +9,7 @@ import gc
 import json
 import sys
 import time
+from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, closing
 from dataclasses import asdict, dataclass
@@ -80,6 +81,29 @@ def loads(task: Task, _: Random) -> Calls:
         yield [records.person(number, task.stored) for number in range(first, min(first + LOAD_BATCH, task.end))], None
 
 
+def ticket_loads(task: Task, _: Random) -> Calls:
+    for first in range(task.first, task.end, LOAD_BATCH):
+        yield [records.ticket(number, task.stored) for number in range(first, min(first + LOAD_BATCH, task.end))], None
+
+
+@cache
+def tickets_by(field: str, stored: int) -> list[tuple[str, list[bytes]]]:
+    """Each value of the field, with its tickets in the order of their keys."""
+    found = defaultdict(list)
+    for each in sorted(records.ticket(number, stored) for number in range(stored)):
+        found[getattr(each, field)].append(each.value)
+    return list(found.items())
+
+
+def lookups(field: str) -> Callable[[Task, Random], Calls]:
+    def calls(task: Task, rng: Random) -> Calls:
+        while True:
+            value, tickets = rng.choice(tickets_by(field, task.stored))
+            yield (field, value), tickets
+
+    return calls
+
+
 def orders(prefix: bytes, *, with_entries: bool) -> Callable[[Task, Random], Calls]:
     def calls(task: Task, rng: Random) -> Calls:
         for number in count(rng.randrange(10**8)):
@@ -119,6 +143,10 @@ WORKLOADS = {
     "page": ("page", pages),
     "count": ("count", counts),
     "load": ("load", loads),
+    "load_tickets": ("load_tickets", ticket_loads),
+    "unique": ("tickets", lookups("serial")),
+    "shard_key": ("tickets", lookups("buyer")),
+    "equality": ("tickets", lookups("show")),
     "set_explicit": ("set", orders(b"explicit/", with_entries=True)),
     "set_declared": ("set", orders(b"declared/", with_entries=False)),
     "newest": ("newest", newest),

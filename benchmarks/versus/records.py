@@ -8,6 +8,9 @@ PER_CITY = 2_000
 PER_CUSTOMER = 1_000
 NEWEST = 10
 VALUE_BYTES = 100
+FEW_MATCHES = 5
+TICKET_PREFIX = "ticket/"
+TICKET_FIELDS = ("serial", "buyer", "show")
 ACCOUNT_PREFIX = b"account/"
 OPENING_BALANCE = 10**9
 """No run empties an account, so each transfer must succeed."""
@@ -20,6 +23,16 @@ class Person(NamedTuple):
     value: bytes
     city: bytes
     age: bytes
+
+
+class Ticket(NamedTuple):
+    """A JSON record. Its serial is unique, its buyer is the hash tag of its key, and its show is in any partitions."""
+
+    key: bytes
+    value: bytes
+    serial: str
+    buyer: str
+    show: str
 
 
 class Transfer(NamedTuple):
@@ -60,6 +73,15 @@ def first_page(city: int, records: int) -> list[tuple[bytes, bytes, bytes]]:
     """Key, value and city of the first records of a city, in the order of their keys."""
     numbers = sorted(range(city, records, records // PER_CITY), key=scrambled)[:PAGE]
     return [(key, value_of(key), city_of(city, records)) for key in map(key_of, numbers)]
+
+
+def ticket(number: int, tickets: int) -> Ticket:
+    """Each buyer and each show has FEW_MATCHES of the tickets, if their number is a multiple of that."""
+    serial = f"{scrambled(number):015}"
+    buyer = f"buyer-{number // FEW_MATCHES:07}"  # MongoDB orders binary keys by their length first
+    show = f"show-{number % (tickets // FEW_MATCHES)}"
+    value = f'{{"serial": "{serial}", "buyer": "{buyer}", "show": "{show}", "price": {number % 97}}}'
+    return Ticket(f"{TICKET_PREFIX}{{{buyer}}}/{serial}".encode(), value.encode(), serial, buyer, show)
 
 
 def customer_of(number: int, orders: int) -> str:

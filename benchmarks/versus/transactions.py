@@ -4,7 +4,7 @@ The accounts of a transfer are in different partitions of Ringhold. Their total 
 """
 
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -13,10 +13,9 @@ from ..figures import Figure, Measure, Row, Run, p50, rate, ratio_within_rounds
 from ..plan import Plan, Progress
 from ..report import Report
 from ..rounds import Comparison, measure_rounds
-from ..systems import name_of
-from .comparison import SECURED, starters, total_cpu
+from ..systems import ETCD, name_of
+from .comparison import figures_against, start_new_stores, total_cpu
 from .contestants import ClientCase, Contestant
-from .drivers import DRIVERS
 from .program import Task
 from .records import OPENING_BALANCE, account_of
 
@@ -49,6 +48,7 @@ INDEX_ROWS = {
     "unique_1": ("Set of a new indexed value, 1 caller", 1),
     "unique_64": (f"Set of a new indexed value, {CALLERS} callers", CALLERS),
 }
+TARGETS = (("transfer_64", ETCD, 0.45),)
 UNIQUE, PLAIN = "unique index", "plain index"
 
 
@@ -64,9 +64,15 @@ class TransferCase:
         """Raises BenchmarkFailed."""
         with self.contestant.turn():
             run = self.contestant.run(replace(self.task, seconds=seconds))
-            with closing(DRIVERS[self.contestant.kind][0](self.contestant.access)) as driver:
+            with self.contestant.driver() as driver:
                 check_total(self.system, driver.balances())
         return run
+
+
+def open_accounts(contestant: Contestant) -> None:
+    """Needs a turn."""
+    with contestant.driver() as driver:
+        driver.open_accounts([account_of(number) for number in range(ACCOUNTS)], OPENING_BALANCE)
 
 
 def check_total(system: str, balances: Sequence[int]) -> None:
@@ -78,17 +84,12 @@ def check_total(system: str, balances: Sequence[int]) -> None:
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
     """Raises BenchmarkFailed, InvalidRun."""
-    if unknown := plan.rows - {*ROWS, *INDEX_ROWS}:
-        known = ", ".join((*ROWS, *INDEX_ROWS))
-        raise BenchmarkFailed(f"no such row: {', '.join(sorted(unknown))}; the rows are {known}")
+    plan.check_rows((*ROWS, *INDEX_ROWS))
     with ExitStack() as stack:
-        contestants = []
-        for name, start in starters(replace(plan, engines=("rocksdb",)), progress).items():
-            if name != SECURED or plan.systems:
-                progress(f"starting {name}")
-                contestants.append(each := start(name, folder / name.replace(", ", "-"), stack))
-                with each.turn(), closing(DRIVERS[each.kind][0](each.access)) as driver:
-                    driver.open_accounts([account_of(number) for number in range(ACCOUNTS)], OPENING_BALANCE)
+        contestants = start_new_stores(plan, folder, stack, progress)
+        for each in contestants:
+            with each.turn():
+                open_accounts(each)
         if rows := [row for row in transfer_rows(contestants, plan) if row.cases]:
             report.rows += measure_rounds(rows, plan.pace, progress)
         ours = [each for each in contestants if each.name == OURS]
@@ -127,6 +128,7 @@ def ratio_of_rows(rows: Sequence[Row], system: str, name: str, reference: str, m
 
 def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
     """Yield the figures that have targets, from the measured rows."""
+    yield from figures_against(rows, TARGETS)
     for name, reference, measure, unit, target in (
         ("transfer_1", "set_1", p50, "of the latency of a Set", 4.0),
         ("transfer_1", "set_1", total_cpu, "of the CPU of a Set", 5.0),

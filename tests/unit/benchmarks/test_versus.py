@@ -5,6 +5,7 @@ from collections import Counter
 from itertools import islice
 from pathlib import Path
 from random import Random
+from statistics import mean
 
 import pytest
 
@@ -13,8 +14,17 @@ from benchmarks.__main__ import TABLES, parse_arguments, run_and_publish
 from benchmarks.errors import BenchmarkFailed
 from benchmarks.figures import Percentiles, Row, Run
 from benchmarks.report import Report, wide_console
-from benchmarks.versus import comparison, records, transactions
-from benchmarks.versus.program import Task, call_at_once, call_in_turn, counts, loads, transfers
+from benchmarks.versus import comparison, records, scaling, transactions
+from benchmarks.versus.program import (
+    Task,
+    call_at_once,
+    call_in_turn,
+    counts,
+    loads,
+    ticket_loads,
+    tickets_by,
+    transfers,
+)
 from ringhold.node.config import PARTITIONS_DEFAULT
 from ringhold.ring.hashing import partition_of
 
@@ -28,6 +38,31 @@ def test_expected_answers_are_those_of_the_loaded_records() -> None:
     assert len({each.key for each in people}) == len(people) == STORED
     assert set(Counter(each.city for each in people).values()) == {records.PER_CITY}
     assert records.first_page(1, STORED) == [each[:3] for each in people if each.city == b"city-1"][: records.PAGE]
+
+
+def test_tickets_have_their_routes() -> None:
+    """The tickets of a buyer share a partition, those of a show mostly don't, and a serial has one."""
+    loaded = [
+        each for batch, _ in ticket_loads(Task("load_tickets", 4, STORED, end=STORED), Random(0)) for each in batch
+    ]
+    partitions = {each.value: partition_of(each.key, PARTITIONS_DEFAULT) for each in loaded}
+    spread = {}
+    for field, matches in zip(records.TICKET_FIELDS, (1, 5, 5), strict=True):
+        answers = tickets_by(field, STORED)
+        assert {len(values) for _, values in answers} == {matches}
+        assert all(json.loads(each)[field] == value for value, values in answers for each in values)
+        spread[field] = mean(len({partitions[each] for each in values}) for _, values in answers)
+    assert spread["buyer"] == 1
+    assert spread["show"] > 4
+
+
+def test_capacity_is_that_of_the_busiest_node() -> None:
+    """Neither the rate nor the CPU time of the other nodes counts."""
+    busiest_s = dict(zip(scaling.CLUSTERS, (0.9, 0.5, 0.3, 1.8), strict=True))
+    runs = {name: [Run(900, 2.0, 2.0, Percentiles(1, 1, 1), busiest_cpu_s=each)] for name, each in busiest_s.items()}
+    report = Report("scaling", "", {}, [Row("set", "Set", runs)])
+    assert [(each.value, each.is_reached) for each in scaling.figures_of(report.rows)] == [(3, True)]
+    assert "| Set | 1,000 | 1,800 | 3,000 | 500 | 3 | 0.5 |" in manual.capacities(report)
 
 
 def test_newest_orders() -> None:
@@ -106,7 +141,7 @@ def test_other_tables_do_not_repeat_the_rates_of_the_comparison() -> None:
 def test_pages_have_the_sections_of_the_stages() -> None:
     """No stage measures for minutes and then finds no place for its table."""
     names = ("comparison", "secured", "large", "declared", "rates", "failover", "memory", "overload", "shortcuts")
-    names += ("transactions", "backup", "backup-memory")
+    names += ("transactions", "backup", "backup-memory", "lookups", "scaling")
     counted = dict.fromkeys(("instructions", "metrics"), "@new")
     assert manual.with_sections(manual.METHOD_PAGE.read_text(), counted).count("@new") == len(counted)
     assert manual.with_sections(manual.PAGE.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
