@@ -82,6 +82,11 @@ class MemoryBudget:
         return min(32 * MIB, self.total_bytes // 16)
 
     @property
+    def freed_bytes(self) -> int:
+        """What the C library keeps for reuse. It is returned when half of the budget is used."""
+        return min(64 * MIB, self.total_bytes // 16)
+
+    @property
     def watches(self) -> int:
         """A stream with one watch needs about 50 KiB."""
         return self.total_bytes // (48 * 1024)

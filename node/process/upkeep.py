@@ -10,7 +10,7 @@ from ..logs import event_log, get_logger
 from ..node import RunningNode
 from ..runtime.clock import BootClock
 from ..runtime.descriptors import DescriptorGuard
-from ..runtime.reclaiming import reclaim_memory
+from ..runtime.reclaiming import keep_freed_memory, reclaim_memory
 from ..server.http import ClusterChecks
 from .startup import OpenedFolder, secret_file
 
@@ -27,5 +27,6 @@ def start_upkeep(node: RunningNode, opened: OpenedFolder, config: NodeConfig, ch
     spawn("learned addresses", checks.addresses.run())
     ports = [parse_address(address)[1] for address in (config.grpc, config.http)]
     spawn("descriptors", DescriptorGuard(ports=ports, memory=node.settings.memory, clock=clock, warn=warn).run())
+    keep_freed_memory(node.settings.memory.freed_bytes)
     spawn("memory", reclaim_memory(node.settings.memory.total_bytes, clock))
     spawn("engine maintenance", maintain_engine(opened.engine, clock, lambda: opened.sequenced.position.sequence))

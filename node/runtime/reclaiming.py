@@ -10,6 +10,7 @@ import os
 import platform
 from collections.abc import Callable
 
+from ...api.limits import MIB
 from ..memory_budget import resident_bytes
 from .clock import Clock
 
@@ -25,10 +26,15 @@ GROWTH_RATIO = 1 / 16
 PAUSE_PER_WORK = 10
 """Reclaiming blocks the event loop, so it gets at most a tenth of the time."""
 
+M_TRIM_THRESHOLD = -1
+M_MMAP_THRESHOLD = -3
 M_ARENA_MAX = -8
 """From glibc's malloc.h."""
 ARENAS = 2
 """By default each thread has its own, up to eight for each core, and each keeps the memory of its peak."""
+
+HEAP_BLOCK_BYTES_MAX = 8 * MIB
+"""Above the largest message. A larger block gets pages of its own, which return to the system when it is freed."""
 
 
 def glibc() -> ctypes.CDLL | None:
@@ -39,6 +45,18 @@ def limit_arenas() -> None:
     """Call it before threads start. The operator's MALLOC_ARENA_MAX wins."""
     if "MALLOC_ARENA_MAX" not in os.environ and (library := glibc()):
         library.mallopt(M_ARENA_MAX, ARENAS)
+
+
+def keep_freed_memory(bytes_max: int) -> None:
+    """Have the C library keep this much at the end of a heap, for the next large records and frames (P8).
+
+    By default it returns all but a few MiB at once. A copy into new pages takes about seven times as long, and a write
+    of 16 MiB makes several. The operator's settings win.
+    """
+    is_tuned = any(name in os.environ for name in ("MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_"))
+    if not is_tuned and (library := glibc()):
+        library.mallopt(M_MMAP_THRESHOLD, HEAP_BLOCK_BYTES_MAX)
+        library.mallopt(M_TRIM_THRESHOLD, bytes_max)
 
 
 def reclaim() -> None:

@@ -2,8 +2,12 @@
 
 import asyncio
 import gc
+import platform
+import subprocess
+import sys
 import weakref
 
+import pytest
 from support.virtual_time import end_tasks, pass_time, virtual_time
 
 from ringhold.node.runtime.clock import LoopClock
@@ -42,3 +46,23 @@ async def test_a_process_with_much_room_is_measured_rarely():
     await end_tasks([task])
     assert sizes.count(2**27) == 11
     assert sizes.count(2**31 - 2**26) >= 99
+
+
+COPIES = """
+import resource, sys
+from ringhold.node.runtime.reclaiming import keep_freed_memory
+keep_freed_memory(int(sys.argv[1]))
+record = b"x" * 2**20
+for _ in range(2):
+    before = resource.getrusage(resource.RUSAGE_SELF).ru_minflt
+    copies = [record[1:] for _ in range(16)]
+    del copies
+print(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="the settings are those of glibc")
+def test_large_records_reuse_the_pages_of_earlier_ones():
+    """Counts page faults, in processes of their own because the settings can't be undone."""
+    kept, returned = (int(subprocess.check_output([sys.executable, "-c", COPIES, str(size)])) for size in (2**26, 0))
+    assert kept * 4 < returned
