@@ -7,7 +7,14 @@ from typing import TypeAlias
 import msgspec
 from msgspec import Raw
 
-from ...api._internal.documents.json_texts import BrokenJson, begins_like_object, is_too_deep, masked, unmasked
+from ...api._internal.documents.json_texts import (
+    BrokenJson,
+    begins_like_object,
+    is_too_deep,
+    masked,
+    members_of,
+    unmasked,
+)
 from ...api._internal.documents.merge_patch import MEMBER_WORK_BYTES
 from ...api._internal.slicing import Sliced
 from .encoding import ROW_HEAD_BYTES, split_expiry, value_of, with_expiry
@@ -16,8 +23,6 @@ PATHS_MAX = 32
 
 Chosen: TypeAlias = dict[str, "Chosen | None"]
 """The chosen names of an object, each with what is chosen within it, or None for all."""
-
-_MEMBERS = msgspec.json.Decoder(dict[str, Raw])
 
 
 def chosen_by(paths: Iterable[str]) -> Chosen:
@@ -56,7 +61,7 @@ def _project_lax_json(value: bytes, chosen: Chosen) -> Sliced[bytes]:
 
 def _project(text: bytes, chosen: Chosen) -> Sliced[bytes]:
     """An array on the way is kept whole, because cutting each element would not be bounded by the paths (P8)."""
-    members = _MEMBERS.decode(text)
+    members = yield from members_of(text)
     yield len(text) + len(members) * MEMBER_WORK_BYTES
     kept: dict[str, Raw] = {}
     for name, inner in chosen.items():

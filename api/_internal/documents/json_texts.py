@@ -20,6 +20,10 @@ PIECE_BYTES = 32_768
 MASKING_WORK_FACTOR = 16
 """Masking can pause after each piece, and counts as parsing it so many times."""
 
+MEMBERS_AT_ONCE_MAX = 16_384
+DECODED_MEMBER_WORK = 64
+"""An object that may have more members is decoded in pieces. Each member then counts as so many bytes of work."""
+
 _BITS = bytes.maketrans(b"[{]}", b"1100")
 _NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
 _DEPTHS = [list(accumulate(1 if bit == "1" else -1 for bit in f"{byte:08b}")) for byte in range(256)]
@@ -28,6 +32,7 @@ _RISE, _PEAK = (bytes(pick(depths) % 256 for depths in _DEPTHS) for pick in (ite
 
 _OBJECT_START = re.compile(rb"(?:\xef\xbb\xbf)?[ \t\r\n]*+\{|\xff\xfe\{\x00|\xfe\xff\x00\{")
 _COMMA_OR_QUOTE = re.compile(rb'[,"]')
+_STRING_OR_STRUCTURE = re.compile(rb'"[^"]*"|([][{},])')
 _CONSTANTS = (b"NaN", b"-Infinity", b"Infinity")
 _MASKS = (rb'"\u0000nan"', rb'"\u0000-inf"', rb'"\u0000inf"')
 _CONSTANT_AS_NAME = re.compile(rb"(?<=[Ny])(?=[ \t\r\n]*+:)")
@@ -42,6 +47,7 @@ _ESCAPED_QUOTE = b"\xf9"
 _PLACE = b"\xfa"
 
 _validate = msgspec.json.Decoder(msgspec.Raw).decode
+_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 class BrokenJson(Exception):
@@ -59,8 +65,7 @@ def is_too_deep(value: bytes) -> bool:
         return False
     if b"\\" in value:
         value = value.replace(b"\\\\", b"").replace(b'\\"', b"")
-    marks = value.translate(None, _NO_STRUCTURE)
-    bits = b"".join(marks.replace(b'""', b"").split(b'"')[::2]).translate(_BITS)
+    bits = _brackets(value)
     size = len(bits) // 8 + 1
     packed = int(bits.ljust(8 * size, b"0"), 2).to_bytes(size)
     rises, peaks = (memoryview(packed.translate(table)).cast("b") for table in (_RISE, _PEAK))
@@ -75,6 +80,65 @@ def is_strict(text: bytes) -> bool:
     except (msgspec.DecodeError, UnicodeDecodeError):
         return False
     return True
+
+
+def members_of(text: bytes | msgspec.Raw) -> Sliced[dict[str, msgspec.Raw]]:
+    """The members of an object that is not too deep. Raises msgspec.DecodeError and UnicodeDecodeError.
+
+    It pauses only if they may be many: a MiB has room for 150,000, which take ten times as long as other JSON.
+    """
+    if len(text) <= PIECE_BYTES or (text := bytes(text)).count(b":") <= MEMBERS_AT_ONCE_MAX:
+        return _decode_members(text)
+    members: dict[str, msgspec.Raw] = {}
+    opening, start = b"", 0
+    for comma in _outer_commas(text):
+        if comma is None:
+            yield PIECE_BYTES
+            continue
+        members |= (some := _some_members(b"%b%b}" % (opening, text[start:comma])))
+        yield comma - start + len(some) * DECODED_MEMBER_WORK
+        opening, start = b"{", comma + 1
+    members |= _some_members(b"{" + text[start:]) if start else _decode_members(text)
+    return members
+
+
+def _some_members(text: bytes) -> dict[str, msgspec.Raw]:
+    """The whole object is valid if each of its pieces is, and has a member."""
+    members = _decode_members(text)
+    if not members:
+        raise msgspec.DecodeError("a comma stands beside no member")
+    return members
+
+
+def _outer_commas(text: bytes) -> Iterator[int | None]:
+    """For each piece of an object, the position of its first comma between two members; None if it has none."""
+    depth = start = 0
+    for piece in _pieces(text.replace(b"\\\\", b"__").replace(b'\\"', b"__")):
+        unmatched = _brackets(piece)
+        for _ in range(DEPTH_MAX):
+            unmatched = unmatched.replace(b"10", b"")
+        closed = unmatched.count(b"0")
+        comma = _first_outer_comma(piece, depth) if start and depth - closed <= 1 else None
+        yield None if comma is None else start + comma
+        depth += len(unmatched) - 2 * closed
+        start += len(piece)
+
+
+def _first_outer_comma(piece: bytes, depth: int) -> int | None:
+    for token in _STRING_OR_STRUCTURE.finditer(piece):
+        if token[1] in (b"[", b"{"):
+            depth += 1
+        elif token[1] in (b"]", b"}"):
+            depth -= 1
+        elif token[1] and depth == 1:
+            return token.start()
+    return None
+
+
+def _brackets(text: bytes) -> bytes:
+    """Those outside of the strings of a text without escaped quotes: 1 for each that opens, 0 for each that closes."""
+    marks = text.translate(None, _NO_STRUCTURE)
+    return b"".join(marks.replace(b'""', b"").split(b'"')[::2]).translate(_BITS)
 
 
 def masked(text: bytes) -> Sliced[bytes]:

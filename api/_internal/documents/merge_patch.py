@@ -15,7 +15,17 @@ from ...errors import InvalidRequest, Reason, format_key
 from ...limits import MIB
 from ..indexes.index_fields import PATH_BYTES_MAX
 from ..slicing import Sliced, finished
-from .json_texts import DEPTH_MAX, BrokenJson, begins_like_object, is_strict, is_too_deep, masked, masked_path, unmasked
+from .json_texts import (
+    DEPTH_MAX,
+    BrokenJson,
+    begins_like_object,
+    is_strict,
+    is_too_deep,
+    masked,
+    masked_path,
+    members_of,
+    unmasked,
+)
 
 SUMS_MAX = 64
 DIGITS_MAX = 100
@@ -39,7 +49,6 @@ _EXACT = decimal.Context(
     traps=[decimal.Inexact, decimal.Subnormal, decimal.InvalidOperation],
 )
 _NULL, _ZERO = Raw(b"null"), Raw(b"0")
-_decode_members = msgspec.json.Decoder(dict[str, Raw]).decode
 
 
 class NotPatchable(Exception):
@@ -175,7 +184,7 @@ class Patcher:
 
     def _members(self, text: bytes | Raw) -> Sliced[Members]:
         self._spend(len(text))
-        members: Members = _decode_members(text)  # type: ignore[assignment]  # nothing else refers to the dict
+        members: Members = yield from members_of(text)  # type: ignore[assignment]  # nothing else refers to the dict
         self._spend(len(members) * MEMBER_WORK_BYTES)
         yield self._take_work()
         return members
