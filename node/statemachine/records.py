@@ -9,7 +9,7 @@ from functools import partial
 from itertools import accumulate
 from operator import itemgetter
 
-from ...api.limits import MIB
+from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, LogEntry
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, WriteBatch
@@ -83,6 +83,9 @@ RANGE_BYTES_MAX = MIB
 """A DELETE_RANGE ends when it has reached one of these (P8)."""
 
 RANGE_ROWS_PER_SCAN = 16
+
+PREFETCHED_ROW_BYTES_MAX = 64 * KIB
+"""Rows that are larger on average are read one by one: a slice needs only a few of them, and a prefetch reads 16."""
 
 
 class RecordStateMachine:
@@ -192,6 +195,8 @@ class RecordStateMachine:
         """The keys of deduplication records and rows. See `StateMachine`."""
         commands = self._commands(index, entry)
         keys = [self.dedupe.first_key(command) for command in commands]
+        if self.state.bytes > self.state.keys * PREFETCHED_ROW_BYTES_MAX:
+            return keys
         row_prefix = self._row_prefix
         keys += [row_prefix + key for command in commands for _, key, _ in command.operations]
         return keys

@@ -274,6 +274,16 @@ def test_keys_of_an_entry_are_prefetched(monkeypatch: pytest.MonkeyPatch) -> Non
     assert group.rows.reads == reads
 
 
+def test_large_rows_are_not_prefetched() -> None:
+    """A prefetch would read many MiB in one call, of which a slice uses the first."""
+    group = Group()
+    group.run(set_of(b"a", bytes(200_000)), set_of(b"b", bytes(200_000)))
+    commands = [command_of(delete_of(b"a"), delete_of(b"b"), request_id=b"id", anchor_ms=START_MS)]
+    entry = records.LogEntry(term=3, log_time_ms=START_MS, commands=commands)
+    (only,) = group.state_machine.keys_to_prefetch(3, entry)
+    assert group.rows.get(only) is None
+
+
 def test_disk_space_of_commands() -> None:
     """On a full disk, records can be deleted and unknown outcomes resolved."""
     for operations, expected in (([], False), ([delete_of(b"k")], False), ([delete_of(b"k"), set_of(b"k")], True)):
