@@ -55,11 +55,18 @@ def _fields_left(encoded: bytes, at: int, end: int, descriptor: Descriptor, left
     inner = inner_messages(descriptor) if depth < DEPTH_MAX else {}
     while at < end and left >= 0:
         left -= 1
-        tag, at = _varint(encoded, at)
+        # As `_varint`, but faster.
+        if (tag := encoded[at]) < 0x80:
+            at += 1
+        else:
+            tag, at = _varint(encoded, at)
         if (kind := tag & 7) not in (VARINT, SIZED):
             at += FIXED_BYTES.get(kind, 0)
             continue
-        number, at = _varint(encoded, at)
+        if (number := encoded[at]) < 0x80:
+            at += 1
+        else:
+            number, at = _varint(encoded, at)
         if kind == SIZED:
             if tag in inner:
                 left = _fields_left(encoded, at, at + number, inner[tag], left, depth + 1)
@@ -69,8 +76,6 @@ def _fields_left(encoded: bytes, at: int, end: int, descriptor: Descriptor, left
 
 def _varint(encoded: bytes, at: int) -> tuple[int, int]:
     """The number, and the position after it. Raises IndexError."""
-    if (number := encoded[at]) < 0x80:
-        return number, at + 1
     number = 0
     for size in range(VARINT_BYTES_MAX):
         number |= ((byte := encoded[at + size]) & 0x7F) << 7 * size
