@@ -9,6 +9,7 @@ from urllib.error import HTTPError
 from urllib.request import Request
 
 from ringhold import Between, Client, Compare, CompareField, Delete, Get, Overloaded, Patch, RingholdError, Set, Touch
+from ringhold.api._internal.documents.merge_patch import SUMS_MAX
 from ringhold.api._internal.indexes.field_values import ELEMENTS_MAX, ENTRIES_MAX
 from ringhold.api._internal.indexes.index_definitions import DEFINITIONS_MAX
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
@@ -22,6 +23,8 @@ LIMITS = Limits()
 PREFIX = "heavy/"
 TIMEOUT_S = 60.0
 PAUSE_S = 0.2
+LAST_OPERATION = "transaction of Deletes"
+"""The only one of `Caller.operations` that removes records."""
 
 
 def compact(document: object) -> str:
@@ -50,6 +53,9 @@ def tags(write: int, count: int, size: int = 0) -> list[str]:
 
 
 MEMBERS = ",".join(f'"{number:x}":0' for number in range(108_000))
+SUMS = {f"s{number}": 1 for number in range(SUMS_MAX)}
+SUMMING_MAX = 320
+"""Patches with SUMS in one request, which has at most 64,000 fields."""
 ZEROS = ",".join("0" * 450_000)
 
 
@@ -141,6 +147,7 @@ class Caller:
             "batch of Gets": lambda: self.batch(map(Get, self.keys)),
             "batch of Touches": lambda: self.batch(Touch(key, 3_600) for key in self.keys),
             "batch of Patches": lambda: self.batch(Patch(key, {"p": 1}) for key in self.keys),
+            "batch of Patches with sums": lambda: self.batch(Patch(key, add=SUMS) for key in self.keys[:SUMMING_MAX]),
             "queries and counts": self.query,
             "scan": lambda: self.count(lambda: list(self.client.scan(prefix=self.prefix, page_size=1_000))),
             "transaction that compares": lambda: self.transact(lambda key: CompareField(key, "t", "!=", None)),
@@ -148,7 +155,7 @@ class Caller:
             "transaction of Patches": lambda: self.transact(lambda key: Patch(key, {"p": 2})),
             "transaction of Sets": lambda: self.transact(self.new_set),
             "the same over partitions": lambda: self.transact(self.new_set, home=f"home/{self.number}"),
-            "transaction of Deletes": lambda: self.transact(Delete),
+            LAST_OPERATION: lambda: self.transact(Delete),
         }
 
     def deletions(self) -> Mapping[str, Callable[[], object]]:

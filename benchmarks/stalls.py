@@ -21,7 +21,7 @@ from typing import NamedTuple
 from ringhold import Client
 
 from .errors import BenchmarkFailed
-from .heavy_requests import PREFIX, SHAPES, TIMEOUT_S, Caller, Shape
+from .heavy_requests import LAST_OPERATION, PREFIX, SHAPES, TIMEOUT_S, Caller, Shape
 from .servers import Cluster, samples_of
 
 RESULTS = Path(__file__).with_name("results")
@@ -76,7 +76,7 @@ class TimedCluster(Cluster):
 
 
 class ShapeRun:
-    """Runs the operations on one shape, prints a line for each, and leaves the cluster empty."""
+    """Runs the operations on one shape, and prints a line for each."""
 
     def __init__(self, *, cluster: TimedCluster, callers: Sequence[Caller], title: str, only: str) -> None:
         self.stalls: list[Stall] = []
@@ -86,9 +86,11 @@ class ShapeRun:
         self._only = only
         self._client = callers[0].client
         self._shape = callers[0].shape
+        self._is_stored = False
 
     def run(self) -> None:
         cluster, first, backup = self._cluster, self._callers[0], str(self._cluster.folder / self._title)
+        self._empty_cluster()
         for number in range(len(self._shape.declared)):
             self._create_index(number, wait=False)
         for number in range(len(self._shape.declared)):
@@ -96,9 +98,11 @@ class ShapeRun:
         cluster.take_stall()
         for position, name in enumerate(first.operations()):
             self._measure_all(name, [each.operations()[name] for each in self._callers], is_needed=not position)
+        self._is_stored = not self._is_chosen(LAST_OPERATION)
         for name in filter(self._is_chosen, first.deletions()):
             self._store()
             self._measure_all(name, [each.deletions()[name] for each in self._callers])
+            self._is_stored = False
         if any(map(self._is_chosen, ("drop", "build", "scrub", "backup and restore"))):
             self._store()
         if self._shape.declared and (self._is_chosen("drop") or self._is_chosen("build")):
@@ -106,6 +110,9 @@ class ShapeRun:
             self._measure("build", partial(self._create_index, 0), is_needed=True)
         self._measure("scrub", partial(cluster.run_command, "scrub", "--rate", "0"))
         self._measure("backup and restore", partial(self._back_up_and_restore, backup))
+
+    def _empty_cluster(self) -> None:
+        """Before a shape and not after it, so that the last one does not take this time."""
         self._client.delete_range(prefix=PREFIX, timeout=BUILD_S_MAX)
         for wait in (False, True):
             for index in self._client.list_indexes():
@@ -122,7 +129,8 @@ class ShapeRun:
         self._cluster.run_command("backup", "restore", place, "--overwrite", "--yes")
 
     def _store(self) -> None:
-        self._measure_all("(storing again)", [each.store for each in self._callers], is_needed=True)
+        if not self._is_stored:
+            self._measure_all("(storing again)", [each.store for each in self._callers], is_needed=True)
 
     def _is_chosen(self, name: str) -> bool:
         return bool(re.search(self._only, name))
