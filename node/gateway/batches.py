@@ -17,6 +17,7 @@ from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost
 from ..runtime.event_loop import next_slice
+from ..statemachine.cost import SLICE_WORK_MAX, parsing_work
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import Command, key_of
 from .gathering import Gathering, GatheringRoom
@@ -35,6 +36,7 @@ from .routing.ordered_commands import run_in_order
 from .submitter import Submitter
 
 OPERATIONS_PER_SLICE = 128
+PROPOSING_WORK_MAX = SLICE_WORK_MAX // 2
 
 READS_PER_WAVE = 64
 """Partitions that a batch reads at a time. The leader of each may read one record in vain, to learn its size."""
@@ -133,7 +135,7 @@ class BatchInProgress:
                 reads = [self._read_in_waves()]
             else:
                 reads = [self._read_partition(*where, items) for where, items in self._reads.items()]
-            await asyncio.gather(*reads, *map(self._run_in_order, ordered), self._run_at_once(independent))
+            await asyncio.gather(*reads, *map(self._run_in_order, ordered), self._run_independent(independent))
         return response
 
     async def _sort_operations(self, request: kv_pb2.BatchRequest, shared_id: bytes) -> None:
@@ -267,8 +269,19 @@ class BatchInProgress:
         for command, outcome in zip(commands, outcomes, strict=True):
             self._fill(command, outcome, topology)
 
+    async def _run_independent(self, commands: Sequence[BatchCommand]) -> None:
+        """Run commands that are independent of each other. A leader parses those that it gets at once (P8)."""
+        slices = cut_by_work(commands) if self._is_large else [commands]
+        if len(slices) == 1:
+            await self._run_at_once(commands)
+        else:
+            await asyncio.gather(*map(self._run_in_next_slice, slices))
+
+    async def _run_in_next_slice(self, commands: Sequence[BatchCommand]) -> None:
+        await next_slice()
+        await self._run_at_once(commands)
+
     async def _run_at_once(self, commands: Sequence[BatchCommand]) -> None:
-        """Run commands that are independent of each other."""
         topology = self._topology()
         proposed = [(group_of_partition(each.partition), each.command()) for each in commands]
         outcomes = await self._submitter.submit_many(proposed, self._deadline)
@@ -300,6 +313,18 @@ class BatchInProgress:
         encoded = to_operation_error(error)
         for position in positions:
             self._results[position].error.CopyFrom(encoded)
+
+
+def cut_by_work(commands: Sequence[BatchCommand]) -> Sequence[Sequence[BatchCommand]]:
+    slices: list[list[BatchCommand]] = [[]]
+    work = 0
+    for command in commands:
+        if work >= PROPOSING_WORK_MAX:
+            slices.append([])
+            work = 0
+        slices[-1].append(command)
+        work += parsing_work(b"".join(command.operations))
+    return slices
 
 
 def check_batch(request: kv_pb2.BatchRequest, limits: Limits) -> None:

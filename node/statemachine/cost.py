@@ -20,6 +20,12 @@ ENTRY_WORK = 128
 """*Work* is processor time, counted in bytes: a MiB takes about 5 ms. Writing or deleting a row counts as so many more
 bytes, and so does parsing an index entry. No outcome depends on work, so replicas may count it differently."""
 
+DECODED_ENTRY_WORK = 4 * ENTRY_WORK
+"""Taking an index entry apart into its name and its value."""
+
+PATCH_WORK = 8 * KIB
+"""What a leader spends on the smallest patch, or on the comparison of a field."""
+
 SLICE_WORK_MAX = 2 * MIB
 """After this much, work pauses until other callbacks have run. Raising it delays all other requests for longer."""
 
@@ -91,7 +97,7 @@ def parsing_work(encoded: bytes) -> int:
 
 def decoding_work(content: bytes) -> int:
     """The work of reading a content, and of taking its index entries apart into names and values."""
-    return len(content) + entries_in(content)[0] * 4 * ENTRY_WORK
+    return len(content) + entries_in(content)[0] * DECODED_ENTRY_WORK
 
 
 def cost_to_append(logged_bytes: int, records: Iterable[tuple[bytes, bytes]]) -> Cost:

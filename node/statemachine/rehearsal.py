@@ -12,7 +12,7 @@ from ...api._internal.slicing import Sliced
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ..storage.checksums import Damaged
-from .cost import ENTRY_WORK, ROW_WORK, parsing_work
+from .cost import ENTRY_WORK, PATCH_WORK, ROW_WORK, parsing_work
 from .encoding import (
     NO_INDEXES,
     NOT_INDEXABLE,
@@ -195,7 +195,7 @@ class PatchingRehearsal(Rehearsal):
             return (yield from super()._step(position, operation))
         if self._room >= 0:
             row = self._row(operation[1])
-            yield self._work_of(operation, row)
+            yield PATCH_WORK + self._work_of(operation, row) + parsing_work(row)  # its explicit entries are kept
             try:
                 return self._change(operation, row)  # its condition, or the lack of a record, may refuse it
             except OtherBase:

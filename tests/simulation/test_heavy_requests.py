@@ -12,9 +12,12 @@ from ringhold.api._internal.indexes import field_values, index_derivation
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.node.gateway.leader import service
+from ringhold.node.gateway.routing.router import Router
 from ringhold.node.replication.leader_transfer import DRAINING
 from ringhold.node.scrub import checks
-from ringhold.node.statemachine.cost import SLICE_WORK_MAX
+from ringhold.node.statemachine import rehearsal
+from ringhold.node.statemachine.cost import PATCH_WORK, SLICE_WORK_MAX
 from ringhold.node.statemachine.encoding import StoredRecord
 from ringhold.node.statemachine.projection import chosen_by, project_row
 from ringhold.node.storage.memory import MemoryEngine
@@ -118,6 +121,76 @@ async def test_a_batch_of_arrays_is_derived_once_and_in_slices(derived):
         assert (await heavy, await light) == ([], 1)
     assert sum(derived.sums) == 1_001
     assert max(derived.sums) <= 2 * ARRAYS_PER_SLICE + 2
+
+
+def counting_calls(monkeypatch, module, name):
+    """Counts the calls of a function."""
+    tally, function = Tally(), getattr(module, name)
+
+    def counting(*arguments):
+        tally.add(1)
+        return function(*arguments)
+
+    monkeypatch.setattr(module, name, counting)
+    return tally
+
+
+def follower_of(made, key):
+    group = group_of_partition(partition_of(key, PARTITIONS))
+    return next(made.node(number) for number in range(3) if group not in made.led_by(number))
+
+
+@pytest.mark.parametrize("distinct_keys", [480, 50])
+@pytest.mark.parametrize(
+    "operation",
+    [
+        {"set": {"indexes": [{"name": "i", "value": b"%d" % number} for number in range(32)]}},
+        {"patch": {"add": {f"s{number}": "1" for number in range(16)}, "upsert": True}},
+    ],
+    ids=["entries", "sums"],
+)
+@virtual_time
+async def test_a_leader_checks_the_commands_of_a_forwarded_batch_in_slices(monkeypatch, operation, distinct_keys):
+    """Those that change the same keys keep their order."""
+    ((kind, fields),) = operation.items()
+    keys = [b"{a}%d" % (number % distinct_keys) for number in range(480)]
+    checked = counting_calls(monkeypatch, service, "parse_proposed")
+    async with cluster(3) as made:
+        request = kv_pb2.BatchRequest(operations=[{kind: {"key": key, **fields}} for key in keys])
+        response = await (node := follower_of(made, b"{a}")).gateway.batch(request, soon(node))
+    versions = [getattr(each, kind).version for each in response.results]
+    assert sorted(versions) == list(range(1, 481))
+    assert distinct_keys == 480 or versions == sorted(versions)
+    assert sum(checked.sums) == 5
+    assert max(checked.sums) <= 2
+
+
+@virtual_time
+async def test_a_gateway_proposes_the_commands_of_a_heavy_batch_in_slices(monkeypatch):
+    """If it leads their partition, it parses those of one call in one callback."""
+    proposed, attempt_many = [], Router.attempt_many
+
+    def counting(router, commands, deadline):
+        proposed.append(len(commands))
+        return attempt_many(router, commands, deadline)
+
+    monkeypatch.setattr(Router, "attempt_many", counting)
+    entries = [{"name": "i", "value": b"%d" % number} for number in range(32)]
+    async with cluster(1) as made:
+        assert await batch(made.node(0), [{"set": {"key": key, "indexes": entries}} for key in keys_of(672)]) == []
+        assert await batch(made.node(0), sets(keys_of(672), b"light")) == []
+    assert proposed == [3, 3, 1, 7]
+
+
+@virtual_time
+async def test_small_patches_are_computed_in_slices(monkeypatch):
+    """A patch takes its time even if its record has two bytes."""
+    computed = counting_calls(monkeypatch, rehearsal, "encode_result")
+    patches = [{"patch": {"key": key, "merge": b'{"p":1}', "upsert": True}} for key in keys_of(1_000)]
+    async with cluster(1) as made:
+        assert await batch(made.node(0), patches) == []
+    assert sum(computed.sums) == 1_000
+    assert max(computed.sums) <= 2 * SLICE_WORK_MAX // PATCH_WORK
 
 
 @pytest.mark.parametrize("gateway", [0, 1, 2])

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Coroutine, Sequence
 from math import inf
-from typing import Any
+from typing import Any, TypeAlias
 
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.indexes.index_fields import PATH_BYTES_MAX
@@ -23,8 +23,10 @@ from ...peers.exchange import RequestLost, Respond
 from ...replication.groups import Groups, ReadMustWait
 from ...replication.pending import Applied, ReadAnswer
 from ...replication.proposals import Proposals
+from ...runtime.event_loop import next_slice
 from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.contract import UnknownCommand
+from ...statemachine.cost import DECODED_ENTRY_WORK, SLICE_WORK_MAX
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
 from ...statemachine.operations import (
     COMPARE_FIELD,
@@ -32,6 +34,7 @@ from ...statemachine.operations import (
     LEADER_KINDS,
     PATCH_KINDS,
     SET,
+    STEP,
     ParsedCommand,
     parse_command,
     record_content,
@@ -40,7 +43,7 @@ from ...statemachine.operations import (
 from ...statemachine.patches import check_requested, decode_relation
 from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, QuerySpec
-from ...storage.keyspace import Bounds
+from ...storage.keyspace import END, Bounds
 from ..peer_service import in_task
 from ..routing.commit_timer import time_out
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
@@ -55,6 +58,13 @@ BYTES_MAX = 64 * MIB
 
 NOT_APPLIED = Applied(b"", 0, 0)
 """Takes the position of the outcome of a failed command in a reply."""
+
+CHECKING_WORK_MAX = SLICE_WORK_MAX // 2
+UNCOUNTED_BYTES_MAX = 512
+"""Commands are checked until an iteration of the event loop has done this work. Smaller ones never wait."""
+
+Checked: TypeAlias = tuple[int, bytes, ParsedCommand | RingholdError]
+"""The group of a command, its encoding, and what `parse_proposed` has returned or raised."""
 
 
 class LeaderService:
@@ -71,6 +81,8 @@ class LeaderService:
         self._queries = queries
         self._history = history
         self._limits = limits
+        self._checking_work = 0
+        """Of the commands in this iteration of the event loop. One frame can bring many requests."""
 
     def read(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
         group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
@@ -89,21 +101,60 @@ class LeaderService:
         group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
         return read_reply(await read_waiting(self._groups, group, keys, bytes_max, request.timeout_ms / 1000), keys)
 
-    def propose(self, sent: Request, respond: Respond) -> None:
+    def propose(self, sent: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
         """Answer when all commands have an outcome, or the sender no longer waits: then queued ones are dropped."""
-        request, loop = sent.propose, asyncio.get_running_loop()
-        groups, commands = request.groups, request.commands
-        if len(groups) != len(commands):
+        if len(sent.propose.groups) != len(sent.propose.commands):
             raise RingholdError("UNKNOWN_REQUEST", "each command needs a group")
+        checked: list[Checked] = []
+        timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
+        for group, encoded in zip(sent.propose.groups, sent.propose.commands, strict=True):
+            if self._checking_work >= CHECKING_WORK_MAX and may_wait(encoded):
+                return self._propose_in_slices(sent, checked, respond, asyncio.get_running_loop().time() + timeout_s)
+            checked.append(self._check(group, encoded))
+        self._propose_checked(sent, checked, respond, timeout_s)
+        return None
+
+    def _check(self, group: int, encoded: bytes) -> Checked:
+        command: ParsedCommand | RingholdError
+        try:
+            command = parse_proposed(group, encoded, self._limits)
+        except RingholdError as error:
+            command = error
+        if len(encoded) > UNCOUNTED_BYTES_MAX:
+            if not self._checking_work:
+                asyncio.get_running_loop().call_soon(self._end_iteration)
+            self._checking_work += checking_work(encoded, command)
+        return group, encoded, command
+
+    def _end_iteration(self) -> None:
+        self._checking_work = 0
+
+    async def _propose_in_slices(
+        self, sent: Request, checked: list[Checked], respond: Respond, deadline: float
+    ) -> None:
+        """Only the checks pause (P8). If the leadership changed between two proposals, their order would be lost."""
+        groups, commands = sent.propose.groups, sent.propose.commands
+        await next_slice()
+        for position in range(len(checked), len(groups)):
+            checked.append(self._check(groups[position], commands[position]))
+            if self._checking_work >= CHECKING_WORK_MAX:  # after the check, so that new requests can't starve this one
+                await next_slice()
+        if (timeout_s := deadline - asyncio.get_running_loop().time()) > 0:
+            self._propose_checked(sent, checked, respond, timeout_s)
+        else:
+            respond(Reply(failure=to_failure(RequestLost("the commands were not checked in time"))))
+
+    def _propose_checked(self, sent: Request, checked: Sequence[Checked], respond: Respond, timeout_s: float) -> None:
+        request, loop = sent.propose, asyncio.get_running_loop()
         pending: list[asyncio.Future[Applied]] = []
         after: ParsedCommand | None = None
-        timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
-        for group, encoded in zip(groups, commands, strict=True):
+        for group, encoded, command in checked:
             if request.in_order and pending and pending[-1].done():
                 outcome = pending[-1]  # it was rejected, and no later command may overtake it
             else:
                 try:
-                    command = parse_proposed(group, encoded, self._limits)
+                    if isinstance(command, RingholdError):
+                        raise command
                     outcome = self._proposals.propose_request(group, command, encoded, after, timeout_s)
                     if request.in_order and (after is not None or self._proposals.may_defer(group, command)):
                         after = command
@@ -253,6 +304,17 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
         elif kind in PATCH_KINDS:
             check_computable(kind, split_operation(kind, operand)[2], limits)
     return command
+
+
+def may_wait(encoded: bytes) -> bool:
+    """After a pause, the step of a transaction could lock its keys behind the request that ends the transaction."""
+    return len(encoded) > UNCOUNTED_BYTES_MAX and encoded[0] != STEP
+
+
+def checking_work(encoded: bytes, command: ParsedCommand | RingholdError) -> int:
+    """The work of `parse_proposed`, which may be too high. The sum of a patch takes about as long as an index entry."""
+    sums = encoded.count(b'":"') if isinstance(command, ParsedCommand) and command.has_patches else 0
+    return len(encoded) + (encoded.count(END) // 2 + sums) * DECODED_ENTRY_WORK
 
 
 def check_computable(kind: int, requested: bytes, limits: Limits) -> None:
