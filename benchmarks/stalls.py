@@ -46,6 +46,7 @@ class TimedCluster(Cluster):
 
     def __init__(self, folder: Path, engine: str) -> None:
         self._callbacks = folder / "callbacks"
+        self._lines_taken = 0
         self._leaderships = 0
         super().__init__(folder, engine, options=["--partitions", str(PARTITIONS)])
 
@@ -60,10 +61,11 @@ class TimedCluster(Cluster):
             time.sleep(SETTLE_S)
         for server in self.servers:
             server.check_running()
-        lines = [line.partition(" ") for line in self._callbacks.read_text().splitlines()]
         before = self._leaderships
         self._leaderships = int(sum(each.value for each in samples_of(self.http, "ringhold_leader_changes")))
-        self._callbacks.write_text("")  # afterwards, because the page of metrics belongs to no operation
+        # Last, and without emptying the file: on a busy machine a follower may have applied only now.
+        lines = [line.partition(" ") for line in self._callbacks.read_text().splitlines()[self._lines_taken :]]
+        self._lines_taken += len(lines)
         milliseconds, callback = max(((float(number), name) for number, _, name in lines), default=(0.0, ""))
         return Stall(milliseconds, callback, self._leaderships - before)
 
