@@ -5,7 +5,7 @@ See docs/internals/cluster.md.
 
 import asyncio
 import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from ...gossip.core.member import Member
 from ...gossip.core.wire import WireError, decode
@@ -33,6 +33,13 @@ RETRY_S_MIN = 0.03
 RETRY_S_MAX = 1.0
 SEED_CHECK_S_MAX = 30.0
 ADDRESSES_MAX = 1_000
+
+SAMPLE_SIZE = 8
+"""How many nodes besides the first seed a node asks for a cluster in one try. Any member can name the cluster, and if
+all nodes asked all others, a large cluster would be too busy to answer the one that creates it in time."""
+
+CENSUS_INTERVAL_S = 10.0
+"""How often a node that can't create the cluster still asks all nodes, to report which ones are missing or differ."""
 
 FORMATION_ROUTE = "formation"
 TOPOLOGY_ROUTE = "topology"
@@ -73,6 +80,9 @@ class Bootstrap:
         self.is_removed = False
         """Whether the cluster has removed this node before the node could adopt the topology."""
         self._foreign_addresses: dict[str, None] = {}
+        self._census_at = clock.now() + CENSUS_INTERVAL_S
+        self._adopters = {settings.node.id}
+        """The founders that have reported this node's cluster."""
 
     def own_state(self) -> FormationState:
         """What this node reports to nodes that are looking for a cluster."""
@@ -125,11 +135,11 @@ class Bootstrap:
             await self._create_cluster([own])
             return
         known = [member.node.http_address for member in self._members() if member.is_reachable]
-        answers = await self._request_states([*self._seeds, *known])
-        if self._store.rebuilt_engine is not None:
-            decision: Decision = decide_after_engine_loss(self._store.rebuilt_engine.cluster_id, answers)
-        else:
-            decision = decide(own, self._seeds[0] if self._seeds else "", answers)
+        addresses = list(dict.fromkeys([*self._seeds, *known]))
+        if len(addresses) > 1 + SAMPLE_SIZE and not await self._try_sample(addresses):
+            return
+        answers = await self._request_states(addresses)
+        decision = self._decide(answers)
         if isinstance(decision, CreateCluster) and self._settings.possible_members:
             # Seeds that have all lost their disks look like those of a first start.
             others = await self._request_states(self._settings.possible_members)
@@ -142,6 +152,28 @@ class Bootstrap:
                 await self._join_cluster(address)
             case Wait(reason):
                 self._wait_for(reason)
+
+    async def _try_sample(self, addresses: Sequence[str]) -> bool:
+        """Ask the first of these nodes and a few others, and join if one has a cluster. Returns whether to ask all.
+
+        A sample never decides to create a cluster, because a node outside of it may have one.
+        """
+        own, first = self.own_state(), addresses[0]
+        answers = await self._request_states([first, *self._rng.sample(addresses[1:], SAMPLE_SIZE)])
+        if isinstance(decision := self._decide(answers), JoinCluster):
+            await self._join_cluster(decision.address)
+            return False
+        may_create = first in answers and answers[first].node.id == own.node.id
+        if may_create or self._clock.now() >= self._census_at:
+            self._census_at = self._clock.now() + CENSUS_INTERVAL_S
+            return True
+        self._wait_for(self.waiting_for or "no node has reported a cluster yet")
+        return False
+
+    def _decide(self, answers: Mapping[str, FormationState]) -> Decision:
+        if self._store.rebuilt_engine is not None:
+            return decide_after_engine_loss(self._store.rebuilt_engine.cluster_id, answers)
+        return decide(self.own_state(), self._seeds[0] if self._seeds else "", answers)
 
     async def _create_cluster(self, nodes: Sequence[FormationState]) -> None:
         own = self.own_state()
@@ -210,12 +242,11 @@ class Bootstrap:
         return topology.to_json() if topology else b"{}"
 
     async def _majority_has_adopted(self) -> bool:
-        topology = self._store.topology
-        own_id = self.own_state().node.id
-        others = [node for node in topology.nodes if node.id != own_id]
+        """An adoption is durable, so a founder that has reported it is not asked again."""
+        topology, adopted = self._store.topology, self._adopters
+        others = [node for node in topology.nodes if node.id not in adopted]
         answers = await self._request_states([node.http_address for node in others])
-        adopted = {state.node.id for state in answers.values() if state.cluster_id == topology.cluster_id}
-        adopted.add(own_id)
+        adopted.update(state.node.id for state in answers.values() if state.cluster_id == topology.cluster_id)
         if len(adopted) * 2 > len(topology.nodes):
             return True
         missing = ", ".join(sorted(node.name for node in others if node.id not in adopted))

@@ -1,6 +1,7 @@
 """Nodes that bootstrap a cluster in one process."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable
 from random import Random
 from typing import Any
@@ -76,6 +77,7 @@ class BootstrappingNode:
         return formation_state(self.settings, self.store)
 
     async def _answer(self, route: str, body: bytes) -> bytes:
+        self.network.requests[route] += 1
         match route:
             case _ if route == FORMATION_ROUTE:
                 return encode(self.state())
@@ -92,6 +94,8 @@ class BootstrapNetwork:
 
     def __init__(self) -> None:
         self.handlers: dict[str, RequestHandler] = {}
+        self.requests: Counter[str] = Counter()
+        """Those that were answered, by route."""
         self.cut: Callable[[str, str], bool] = lambda source, target: False
 
     def is_cut(self, source: str, target: str) -> bool:

@@ -88,6 +88,45 @@ async def test_waiting_nodes_report_the_missing_ones() -> None:
     await network.stop(a, b, c)
 
 
+def many_founders(network: BootstrapNetwork, count: int) -> list[BootstrappingNode]:
+    names = [f"n{number:02}" for number in range(count)]
+    seeds = tuple(f"{name}:2" for name in names)
+    return [BootstrappingNode(network, name, expect=count, seeds=seeds) for name in names]
+
+
+@virtual_time
+async def test_many_waiting_founders_ask_only_a_few_others() -> None:
+    """Each still reports which one is missing, and all form one cluster when it has started."""
+    network = BootstrapNetwork()
+    *early, late = nodes = many_founders(network, 30)
+    for node in early:
+        node.start()
+    await pass_time(8)
+    network.requests.clear()
+    await pass_time(4)
+    assert network.requests[FORMATION_ROUTE] < 4 * len(early) ** 2 * 0.7
+    assert all("1 of 30 nodes have not answered yet" in node.bootstrap.waiting_for for node in early)
+    late.start()
+    await eventually(lambda: all(node.is_formed for node in nodes))
+    assert len({node.store.cluster_id for node in nodes}) == 1
+    assert len(late.store.topology.nodes) == 30
+    await network.stop(*nodes)
+
+
+@virtual_time
+async def test_many_founders_create_no_cluster_while_one_node_has_one() -> None:
+    """Most samples of the first seed miss that node."""
+    network = BootstrapNetwork()
+    *emptied, survivor = nodes = many_founders(network, 20)
+    await asyncio.gather(*(node.start() for node in nodes))
+    for node in emptied:
+        await node.crash()
+        node.engine = MemoryEngine()
+    await asyncio.gather(*(node.start() for node in emptied))
+    assert {node.store.cluster_id for node in nodes} == {survivor.store.cluster_id}
+    await network.stop(*nodes)
+
+
 @virtual_time
 async def test_a_new_cluster_is_durable_before_other_nodes_see_it() -> None:
     """If the creating node crashes before its sync, no cluster exists, and it creates one after its restart."""
