@@ -1,14 +1,16 @@
 """Moves replicas to their targets. Runs on the leader of the system group.
 
 In each round the rebalancer asks all nodes for the members of the groups that they lead, decides on the next steps
-(steps.py), sends these to the leaders, and commits which groups and nodes are settled. It keeps no state between
-rounds, so the next leader of the system group continues where this one stopped. See docs/internals/cluster.md.
+(steps.py), sends these to the leaders, and commits which groups and nodes are settled. It keeps nothing about moves
+between rounds, so the next leader of the system group continues where this one stopped. See
+docs/internals/cluster.md.
 """
 
 import asyncio
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from math import inf
 from typing import TypeAlias
 
 from ...api.errors import RingholdError
@@ -37,6 +39,11 @@ ROUND_S = 0.25
 
 IDLE_ROUND_S = 10.0
 """Between two rounds while all replicas are at their targets."""
+
+PROGRESS_S_PER_NODE = 0.04
+"""Between two commits of progress, for each node of the cluster. Every node gossips that it has adopted an epoch, so
+what an epoch costs each node grows with their number. Higher: a node may be JOINING or LEAVING for longer, but only
+while replicas still move."""
 
 REQUEST_S_MAX = 1.0
 
@@ -127,6 +134,7 @@ class Rebalancer:
         self._clock = clock
         self._log = log
         self._has_changed = asyncio.Event()
+        self._progress_due_at = -inf
 
     def wake(self) -> None:
         """Report that the topology or the leader of the system group may have changed."""
@@ -172,8 +180,12 @@ class Rebalancer:
     async def _settle(self, collected: CollectedPlacements) -> None:
         """Commit which groups and nodes are settled, unless the topology has changed since the round began."""
         before, members = collected.topology, collected.members
-        if before.is_settled or complete_moves(before, members) is before:
+        after = before if before.is_settled else complete_moves(before, members)
+        now = self._clock.now()
+        if after is before or (now < self._progress_due_at and not after.is_settled):
             return
+        nodes = sum(node.state is not NodeState.REMOVED for node in before.nodes)
+        self._progress_due_at = now + nodes * PROGRESS_S_PER_NODE
         try:
             await self._topology_changes.commit(
                 lambda topology: complete_moves(topology, members) if topology.epoch == before.epoch else topology

@@ -14,6 +14,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import ChangeTopologyReque
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.node import RunningNode
+from ringhold.node.rebalance import rebalancer
 from ringhold.node.replication.pending import NotLeader
 from ringhold.ring.topology import NodeState
 
@@ -41,6 +42,20 @@ def test_a_joining_node_gets_its_share_of_replicas() -> None:
         held = [sum(machine.node_id in targets for targets in cluster.topology.targets) for machine in cluster.machines]
         assert max(held) - min(held) <= 1
         await cluster.check_records(30, machine.name)
+
+    run_without_faults(scenario)
+
+
+def test_progress_is_committed_rarely_and_the_end_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Four nodes have the interval of a huge cluster here, where each epoch costs every node much gossip."""
+    monkeypatch.setattr(rebalancer, "PROGRESS_S_PER_NODE", 100.0)
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.write_records(100)
+        await cluster.join()
+        admitted = cluster.topology.epoch
+        await cluster.wait_until_settled()
+        assert cluster.topology.epoch == admitted + 2
 
     run_without_faults(scenario)
 
