@@ -3,7 +3,7 @@
 `python -m simulation bugs [NAME...]` plants known bugs and prints the first seed that detects each. `python -m
 simulation crashes` crashes a machine at every step of a join and a decommission. `python -m simulation links` prints
 the slowest calls under each fault of one node's links. `python -m simulation transaction-crashes` crashes each party of
-a transaction at every step.
+a transaction at every step. `python -m simulation large` forms a cluster of 100 nodes, kills a host and adds one.
 """
 
 import argparse
@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from .bug_search import BUG_SEEDS_MAX, search_bugs
+from .large_cluster import HOSTS, NODES_PER_HOST, run_large_cluster
 from .link_faults import HEADER, LINK_FAULTS, run_link_fault, table_row
 from .move_crashes import crashes, run_crash, variants, violations_of
 from .planted_bugs import ALL_BUGS
@@ -35,6 +36,7 @@ def main() -> int:
     parser.add_argument("--features", type=names_in, help=f"instead of those drawn; some of {','.join(FEATURES)}")
     parser.add_argument("--limits", type=names_in, help=f"those that shrink, likewise; some of {','.join(LIMITS)}")
     parser.add_argument("--faults-s", type=float, help="how long the faults last, likewise; 0 for none")
+    parser.add_argument("--hosts", type=int, default=HOSTS, help=f"large: of {NODES_PER_HOST} nodes (default: {HOSTS})")
     parser.add_argument("--trace", action="store_true", help="print every event of every run")
     parser.add_argument("--processes", type=int, help="parallel processes (default: one per processor)")
     arguments = parser.parse_args()
@@ -140,12 +142,22 @@ def run_links(arguments: argparse.Namespace) -> int:
     return 1 if failed else 0
 
 
+def run_large(arguments: argparse.Namespace) -> int:
+    """Print each phase of one run when it ends. Returns 1 if there is a violation."""
+    result = run_large_cluster(arguments.first, arguments.hosts, partial(print, flush=True))
+    if arguments.trace:
+        print(*result.trace, sep="\n")
+    print(result.describe() if result.violations else f"{result.operations} operations, no violation")
+    return 1 if result.violations else 0
+
+
 RUNS = {
     "seeds": run_seeds,
     "bugs": run_bugs,
     "crashes": run_crashes,
     "transaction-crashes": run_transaction_crashes,
     "links": run_links,
+    "large": run_large,
 }
 
 

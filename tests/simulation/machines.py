@@ -1,6 +1,7 @@
 """A simulated machine: a disk, an identity and a clock, on which processes of the product's node run one at a time."""
 
 import asyncio
+import os
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
@@ -42,7 +43,10 @@ from .storage_probes import paths_of
 from .trace import Trace
 from .transport import PeerNetwork, SimulatedTransport
 
-PARTITIONS = 8
+PARTITIONS_VARIABLE = "RINGHOLD_SIMULATED_PARTITIONS"
+PARTITIONS = int(os.environ.get(PARTITIONS_VARIABLE, "8"))
+"""Fixed for a process, because checkers and workloads derive tables from it when they are imported."""
+
 SYNC_S = (0.0001, 0.002)
 SYNC_WAIT_S_MAX = 0.0014
 """Two thirds of the syncs end within it, so that nodes often begin and cease to wait for them."""
@@ -110,6 +114,8 @@ class Machine:
     """The value of --bootstrap-expect; 0 for a machine that joins an existing cluster."""
     node_name: str = ""
     """The node's name; the machine's name if empty."""
+    host: str = ""
+    """The node's host label; the machine's name if empty."""
     sync_s: tuple[float, float] = SYNC_S
     stuck_sync_s: float = 0.0
     """How long the next sync takes; 0 means as long as usual."""
@@ -325,7 +331,7 @@ class Machine:
                 name=self.node_name or self.name,
                 grpc_address=self.grpc_address,
                 http_address=self.http_address,
-                host=self.name,
+                host=self.host or self.name,
                 zone="",
                 weight=1,
             ),

@@ -17,7 +17,7 @@ from . import disk_nemesis, seams
 from .activities import ACTIVITIES, Ledgers, MixedCluster
 from .impatience import LateSteps
 from .patches import patched
-from .simulator import RunResult, Simulator, run_scenario
+from .simulator import NODES, RunResult, Simulator, run_scenario
 from .swarm import Draw
 from .upgrades import run_upgrade
 from .workload import WorkloadSettings
@@ -123,15 +123,17 @@ class MixedRun(MixedCluster):
 MixedScript: TypeAlias = Callable[[MixedRun], Awaitable[None]]
 
 
-def run_mixed(draw: Draw, script: MixedScript = MixedRun.run, *, stops_at_violation: bool = False) -> RunResult:
+def run_mixed(
+    draw: Draw, script: MixedScript = MixedRun.run, *, stops_at_violation: bool = False, founders: int = NODES
+) -> RunResult:
     """Run a draw on a new loop. The same draw always gives the same run."""
     is_upgrade = draw.has("first_level")
-    result = run_upgrade(draw.seed) if is_upgrade else _run_activities(draw, script, stops_at_violation)
+    result = run_upgrade(draw.seed) if is_upgrade else _run_activities(draw, script, stops_at_violation, founders)
     result.counts.update(f"drawn: {name}" for name in sorted(draw.features | draw.limits))
     return replace(result, command=f"python -m simulation {draw.arguments()}")
 
 
-def _run_activities(draw: Draw, script: MixedScript, stops_at_violation: bool) -> RunResult:
+def _run_activities(draw: Draw, script: MixedScript, stops_at_violation: bool, founders: int) -> RunResult:
     ledgers, late_steps, runs = Ledgers(), LateSteps(random.Random(f"steps {draw.seed}")), list[MixedRun]()
     damaged = {kind: weight for kind, (weight, features) in DAMAGE_WEIGHTS.items() if draw.has(*features)}
 
@@ -151,7 +153,7 @@ def _run_activities(draw: Draw, script: MixedScript, stops_at_violation: bool) -
         for name, activity in ACTIVITIES.items():
             for seam, make in activity.shrunk if draw.has(name) else ():
                 stack.enter_context(patched(seam, make))
-        result = run_scenario(scenario, draw.seed, stops_at_violation=stops_at_violation)
+        result = run_scenario(scenario, draw.seed, stops_at_violation=stops_at_violation, founders=founders)
     for activity in runs[0].activities.values():
         if not result.violations:
             result = activity.after_run(result)

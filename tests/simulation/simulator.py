@@ -103,7 +103,7 @@ class LivenessViolation(Exception):
 class Simulator:
     """All state of one run. The seed determines everything that happens in it."""
 
-    def __init__(self, seed: int, checker: InvariantChecker) -> None:
+    def __init__(self, seed: int, checker: InvariantChecker, founders: int = NODES) -> None:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimulationLoop)
         loop.set_exception_handler(self._callback_failed)
@@ -121,9 +121,9 @@ class Simulator:
         self._client_network = CallNetwork(network, loop, cancels=True)
         self._gossip_network.on_unexpected_error = self._client_network.on_unexpected_error = self._unexpected_error
         self._clones_made = 0
-        self._machines_made = NODES
+        self._machines_made = founders
         environment = self._environment()
-        self.machines = [self._machine(f"n{number}", environment, NODES) for number in range(1, NODES + 1)]
+        self.machines = [self._machine(f"n{number}", environment, founders) for number in range(1, founders + 1)]
         self.changes_membership = rng.random() < MEMBERSHIP_CHANGES_CHANCE
         self._crashes_during_bootstrap = rng.random() < CRASHES_DURING_BOOTSTRAP_CHANCE
         client_clocks = [self._new_clock() for _ in range(CLIENTS)]
@@ -412,8 +412,10 @@ class Simulator:
         self._unexpected_error("callback", error)
 
 
-async def run_to_end(scenario: Scenario, seed: int, checker: InvariantChecker, stops_at_violation: bool) -> RunResult:
-    simulator = Simulator(seed, checker)
+async def run_to_end(
+    scenario: Scenario, seed: int, checker: InvariantChecker, stops_at_violation: bool, founders: int
+) -> RunResult:
+    simulator = Simulator(seed, checker, founders)
     try:
         async with asyncio.timeout(RUN_S_MAX):
             await (simulator.run_until_violation(scenario(simulator)) if stops_at_violation else scenario(simulator))
@@ -435,7 +437,9 @@ async def run_to_end(scenario: Scenario, seed: int, checker: InvariantChecker, s
     )
 
 
-def run_scenario(scenario: Scenario, seed: int, *, stops_at_violation: bool = False) -> RunResult:
+def run_scenario(
+    scenario: Scenario, seed: int, *, stops_at_violation: bool = False, founders: int = NODES
+) -> RunResult:
     """Run a scenario with all checkers, up to the first violation if `stops_at_violation`."""
     with (
         patched(seams.LOG_ENTRIES_IN_MEMORY_MAX, lambda _: ENTRIES_IN_MEMORY_MAX),
@@ -447,6 +451,6 @@ def run_scenario(scenario: Scenario, seed: int, *, stops_at_violation: bool = Fa
         checking_invariants() as checker,
         counting_paths() as paths,
     ):
-        result = simulate(run_to_end(scenario, seed, checker, stops_at_violation))
+        result = simulate(run_to_end(scenario, seed, checker, stops_at_violation, founders))
     result.counts.update(paths)
     return result

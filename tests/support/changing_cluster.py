@@ -189,7 +189,7 @@ class ChangingCluster:
 
     def _is_settled(self) -> bool:
         self.check_no_failures()
-        names = sorted(node.name for node in self.nodes)
+        names = sorted(name for node in self.nodes for name in node.node_names)
         if not all(node.is_ready() for node in self.nodes):
             return False
         try:

@@ -62,6 +62,11 @@ class NodeProcess:
         self.log = self.data_dir.parent / f"{self.name}.log"
 
     @property
+    def node_names(self) -> list[str]:
+        """The names of the nodes that the command runs."""
+        return [self.name]
+
+    @property
     def command(self) -> list[str]:
         """The arguments of `ringhold`."""
         flags = {"--data-dir": str(self.data_dir), "--grpc": self.grpc, "--http": self.http, "--name": self.name}
