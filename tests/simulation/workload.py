@@ -19,7 +19,7 @@ from ringhold.api.client._core.calls import (
     Finish,
     MutationCall,
     ResponseReceived,
-    RunAll,
+    SendAll,
     SendRequest,
     SleepEnded,
 )
@@ -379,19 +379,13 @@ class WorkloadClient:
                     raise error
                 case SendRequest():
                     event: Event = await self._send(effect)
-                case RunAll(calls):
+                case SendAll(sends):
                     self._trace.count("leaders asked for shares")
-                    event = AllEnded(await asyncio.gather(*map(self._result_or_error, calls)))
+                    event = AllEnded(await asyncio.gather(*map(self._send, sends)))
                 case _:
                     await asyncio.sleep(effect.seconds)
                     event = SleepEnded()
             effect = call.handle(event, self._call_clock())
-
-    async def _result_or_error(self, call: Call[Result]) -> "Result | RingholdError":
-        try:
-            return await self._run_call(call)
-        except RingholdError as error:
-            return error
 
     async def _send(self, send: SendRequest) -> ResponseReceived | AttemptFailed:
         try:

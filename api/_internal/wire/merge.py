@@ -6,7 +6,6 @@ comes after its last match, so the page must not go beyond the earliest last mat
 
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
-from itertools import chain, islice
 from operator import gt, itemgetter, lt
 from typing import NamedTuple, TypeAlias
 
@@ -71,11 +70,13 @@ def merge_page(answers: Sequence[NodeMatches], *, limit: int, bytes_max: int, de
     """
     assert limit > 0, "a page without room"
     for answer in answers:
-        _check(answer, descending=descending)
+        if answer.has_more or len(answer.matches) > 1:
+            _check(answer, descending=descending)
     matches: list[Match] = []
     last = None
     ends = [answer.read_until or answer.matches[-1][0] for answer in answers if answer.has_more or answer.read_until]
-    cut, is_full = (max if descending else min)(ends, default=None), False
+    cut = (max if descending else min)(ends) if ends else None
+    is_full = False
     for match in _up_to_first_cut(answers, cut, descending=descending):
         if match[0] == last:
             continue
@@ -92,7 +93,10 @@ def merge_page(answers: Sequence[NodeMatches], *, limit: int, bytes_max: int, de
 
 def _up_to_first_cut(answers: Sequence[NodeMatches], cut: bytes | None, *, descending: bool) -> Iterable[Match]:
     """Merge the matches in order; of equal pairs, that of the earlier answer comes first."""
-    matches = sorted(chain.from_iterable(answer.matches for answer in answers), key=_pair_of, reverse=descending)
+    matches: list[Match] = []
+    for answer in answers:
+        matches += answer.matches
+    matches.sort(key=_pair_of, reverse=descending)
     if cut is None:
         return matches
     return matches[: bisect_left(matches, True, key=lambda match: match[0] < cut if descending else match[0] > cut)]
@@ -102,5 +106,5 @@ def _check(answer: NodeMatches, *, descending: bool) -> None:
     if answer.has_more and not answer.matches:
         raise InvalidAnswer("an answer without matches that claims to have more")
     pairs = [pair for pair, _ in answer.matches]
-    if not all(map(gt if descending else lt, pairs, islice(pairs, 1, None))):
+    if not all(map(gt if descending else lt, pairs, pairs[1:])):
         raise InvalidAnswer("the matches of an answer are out of order")

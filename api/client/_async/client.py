@@ -42,7 +42,7 @@ from ...proto.ringhold.v1.kv_pb2 import (
 )
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
-from .._core.calls import AllEnded, Call, Fail, Finish, RunAll, SendRequest, SleepEnded
+from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.client_core import ClientCore, find_tracer
 from .._core.config import ClientConfig
 from .._core.conflicts import conflict_pauses
@@ -1164,8 +1164,8 @@ class AsyncClient:
                 return effect.result
             elif isinstance(effect, Fail):
                 raise effect.error
-            elif isinstance(effect, RunAll):
-                event = AllEnded(await connections.run_all(effect.calls, self._outcome_of))
+            elif isinstance(effect, SendAll):
+                event = AllEnded(await connections.send_all(effect.sends))
             else:
                 await asyncio.sleep(effect.seconds)
                 event = SleepEnded()

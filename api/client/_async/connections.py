@@ -119,6 +119,19 @@ class AsyncConnections:
         """Runs the calls side by side. Returns what `run` returns for each of them."""
         return [await run(calls[0])] if len(calls) == 1 else await asyncio.gather(*map(run, calls))
 
+    async def send_all(self, sends: Sequence[SendRequest]) -> list[Event]:
+        """Sends the requests side by side, and returns the event of each. Those on direct connections need no task."""
+        answers: list[asyncio.Future[Event]] = []
+        try:
+            for send in sends:
+                answers.append(asyncio.ensure_future(self.send(send)))  # noqa: PERF401 - the next may raise
+            return [await answer for answer in answers]
+        except BaseException:
+            for answer in answers:
+                if not answer.cancel() and not answer.cancelled():
+                    answer.exception()  # or asyncio would log it, although the caller gets an error
+            raise
+
     def start(self, call: Call[Result]) -> Effect[Result]:
         """Returns the first effect of `call`."""
         if self._pid != os.getpid() or sys.is_finalizing():  # another thread may hold the lock forever

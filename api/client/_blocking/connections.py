@@ -23,7 +23,18 @@ from ..._internal.host.system import WAIT_S_MAX
 from ..._internal.wire.channels import ChannelTls, open_channel
 from ...errors import Reason, error_for
 from ...proto.ringhold.v1.kv_pb2 import WatchRequest
-from .._core.calls import AttemptFailed, Call, Effect, Event, Fail, Finish, ResponseReceived, SendRequest, StartedCall
+from .._core.calls import (
+    AttemptFailed,
+    Call,
+    Effect,
+    Event,
+    Fail,
+    Finish,
+    OneAttempt,
+    ResponseReceived,
+    SendRequest,
+    StartedCall,
+)
 from .._core.config import ClientConfig
 from .._core.routing import Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
@@ -171,6 +182,17 @@ class BlockingConnections:
             outcomes[at] = rest if isinstance(effect, Finish | Fail) or at == order[-1] else in_thread(rest)
         found = {at: outcomes[at]() for at in reversed(order)}
         return [found[at] for at in range(len(calls))]
+
+    def send_all(self, sends: Sequence[SendRequest]) -> list[Event]:
+        """Sends the requests side by side, and returns the event of each."""
+        return self.run_all([cast("Call[Event]", OneAttempt(send)) for send in sends], self._end_attempt)
+
+    def _end_attempt(self, attempt: Call[Event]) -> Event:
+        effect = self.start(attempt)
+        if isinstance(effect, SendRequest):
+            return self.send(effect)
+        assert isinstance(effect, Finish), "an attempt that was sent ahead has its event"
+        return effect.result
 
     def _send_ahead(self, send: SendRequest) -> RequestAhead | None:
         """Sends a request without waiting for its response. None if that is not possible, and nothing was sent."""

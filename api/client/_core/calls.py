@@ -91,10 +91,10 @@ class Sleep:
     seconds: float
 
 
-class RunAll(Struct):
-    """Effect: run the calls side by side. AllEnded must follow."""
+class SendAll(Struct):
+    """Effect: send the requests side by side, each once. AllEnded must follow."""
 
-    calls: "Sequence[Call[Any]]"
+    sends: Sequence[SendRequest]
 
 
 class Finish(Struct, Generic[Result]):
@@ -125,12 +125,12 @@ class SleepEnded:
 
 
 class AllEnded(Struct):
-    """The result or the RingholdError of each call."""
+    """The ResponseReceived or the AttemptFailed of each request, in their order."""
 
-    outcomes: Sequence[Any]
+    events: "Sequence[Event]"
 
 
-Effect: TypeAlias = SendRequest | Sleep | RunAll | Finish[Result] | Fail
+Effect: TypeAlias = SendRequest | Sleep | SendAll | Finish[Result] | Fail
 Event: TypeAlias = ResponseReceived | AttemptFailed | SleepEnded | AllEnded
 
 
@@ -248,7 +248,7 @@ class Call(ABC, Generic[Result]):
             self._context.routing.mark_reachable(self._address)
             self._context.retry_budget.answers += 1
             return on_response(event.response, now) if on_response else self._handle_response(event.response, now)
-        assert isinstance(event, AttemptFailed), "only a call that returns RunAll gets AllEnded"
+        assert isinstance(event, AttemptFailed), "only a call that returns SendAll gets AllEnded"
         if isinstance(event.error, ClusterMismatch):
             return self._leave_other_cluster(event.error, now)
         self._record_failure(event.error, now)
@@ -439,6 +439,19 @@ class StartedCall(Generic[Result]):
 
     def start(self, _now: float) -> Effect[Result]:
         return self._effect
+
+
+class OneAttempt:
+    """Stands for a call that sends one request. Its result is the event that follows, also if that is a failure."""
+
+    def __init__(self, send: SendRequest) -> None:
+        self._send = send
+
+    def start(self, _now: float) -> Effect[Event]:
+        return self._send
+
+    def handle(self, event: Event, _now: float) -> Effect[Event]:
+        return Finish(event)
 
 
 class ReadCall(Call[Result]):

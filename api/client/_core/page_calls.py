@@ -13,18 +13,19 @@ from ..._internal.indexes.selections import has_shares
 from ..._internal.wire import page_token
 from ..._internal.wire.merge import InvalidAnswer, Match, NodeMatches, merge_page
 from ..._internal.wire.stored_rows import STORED_FORMAT
-from ...errors import TRANSIENT_ERRORS, InDoubt, RingholdError
+from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, RingholdError
 from ...proto.ringhold.v1 import kv_pb2
 from .calls import (
     AllEnded,
+    AttemptFailed,
     CallContext,
     Effect,
     Event,
-    Fail,
     Finish,
     ReadCall,
+    ResponseReceived,
     Result,
-    RunAll,
+    SendAll,
     SendRequest,
 )
 from .stored_pages import matches_in
@@ -40,20 +41,6 @@ MergedPage: TypeAlias = tuple[PageResponse, Sequence[Match]]
 """A response as a gateway would have sent it, and beside it the matches."""
 
 
-class ShareCall(ReadCall[PageResponse]):
-    """One attempt to get the share of one node."""
-
-    def __init__(self, *, context: CallContext, address: str, request: PageRequest, timeout_s: float) -> None:
-        super().__init__(context, None, timeout_s, request, lambda response: response)
-        self._address = address
-
-    def start(self, _now: float) -> Effect[PageResponse]:
-        return SendRequest(self._address, self._request, self._timeout_s, self._context.routing.metadata)
-
-    def _handle_error(self, error: RingholdError, _now: float) -> Effect[PageResponse]:
-        return Fail(error)
-
-
 class PageCall(ReadCall[Result]):
     """`accept` makes the result of a response, and of its matches if they are not in it."""
 
@@ -64,6 +51,7 @@ class PageCall(ReadCall[Result]):
         super().__init__(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
         self._query = request
         self._accept = accept
+        self._leaders: Sequence[str] = ()
 
     def start(self, now: float) -> Effect[Result]:
         context, offer = self._context, self._context.share_offer
@@ -76,21 +64,39 @@ class PageCall(ReadCall[Result]):
         request.CopyFrom(self._query)
         request.shares = len(leaders)
         timeout_s = min(context.config.attempt_timeout_s, self._timeout_s / 3)  # the rest is for a gateway
-        return RunAll([ShareCall(context=context, address=at, request=request, timeout_s=timeout_s) for at in leaders])
+        self._leaders, metadata = leaders, context.routing.metadata
+        return SendAll([SendRequest(leader, request, timeout_s, metadata) for leader in leaders])
 
     def handle(self, event: Event, now: float) -> Effect[Result]:
         if not isinstance(event, AllEnded):
             return super().handle(event, now)
-        routing, shares = self._context.routing, event.outcomes
-        if errors := [each for each in shares if isinstance(each, RingholdError)]:
-            if any(isinstance(each, (*TRANSIENT_ERRORS, InDoubt)) for each in errors):
-                self._context.share_offer.paused_until = now + PAUSE_S
-        elif not has_each_partition_once(shares, routing.partition_count):
+        routing = self._context.routing
+        shares: list[PageResponse] = []
+        for leader, ended in zip(self._leaders, event.events, strict=True):
+            if isinstance(ended, ResponseReceived):
+                routing.mark_reachable(leader)
+                shares.append(ended.response)
+            else:
+                assert isinstance(ended, AttemptFailed), "a request ends with a response or an error"
+                self._record_failed_share(leader, ended.error, now)
+        self._context.retry_budget.answers += len(shares)
+        if len(shares) < len(self._leaders):
+            return self._next_step(now)
+        if not has_each_partition_once(shares, routing.partition_count):
             routing.observe_moved_leader()
         elif (merged := merge_shares(self._query, shares)) is not None:
             routing.observe_epoch(merged[0].topology_epoch)
             return Finish(self._accept(*merged))
         return self._next_step(now)
+
+    def _record_failed_share(self, leader: str, error: RingholdError, now: float) -> None:
+        if isinstance(error, ClusterMismatch):
+            self._context.routing.mark_foreign(leader, error.with_endpoint(leader), now)
+            return
+        self._address = leader
+        self._record_failure(error, now)
+        if isinstance(error, (*TRANSIENT_ERRORS, InDoubt)):
+            self._context.share_offer.paused_until = now + PAUSE_S
 
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
         self._context.share_offer.is_made = response.offers_shares and self._context.config.ask_leaders
@@ -98,29 +104,45 @@ class PageCall(ReadCall[Result]):
 
 
 def has_each_partition_once(shares: Sequence[PageResponse], partitions: int) -> bool:
-    return sorted([partition for each in shares for partition in each.share.partitions]) == list(range(partitions))
+    named: list[int] = []
+    for each in shares:
+        named += each.share.partitions[:]  # a slice is twice as fast as the iterator of protobuf
+    named.sort()
+    return named == list(range(partitions))
 
 
-def merge_shares(query: PageRequest, shares: Sequence[PageResponse]) -> MergedPage | None:
+def merge_shares(query: PageRequest, shares: Sequence[Any]) -> MergedPage | None:
     """None if the nodes have understood the query differently, or if a share is invalid."""
-    checksum = shares[0].share.query_checksum  # it covers the ids of declared indexes
-    if any(each.share.query_checksum != checksum or each.stored.format != STORED_FORMAT for each in shares):
-        return None
-    response = type(shares[0])(topology_epoch=max([each.topology_epoch for each in shares]))
-    if isinstance(response, kv_pb2.GetByIndexResponse):
-        response.examined = sum([getattr(each, "examined", 0) for each in shares])
-        response.is_compound = getattr(shares[0], "is_compound", False)
+    first = shares[0]
+    checksum = first.share.query_checksum  # it covers the ids of declared indexes
+    is_of_index = isinstance(first, kv_pb2.GetByIndexResponse)
+    answers: list[NodeMatches] = []
+    page_sizes: list[int] = []
+    epoch = examined = 0
+    for each in shares:
+        share, stored = each.share, each.stored  # each access to a message makes an object
+        if share.query_checksum != checksum or stored.format != STORED_FORMAT:
+            return None
+        answers.append(NodeMatches(matches_in(stored), share.has_more, 0, share.read_until))
+        page_sizes.append(share.page_bytes_max)
+        epoch = max(epoch, each.topology_epoch)
+        if is_of_index:
+            examined += each.examined
+    response = type(first)()
+    response.topology_epoch = epoch
+    if is_of_index:
+        response.examined = examined
+        response.is_compound = first.is_compound
     if query.count_only:
         response.count, position = sum_counts([each.share for each in shares])
         response.next_page_token = page_token.encode(position, checksum) if position else b""
         return response, ()
-    answers = [NodeMatches(matches_in(each.stored), each.share.has_more, 0, each.share.read_until) for each in shares]
-    bytes_max = min([each.share.page_bytes_max for each in shares])
     try:
-        page = merge_page(answers, limit=query.limit, bytes_max=bytes_max, descending=query.descending)
+        page = merge_page(answers, limit=query.limit, bytes_max=min(page_sizes), descending=query.descending)
     except InvalidAnswer:
         return None
-    response.next_page_token = page_token.after_page(page, checksum)
+    if page.more:
+        response.next_page_token = page_token.after_page(page, checksum)
     return response, page.matches
 
 

@@ -10,7 +10,9 @@ results would not do: records may have come or gone since. See docs/guide/querie
 
 from collections.abc import Sequence
 from copy import copy
+from functools import cache
 from itertools import dropwhile
+from types import ModuleType
 from typing import Any, TypeAlias
 
 from xxhash import xxh32_digest
@@ -106,12 +108,11 @@ class Pages:
 
     def accept(self, page: wire.PageResponse, merged: Sequence[tuple[bytes, bytes]] | None = None) -> list[Any]:
         """Records a page and returns its items. `merged` has its matches if the client has merged them itself."""
-        from .stored_pages import matches_in, stored_items  # a program that makes no query starts faster without it
-
+        stored_pages = _stored_pages()
         if merged is None and page.HasField("stored"):
-            merged = matches_in(page.stored)
+            merged = stored_pages.matches_in(page.stored)
         items = self._wanted(
-            wire.items_of(self._query, page) if merged is None else stored_items(self._query, page, merged)
+            wire.items_of(self._query, page) if merged is None else stored_pages.stored_items(self._query, page, merged)
         )
         self._last_page_token = self._query.page_token
         if self._left is not None and len(items) > self._left:
@@ -123,11 +124,13 @@ class Pages:
         self._fetched += len(items)
         self.examined += getattr(page, "examined", 0)
         self.is_compound = getattr(page, "is_compound", False)
-        self.stale = self.stale or page.stale
-        behind_ms = wire.behind_ms_of(page)
-        is_known = self.behind_ms is not None and behind_ms is not None
-        self.behind_ms = max(self.behind_ms or 0, behind_ms or 0) if is_known else None
-        self.missing_partitions = tuple(sorted({*self.missing_partitions, *page.missing_partitions}))
+        if page.stale:
+            self.stale = True
+            behind_ms = wire.behind_ms_of(page)
+            is_known = self.behind_ms is not None and behind_ms is not None
+            self.behind_ms = max(self.behind_ms or 0, behind_ms or 0) if is_known else None
+        if missing := page.missing_partitions:
+            self.missing_partitions = tuple(sorted({*self.missing_partitions, *missing}))
         return items
 
     def token_at(self, item: Any) -> str:
@@ -152,6 +155,14 @@ class Pages:
             if field.name not in SELECTING_FIELDS:
                 selection.ClearField(field.name)
         return xxh32_digest(sized(self._key_prefix) + selection.SerializeToString(deterministic=True))
+
+
+@cache
+def _stored_pages() -> ModuleType:
+    """A program that makes no query starts faster without this module, and an import for each page is slow."""
+    from . import stored_pages
+
+    return stored_pages
 
 
 def position_of(item: Match[Any] | Record | bytes) -> Position:

@@ -140,8 +140,12 @@ class Routing:
         if self._is_outdated or self.endpoints_to_check or now - self._updated_at > self._config.topology_age_s_max:
             return ()
         leaders = list(dict.fromkeys([state.leader or "" for state in self._partitions]))
-        has_trouble = any(not each or each in self._backoffs or self._is_avoided(each, now) for each in leaders)
-        return () if has_trouble or self.mixed_endpoints_error else leaders
+        if "" in leaders or self.mixed_endpoints_error:
+            return ()
+        has_trouble = self._backoffs or self._unresponsive or self._without_quorum_until
+        if has_trouble and any(each in self._backoffs or self._is_avoided(each, now) for each in leaders):
+            return ()
+        return leaders
 
     def choose_endpoint(self, partition: int | None, tried: Collection[str], now: float) -> str:
         """Returns the leader of the partition if it is known, healthy and untried.

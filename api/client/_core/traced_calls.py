@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any, Generic, TypeVar, cast
+from typing import Generic, TypeVar, cast
 
 from opentelemetry import trace
 
@@ -10,7 +10,7 @@ from ..._internal.host.system import asks_for_traces
 from ..._internal.tracing import end_span, headers_of, provider_from_environment
 from ...errors import RingholdError
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest
-from .calls import Call, Effect, Event, RunAll, SendRequest, StartedCall
+from .calls import Call, Effect, Event, SendAll, SendRequest, StartedCall
 from .watch_stream import WatchStreamCall
 
 Result = TypeVar("Result")
@@ -30,11 +30,12 @@ class TracedCall(Generic[Result]):
         return self._traced(self._call.handle(event, now))
 
     def _traced(self, effect: Effect[Result]) -> Effect[Result]:
+        if isinstance(effect, SendAll):
+            return SendAll([self._traced_request(send) for send in effect.sends])
+        return self._traced_request(effect) if isinstance(effect, SendRequest) else effect
+
+    def _traced_request(self, effect: SendRequest) -> SendRequest:
         span = self._span
-        if isinstance(effect, RunAll):
-            return RunAll([cast("Call[Any]", TracedCall(call, span)) for call in effect.calls])
-        if not isinstance(effect, SendRequest):
-            return effect
         if span.is_recording():
             method = type(effect.request).__name__.removesuffix("Request")
             span.add_event("attempt", {"db.operation.name": method, "network.peer.address": effect.address})

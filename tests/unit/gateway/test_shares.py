@@ -53,17 +53,20 @@ class CoreClient:
         handler = gateway.scan if isinstance(request, kv_pb2.ScanRequest) else query
         return self.alter(address, request, await handler(request, self.cluster.deadline, self.user))
 
+    async def _send(self, send):
+        try:
+            return calls.ResponseReceived(await self._answer(send.address, send.request))
+        except RingholdError as error:
+            return calls.AttemptFailed(error)
+
     async def run(self, call):
         now = self.cluster.clock.now
         effect = call.start(now())
         while not isinstance(effect, calls.Finish | calls.Fail):
-            if isinstance(effect, calls.RunAll):
-                event = calls.AllEnded(await asyncio.gather(*map(self.run, effect.calls)))
+            if isinstance(effect, calls.SendAll):
+                event = calls.AllEnded(await asyncio.gather(*map(self._send, effect.sends)))
             else:
-                try:
-                    event = calls.ResponseReceived(await self._answer(effect.address, effect.request))
-                except RingholdError as error:
-                    event = calls.AttemptFailed(error)
+                event = await self._send(effect)
             effect = call.handle(event, now())
         return effect.result if isinstance(effect, calls.Finish) else effect.error
 
