@@ -118,6 +118,10 @@ class Groups:
         """
         while self.writes_index_rows(groups):
             await self.next_applied()
+        return self.with_postponed_rows(groups)
+
+    def with_postponed_rows(self, groups: Sequence[int]) -> Sequence[int]:
+        """Those of the groups whose indexes lack rows now."""
         machines = self._state_machines
         return [group for group in groups if group in machines and machines[group].state.postponed_records]
 

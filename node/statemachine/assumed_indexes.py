@@ -1,17 +1,23 @@
 """Checks that a group has the indexes of a query as the gateway has assumed them, and that they are complete (P5)."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
+from typing import TypeAlias
+
+from xxhash import xxh3_128_digest
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import EngineView
-from ..storage.keyspace import catalog_key, escape
+from ..storage.keyspace import END, catalog_key, escape
 from .catalog import DROPPED, DROPPING, NAME_TAKEN, READY, decode_catalog
 from .queries import GroupCount, QuerySpec, RowsDamaged
 from .stored_names import stored_name
 
 CATALOGS_CACHED_MAX = 512
+
+Assumptions: TypeAlias = tuple[object, ...]
+"""All that `check_assumed` reads of a query: the names of its indexes, and the ids of the declared ones."""
 
 
 class CatalogDiffers(Exception):
@@ -51,6 +57,18 @@ def check_assumed(view: EngineView, group: int, spec: QuerySpec) -> None:
         # Once the replaced index is gone, a gateway that takes the name for an explicit one would find nothing.
         if index.entry.token_id and index.entry.name not in spec.declared and _uses(spec, index.entry.name):
             raise CatalogDiffers(catalog)
+
+
+def assumptions_of(spec: QuerySpec) -> Assumptions:
+    if not spec.where:
+        return spec.index, *spec.declared.items()
+    return spec.index, *spec.declared.items(), *[edges[0].partition(END)[:2] for edges in spec.where]
+
+
+def catalog_digests(view: EngineView, groups: Sequence[int]) -> list[bytes | None]:
+    """What tells the stored catalogs of the groups from all others, also from damaged ones."""
+    stored = view.get_many([catalog_key(group) for group in groups])
+    return [None if each is None else xxh3_128_digest(each) for each in stored]
 
 
 def with_public_names(view: EngineView, count: GroupCount) -> GroupCount:

@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections import Counter
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import zip_longest
+from itertools import compress, zip_longest
 from operator import itemgetter
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
@@ -27,7 +27,7 @@ from ..storage.keyspace import (
     PREFIX_BYTES,
     Bounds,
     Kind,
-    index_prefix,
+    escape,
     index_ranges,
     kind_range,
     row_key,
@@ -159,7 +159,7 @@ class QuerySpec(Struct, frozen=True):
 
     def pair_offset(self) -> int:
         """The position of the pair in a stored key."""
-        return len(index_prefix(0, self.index)) if self.index else PREFIX_BYTES
+        return PREFIX_BYTES + len(escape(self.index.encode())) if self.index else PREFIX_BYTES
 
 
 class IndexCount(NamedTuple):
@@ -398,7 +398,7 @@ def _first_pairs(
         last_keys: dict[int, bytes] = {}  # of the groups that may have more
         for some in _slices_of(list(left)):
             scans = view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
-            for group, scanned in zip(some, scans, strict=True):
+            for group, scanned in compress(zip(some, scans, strict=True), scans):  # with few matches, most are empty
                 examined += len(scanned)
                 visible = [key for key in scanned if has_key_prefix(key[skip:], prefixes)] if prefixes else scanned
                 if spec.hash_tag:
@@ -527,8 +527,10 @@ def _is_first(key: bytes, row: bytes, selected: Edges) -> bool:
     return key.startswith(min(entries, default=b""), PREFIX_BYTES)
 
 
-def _slices_of(groups: Sequence[int]) -> Iterator[Sequence[int]]:
-    return (groups[start : start + SCANS_PER_SLICE] for start in range(0, len(groups), SCANS_PER_SLICE))
+def _slices_of(groups: Sequence[int]) -> Sequence[Sequence[int]]:
+    if len(groups) <= SCANS_PER_SLICE:
+        return (groups,)
+    return [groups[start : start + SCANS_PER_SLICE] for start in range(0, len(groups), SCANS_PER_SLICE)]
 
 
 def _after(bounds: KeyRange, key: bytes, spec: QuerySpec) -> KeyRange:

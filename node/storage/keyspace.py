@@ -37,6 +37,7 @@ A *pair* is the part of an index key after its prefix: the escaped value and the
 
 from collections.abc import Iterable
 from enum import IntEnum
+from functools import lru_cache
 from typing import NamedTuple
 
 from ...api._internal.keys import prefix_end
@@ -74,6 +75,9 @@ GROUP_KINDS = tuple(kind for kind in Kind if kind is not Kind.NODE)
 PREFIX_BYTES = 5
 END = b"\x00\x01"
 AFTER_END = b"\x00\x02"
+
+GROUP_SETS_CACHED_MAX = 64
+"""Most queries of a node are for the same groups: those that it leads."""
 
 _NODE = bytes([Kind.NODE])
 _STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA, _HISTORY, _CATALOG, _PRESERVED = (
@@ -291,9 +295,15 @@ def entry_range(name: str, bounds: Bounds) -> Bounds:
 
 def index_ranges(groups: Iterable[int], name: str, bounds: Bounds) -> list[tuple[bytes, bytes]]:
     """`index_range` for each group."""
-    start, end = entry_range(name, bounds)
-    prefixes = [prefix(Kind.INDEX, group) for group in groups]
-    return [(begin + start, begin + end) for begin in prefixes]
+    escaped = escape(name.encode())
+    start = escaped + bounds.start
+    end = escaped + bounds.end if bounds.end else escaped[: -len(END)] + AFTER_END
+    return [(begin + start, begin + end) for begin in _index_prefixes(tuple(groups))]
+
+
+@lru_cache(maxsize=GROUP_SETS_CACHED_MAX)
+def _index_prefixes(groups: tuple[int, ...]) -> list[bytes]:
+    return [prefix(Kind.INDEX, group) for group in groups]
 
 
 def row_ranges(groups: Iterable[int], bounds: Bounds) -> list[tuple[bytes, bytes]]:

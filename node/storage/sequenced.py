@@ -72,7 +72,8 @@ class SequencedView:
         return scan_without_position(self._view, start, end, limit, reverse, bytes_max)
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
-        if any(start <= POSITION_KEY < end for start, end in ranges):
+        is_near = ranges and min(ranges)[0] <= POSITION_KEY  # the ranges of groups all come after it
+        if is_near and any(start <= POSITION_KEY < end for start, end in ranges):
             return [[key for key, _ in self.scan(*each, limit=limit, reverse=reverse)] for each in ranges]
         return self._view.scan_keys(ranges, limit=limit, reverse=reverse)
 

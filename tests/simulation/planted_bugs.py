@@ -175,8 +175,8 @@ def query_refusals_ignored() -> Iterator[None]:
     """A node that does not lead all requested groups returns a result that omits the others silently."""
 
     def make(original: Any) -> Any:
-        async def query(self: LocalQueries, groups: Sequence[int], spec: Any) -> NodeAnswer:
-            answer: NodeAnswer = await original(self, groups, spec)
+        async def query(self: LocalQueries, groups: Sequence[int], spec: Any, *timeout: float) -> NodeAnswer:
+            answer: NodeAnswer = await original(self, groups, spec, *timeout)
             return answer._replace(refused=[])
 
         return query

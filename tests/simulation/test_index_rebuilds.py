@@ -132,10 +132,10 @@ async def test_a_stale_query_asks_the_leaders_if_replicas_have_no_index_in_commo
         await rebuilt(node, fields=["b"])
         query_stale = local_query.LocalQueries.query_stale
 
-        async def with_a_lagging_replica(queries, groups, spec):
+        async def with_a_lagging_replica(queries, groups, spec, *timeout):
             if spec.index != "i":
                 raise CatalogDiffers(lagging)
-            return await query_stale(queries, groups, spec)
+            return await query_stale(queries, groups, spec, *timeout)
 
         monkeypatch.setattr(local_query.LocalQueries, "query_stale", with_a_lagging_replica)
         assert await values_in(node, consistency=kv_pb2.CONSISTENCY_STALE) == b"y" * RECORDS

@@ -11,7 +11,6 @@ starts within the bounds of the query.
 
 from collections.abc import Sequence
 from itertools import chain
-from struct import pack
 
 from xxhash import xxh3_64_digest
 
@@ -33,7 +32,7 @@ def query_checksum(index: str, match_kind: str, *bounds: Sequence[bytes], descen
     those of the query and of its further conditions.
     """
     parts = (index.encode(), match_kind.encode(), *chain(*bounds), b"\x01" if descending else b"\x00")
-    return xxh3_64_digest(b"".join(pack(">I", len(part)) + part for part in parts))
+    return xxh3_64_digest(b"".join([len(part).to_bytes(4) + part for part in parts]))
 
 
 def share_checksum(checksum: bytes, rebuilds: int) -> bytes:

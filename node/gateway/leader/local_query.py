@@ -1,10 +1,15 @@
-"""Answers index queries and scans from the groups of this node, in one engine view that is read in slices (P4, P8)."""
+"""Answers index queries and scans from the groups of this node, in one engine view that is read in slices (P4, P8).
+
+Concurrent queries share the view (passes.py). A query gets a timer only while it really waits, which few ever do.
+"""
 
 import asyncio
-from collections.abc import Callable, Generator, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
 from functools import partial
-from typing import NamedTuple, TypeAlias
+from math import inf
+from typing import NamedTuple, TypeAlias, TypeVar
 
 from ....api._internal.wire.merge import NodeMatches
 from ....api.errors import Overloaded, Reason
@@ -14,7 +19,13 @@ from ...replication.pending import NotLeader
 from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_slice
-from ...statemachine.assumed_indexes import check_assumed, with_public_names
+from ...statemachine.assumed_indexes import (
+    Assumptions,
+    assumptions_of,
+    catalog_digests,
+    check_assumed,
+    with_public_names,
+)
 from ...statemachine.queries import (
     GroupCount,
     NodeCounts,
@@ -25,9 +36,12 @@ from ...statemachine.queries import (
     query_in_slices,
 )
 from ...storage.engine import EngineView, ViewClosed
+from .passes import Passes
+
+Result = TypeVar("Result")
 
 QUERIES_AT_ONCE_MAX = 32
-"""Each query keeps an engine view open, and the engine closes the oldest one if there are too many. Others wait."""
+"""A query may keep an engine view open, and the engine closes the oldest one if there are too many. Others wait."""
 
 MATCHES_PER_SLICE = 128
 """A count, or a query for no more matches than this, begins without waiting for its turn."""
@@ -38,8 +52,11 @@ CONFIRM_S_MAX = 0.5
 VIEWS_PER_QUERY_MAX = 3
 """If the engine closes this many views of a query, the query fails with Overloaded."""
 
+AGREEMENTS_MAX = 8_192
+"""Remembered pairs of a stored catalog and a kind of query that it has passed. With more, all are forgotten."""
 
 NO_MATCHES = NodeMatches((), has_more=False)
+NO_COUNTS: Sequence[GroupCount] = ()
 
 
 class LeaseMissing(Exception):
@@ -74,6 +91,21 @@ class SelectedGroups(NamedTuple):
 
 
 SelectGroups: TypeAlias = Callable[[Sequence[int]], SelectedGroups]
+WantedGroups: TypeAlias = tuple[SelectGroups, tuple[int, ...]]
+
+
+@dataclass(slots=True)
+class ViewedGroups:
+    """Selected groups as they were when a view was opened. `records` tell later whether a replica was replaced.
+
+    `agreed` has the assumptions that were checked in this view, against all catalogs of the groups.
+    """
+
+    selected: SelectedGroups
+    records: Mapping[int, object]
+    times: ReadTimes
+    has_catalogs: bool
+    agreed: set[Assumptions] = field(default_factory=set)
 
 
 class LocalQueries:
@@ -86,6 +118,9 @@ class LocalQueries:
         self._query_slots = asyncio.Semaphore(QUERIES_AT_ONCE_MAX)
         self._backlog = 0
         self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
+        self._agreements: set[tuple[object, Assumptions]] = set()
+        self._led: tuple[int, ...] = ()
+        self.passes = Passes(open_view=self._open_view, check=self._check_for_pass)
         self.refused = 0
 
     @property
@@ -93,21 +128,25 @@ class LocalQueries:
         """The groups that have a replica on this node."""
         return frozenset(self._groups.group_ids)
 
-    def led(self, partitions: int) -> list[int]:
+    def led(self, partitions: int) -> Sequence[int]:
         """The groups of partitions that this node believes to lead. `query` finds out whether it does."""
-        return list(filter(self._groups.is_leader, range(group_of_partition(0), group_of_partition(partitions))))
+        if not self.passes.is_wanted((self._select_with_lease, self._led)):  # else the belief is of this iteration
+            groups = range(group_of_partition(0), group_of_partition(partitions))
+            self._led = tuple(filter(self._groups.is_leader, groups))
+        return self._led
 
-    async def query(self, groups: Sequence[int], spec: QuerySpec) -> NodeAnswer:
+    async def query(self, groups: Sequence[int], spec: QuerySpec, timeout_s: float = inf) -> NodeAnswer:
         """Return the first matches of those `groups` that this node leads, all as of one moment within the call.
 
         The lease is checked and the view is opened without an await in between, so the view includes every acknowledged
-        write. Groups with damaged rows are refused. Raises Overloaded.
+        write. Groups with damaged rows are refused. Raises Overloaded, TimeoutError, CatalogDiffers.
         """
+        until = asyncio.get_running_loop().time() + timeout_s
         try:
-            return await self._query_in_slot(groups, spec, self._select_with_lease)
+            return await self._query_in_slot(groups, spec, self._select_with_lease, until)
         except LeaseMissing as error:
-            confirmed = await self._confirm_leaders(error.groups)
-        return await self._query_in_slot(groups, spec, partial(self._select_led, confirmed))
+            confirmed = await wait_until(until, self._confirm_leaders(error.groups))
+        return await self._query_in_slot(groups, spec, partial(self._select_led, confirmed), until)
 
     async def readable(self, groups: Sequence[int]) -> Sequence[int]:
         """Return those `groups` whose rows include every acknowledged write. Read them before the next await."""
@@ -116,14 +155,17 @@ class LocalQueries:
         except LeaseMissing as error:
             return self._select_led(await self._confirm_leaders(error.groups), groups).groups
 
-    async def query_stale(self, groups: Sequence[int], spec: QuerySpec) -> NodeAnswer:
+    async def query_stale(self, groups: Sequence[int], spec: QuerySpec, timeout_s: float = inf) -> NodeAnswer:
         """Return the first matches of those `groups` that have a healthy replica here, all as of one moment.
 
-        Raises Overloaded.
+        Raises as `query`.
         """
-        return await self._query_in_slot(groups, spec, self._select_hosted)
+        until = asyncio.get_running_loop().time() + timeout_s
+        return await self._query_in_slot(groups, spec, self._select_hosted, until)
 
-    async def _query_in_slot(self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups) -> NodeAnswer:
+    async def _query_in_slot(
+        self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float
+    ) -> NodeAnswer:
         """Raises Overloaded at once if the query would wait for too long, whichever gateways have sent the others."""
         now, limit = asyncio.get_running_loop().time, self._backlog_limit
         arrived_at, backlog = now(), self._backlog + 1
@@ -131,35 +173,79 @@ class LocalQueries:
             self.refused += 1
             raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node", {"retry_after_ms": "100"})
         self._backlog += 1
-        damaged: dict[int, None] = {}
-        views_closed = 0
-        reads_index = spec.index or spec.all_indexes
         needs_turn = spec.limit > MATCHES_PER_SLICE and not spec.count_only
+        may_share = not needs_turn
+        slots = self._query_slots
         try:
-            if reads_index and self._groups.writes_index_rows(groups):
+            if (spec.index or spec.all_indexes) and self._groups.writes_index_rows(groups):
                 # Waiting in a slot would hold up scans, and the queries of other partitions.
-                await self._groups.wait_for_index_rows(groups)
-                needs_turn = False  # by then the next command may have postponed rows again
-            async with self._query_slots:
+                await wait_until(until, self._groups.wait_for_index_rows(groups))
+                needs_turn = may_share = False  # after another await, the next command may have postponed rows again
+            await (wait_until(until, slots.acquire()) if slots.locked() else slots.acquire())
+            try:
                 if needs_turn:
-                    await next_slice()
-                while views_closed < VIEWS_PER_QUERY_MAX:
-                    usable = [group for group in groups if group not in damaged]
-                    unfinished = await self._groups.wait_for_index_rows(usable) if reads_index else ()
+                    await wait_until(until, next_slice())
+                failure = None
+                if may_share:
+                    wanted = select, tuple(groups)
+                    joined = await self.passes.join(wanted)
                     try:
-                        answer = await self._query(select(without(unfinished, usable) if unfinished else usable), spec)
-                    except ViewClosed:
-                        views_closed += 1
-                    except RowsDamaged as error:  # the other groups are read again without it
-                        damaged[error.group] = None
-                    else:
-                        lost = [*filter(self._replica_set.is_replica_lost, answer.refused), *damaged]
-                        return answer._replace(refused=[*answer.refused, *unfinished, *damaged], lost=lost)
-                    await asyncio.sleep(0)
-            raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
+                        if joined.view is not None and (viewed := joined.checked[wanted]) is not None:
+                            return await self._query(joined.view, viewed, spec, until)
+                    except (ViewClosed, RowsDamaged) as error:
+                        failure = error
+                    finally:
+                        joined.leave()
+                return await self._query_alone(groups, spec, select, until, failure)
+            finally:
+                slots.release()
         finally:
             self._backlog -= 1
             limit.record(backlog, (ended_at := now()) - arrived_at, ended_at)
+
+    async def _query_alone(
+        self, groups: Sequence[int], spec: QuerySpec, select: SelectGroups, until: float, failure: Exception | None
+    ) -> NodeAnswer:
+        """Read in views of its own, until one lasts. `failure` has ended the attempt in a pass, if there was one."""
+        damaged = [failure.group] if isinstance(failure, RowsDamaged) else []
+        views_closed = int(isinstance(failure, ViewClosed))
+        while views_closed < VIEWS_PER_QUERY_MAX:
+            usable = without(damaged, groups)
+            unfinished: Sequence[int] = ()
+            if (spec.index or spec.all_indexes) and self._groups.with_postponed_rows(usable):
+                unfinished = await wait_until(until, self._groups.wait_for_index_rows(usable))
+            viewed = self._viewed(select(without(unfinished, usable)))
+            try:
+                with closing(self._open_view()) as view:
+                    answer = await self._query(view, viewed, spec, until)
+            except ViewClosed:
+                views_closed += 1
+            except RowsDamaged as error:  # the other groups are read again without it
+                damaged.append(error.group)
+            else:
+                return answer._replace(refused=[*answer.refused, *unfinished, *damaged], lost=[*answer.lost, *damaged])
+            await asyncio.sleep(0)
+        raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
+
+    def _open_view(self) -> EngineView:
+        return self._groups.view()
+
+    def _check_for_pass(self, wanted: WantedGroups) -> ViewedGroups | None:
+        """None if the query has to wait for something, which the others of the pass shall not."""
+        select, groups = wanted
+        if self._groups.with_postponed_rows(groups):
+            return None
+        try:
+            return self._viewed(select(groups))
+        except LeaseMissing:
+            return None
+
+    def _viewed(self, selected: SelectedGroups) -> ViewedGroups:
+        """There must be no await between the selection, this call, and the opening of the view."""
+        groups, machine_of, records = selected.groups, self._groups.state_machine, self._replica_set.records
+        has_catalogs = any(machine_of(group).state.catalog_stamp for group in groups)
+        times = self._groups.read_times(groups)
+        return ViewedGroups(selected, {group: records[group] for group in groups}, times, has_catalogs)
 
     async def _confirm_leaders(self, unconfirmed: Sequence[int]) -> frozenset[int]:
         """Return the groups for which a majority has confirmed this leader. Views opened afterwards are up to date."""
@@ -184,6 +270,8 @@ class LocalQueries:
 
     def _select_led(self, confirmed: frozenset[int], groups: Sequence[int]) -> SelectedGroups:
         led = self._groups.groups_with_read_lease(groups)
+        if len(led) == len(groups):
+            return SelectedGroups(led, ())
         others = without(led, groups)
         led += [group for group in others if group in confirmed and self._groups.is_leader(group)]
         return SelectedGroups(led, without(led, groups))
@@ -198,38 +286,50 @@ class LocalQueries:
                 refused.append(group)
         return SelectedGroups(list(behind_ms), refused, max_behind_ms(behind_ms.values()))
 
-    async def _query(self, selected: SelectedGroups, spec: QuerySpec) -> NodeAnswer:
-        """Read the selected groups. There must be no await between the selection and this call."""
-        groups, refused, behind_ms = selected
-        if not groups:
-            return NodeAnswer(NO_MATCHES, refused)
-        view = self._groups.view()
-        records = {group: self._replica_set.records[group] for group in groups}
+    async def _query(self, view: EngineView, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
+        groups, refused, behind_ms = viewed.selected
+        found, counts = NO_MATCHES, NO_COUNTS
         try:
-            times = self._groups.read_times(groups)
+            if groups and (spec.declared or (spec.index and viewed.has_catalogs)):
+                self._check_catalogs(view, viewed, spec)
             count = count_all_indexes if spec.all_indexes else count_in_slices
-            steps = (count if spec.count_only else query_in_slices)(view, groups, spec, times)
-            unchecked = groups if spec.index or spec.declared else ()
-            while True:
-                try:
-                    for group in unchecked:
-                        if spec.declared or self._groups.state_machine(group).state.catalog_stamp:
-                            check_assumed(view, group, spec)
-                    unchecked = ()
-                    next(steps)
-                except StopIteration as end:
-                    if spec.count_only:
-                        counts, examined = end.value
-                        return NodeAnswer(NO_MATCHES._replace(examined=examined), refused, behind_ms, counts=counts)
-                    return NodeAnswer(end.value, refused, behind_ms)
-                except RowsDamaged as error:
-                    is_same_replica = self._replica_set.records[error.group] is records[error.group]
-                    if is_same_replica:  # else the view shows one that was replaced meanwhile
-                        self._replica_set.rebuild_from_peers(error.group, error.reason)
-                    raise
-                await next_slice()
-        finally:
-            view.close()
+            steps = (count if spec.count_only else query_in_slices)(view, groups, spec, viewed.times)
+            while groups:
+                next(steps)
+                await wait_until(until, next_slice())
+        except StopIteration as end:
+            if spec.count_only:
+                counts, examined = end.value
+                found = NO_MATCHES._replace(examined=examined)
+            else:
+                found = end.value
+        except RowsDamaged as error:
+            is_same_replica = self._replica_set.records[error.group] is viewed.records[error.group]
+            if is_same_replica:  # else the view shows one that was replaced meanwhile
+                self._replica_set.rebuild_from_peers(error.group, error.reason)
+            raise
+        lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
+        return NodeAnswer(found, refused, behind_ms, lost, counts)
+
+    def _check_catalogs(self, view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> None:
+        """Raises as `check_assumed`. Its result depends only on the stored catalog, so nothing remembered gets old."""
+        assumed = assumptions_of(spec)
+        if assumed in viewed.agreed:
+            return
+        groups, agreements = viewed.selected.groups, self._agreements
+        for group, digest in zip(groups, catalog_digests(view, groups), strict=True):
+            if (digest, assumed) not in agreements:
+                check_assumed(view, group, spec)
+                if len(agreements) >= AGREEMENTS_MAX:
+                    agreements.clear()
+                agreements.add((digest, assumed))
+        viewed.agreed.add(assumed)
+
+
+async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:
+    """Raises TimeoutError at `until`, which is a time of the event loop."""
+    async with asyncio.timeout_at(None if until == inf else until):
+        return await waiting
 
 
 def count_all_indexes(

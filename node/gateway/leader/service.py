@@ -182,8 +182,8 @@ class LeaderService:
         spec = query_spec(request)
         query = self._queries.query_stale if request.stale else self._queries.query
         try:
-            async with asyncio.timeout(sent.timeout_ms / 1000 or self._limits.deadline_max_s):
-                answer, refused, behind_ms, lost, counts = await query(request.groups, spec)
+            timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
+            answer, refused, behind_ms, lost, counts = await query(request.groups[:], spec, timeout_s)
         except TimeoutError as error:
             raise RequestLost("the query did not end in time") from error
         except CatalogDiffers as differs:

@@ -38,6 +38,10 @@ PLANS_MAX = 3
 EDGE_BYTES_MAX = MIB
 """For the bounds of all ranges of a query, which each node gets, and each operation of a deletion has."""
 
+SHAPES_MAX = 512
+SHAPE_BYTES_MAX = 512
+"""A program has few shapes of queries. With more, the oldest is forgotten. Larger ones are planned each time."""
+
 NOTHING = Bounds(b"\x00", b"\x00")
 NO_RIGHTS = Permissions("", {Right.READ: ()})
 
@@ -74,8 +78,16 @@ class Plan(NamedTuple):
         """What the page tokens of the query are bound to."""
         spec = self.spec
         ids = [(name.encode(), b"%d" % each.token_id) for name, each in self.declared.items()]
-        where = [with_rebuilt_id(edges, 0) for edges in spec.where] if ids else spec.where
+        where = [with_rebuilt_id(edges, 0) for edges in spec.where] if ids and spec.where else spec.where
         return [spec.bounds, *where, *spec.ranges, *ids, *([(spec.hash_tag,)] if spec.hash_tag else [])]
+
+
+class Shape(NamedTuple):
+    """The part of a plan that depends on no value of the query: its indexes, and a `spec` without bounds."""
+
+    names: Sequence[str]
+    declared: Mapping[str, KnownIndex]
+    spec: QuerySpec
 
 
 class Planner:
@@ -84,6 +96,8 @@ class Planner:
     def __init__(self, coverage: Coverage) -> None:
         self._coverage = coverage
         self._known: dict[str, KnownIndex] = {}
+        self._shapes: dict[tuple[bytes, int], Shape] = {}
+        """By `shape_key`. They follow from `_known`, and are forgotten with it."""
 
     async def run(
         self,
@@ -94,16 +108,15 @@ class Planner:
         user: Permissions | None = None,
     ) -> Answer:
         """Return the answer to a plan that all partitions agree with. Raises INDEX_NOT_READY, and as `answer`."""
-        self._check(request, topology)
-        names = [request.index, *(each.index for each in request.where)]
+        shape = self._checked_shape(request, topology)
         plans_left = PLANS_MAX
         newest_version = 0
         while plans_left:
             plans_left -= 1
-            declared = {name: self._known[name] for name in names if name in self._known}
+            names, declared, _ = shape
             try:
                 try:
-                    return await answer(self._plan(request, topology, declared))
+                    return await answer(self._plan(request, topology, shape))
                 except InvalidRequest as error:
                     is_by_definition = error.reason in (Reason.QUERY_INVALID, Reason.BAD_PAGE_TOKEN)
                     if is_by_definition and topology.feature_level >= SELECTION_LEVEL:
@@ -115,6 +128,8 @@ class Planner:
                 version = differs.catalog.catalog.version
                 indexes = serving_in(differs.catalog)
             self._known = {name: known_index(each.entry) for name, each in indexes.items()}
+            self._shapes.clear()
+            shape = self._shape_of(request)
             learned = [self._known[name] for name in names if name in indexes]
             is_rebuilt = any(each.definition.stored_suffix for each in (*declared.values(), *learned))
             for name in names:
@@ -169,37 +184,76 @@ class Planner:
         if b"}" in request.hash_tag or len(request.hash_tag) > limits.key_bytes_max:
             raise invalid("a hash tag is the part of a key between its braces, without them")
 
-    def _plan(self, request: kv_pb2.GetByIndexRequest, topology: Topology, declared: Mapping[str, KnownIndex]) -> Plan:
+    def _shape_of(self, request: kv_pb2.GetByIndexRequest) -> Shape:
         limits = self._coverage.limits
-        definitions = {name: each.definition for name, each in declared.items()}
-        ranges = selected_ranges(request, definitions.get(request.index), limits) or [NOTHING]
-        where: list[Edges] = []
-        for each in request.where:
-            allowed = selected_ranges(each, definitions.get(each.index), limits) or [NOTHING]
-            stored = stored_name_in(declared, each.index)
-            where.append(tuple(chain.from_iterable(entry_range(stored, bounds) for bounds in allowed)))
-        if where or len(ranges) > 1:
-            check_combinations(len(ranges) + sum(len(edges) // 2 - 1 for edges in where))
-            if sum(map(len, chain(*ranges, *where))) > EDGE_BYTES_MAX:
-                raise invalid("the combinations of values in the query are too large: use fewer or shorter values")
+        names = [request.index, *(each.index for each in request.where)]
+        declared = {name: self._known[name] for name in names if name in self._known}
         spec = QuerySpec(
             index=stored_name_in(declared, request.index),
-            bounds=Bounds(ranges[0].start, ranges[-1].end),
+            bounds=NOTHING,
             descending=False,
-            limit=limits.page_examined_max if where else limits.page_counted_max,
+            limit=limits.page_examined_max if request.where else limits.page_counted_max,
             bytes_max=limits.page_bytes_max,
             with_records=False,
-            where=where,
-            ranges=ranges if len(ranges) > 1 else (),
             hash_tag=request.hash_tag,
             declared=assumed_ids(declared),
             fields=tuple(request.fields),
         )
-        return Plan(spec, asked_groups(request, topology), definitions.get(request.index), declared)
+        return Shape(names, declared, spec)
+
+    def _checked_shape(self, request: kv_pb2.GetByIndexRequest, topology: Topology) -> Shape:
+        """Raises InvalidRequest. The values of the request are checked by `_plan`."""
+        key = shape_key(request, topology)
+        if key is not None and (shape := self._shapes.get(key)) is not None:
+            return shape
+        self._check(request, topology)
+        shape = self._shape_of(request)
+        if key is not None:
+            if len(self._shapes) >= SHAPES_MAX:
+                del self._shapes[next(iter(self._shapes))]
+            self._shapes[key] = shape
+        return shape
+
+    def _plan(self, request: kv_pb2.GetByIndexRequest, topology: Topology, shape: Shape) -> Plan:
+        limits = self._coverage.limits
+        names, declared, spec = shape
+        definition = definition_in(declared, names[0])
+        ranges = selected_ranges(request, definition, limits) or [NOTHING]
+        if len(names) == len(ranges) == 1:
+            return Plan(replace(spec, bounds=ranges[0]), asked_groups(request, topology), definition, declared)
+        where: list[Edges] = []
+        for each in request.where:
+            allowed = selected_ranges(each, definition_in(declared, each.index), limits) or [NOTHING]
+            stored = stored_name_in(declared, each.index)
+            where.append(tuple(chain.from_iterable(entry_range(stored, bounds) for bounds in allowed)))
+        check_combinations(len(ranges) + sum(len(edges) // 2 - 1 for edges in where))
+        if sum(map(len, chain(*ranges, *where))) > EDGE_BYTES_MAX:
+            raise invalid("the combinations of values in the query are too large: use fewer or shorter values")
+        bounds = Bounds(ranges[0].start, ranges[-1].end)
+        spec = replace(spec, bounds=bounds, where=where, ranges=ranges if len(ranges) > 1 else ())
+        return Plan(spec, asked_groups(request, topology), definition, declared)
+
+
+def shape_key(request: kv_pb2.GetByIndexRequest, topology: Topology) -> tuple[bytes, int] | None:
+    """What first pages of equalities have in common if they differ only in the value. None for other queries.
+
+    It has all other fields, so whatever `Planner._check` has accepted for one of them holds for all.
+    """
+    if not request.HasField("equals") or request.page_token:
+        return None
+    value = request.equals
+    request.equals = b""
+    rest = request.SerializeToString()
+    request.equals = value
+    return (rest, topology.feature_level) if len(rest) <= SHAPE_BYTES_MAX else None
 
 
 def known_index(entry: CatalogEntry) -> KnownIndex:
     return KnownIndex(entry.id, entry.token_id or entry.id, definition_of(entry))
+
+
+def definition_in(declared: Mapping[str, KnownIndex], name: str) -> IndexDefinition | None:
+    return declared[name].definition if name in declared else None
 
 
 def stored_name_in(declared: Mapping[str, KnownIndex], name: str) -> str:

@@ -40,6 +40,8 @@ BOOLS = {b"false": encode_index_value(False), b"true": encode_index_value(True)}
 
 def check_lengths(request: kv_pb2.GetByIndexRequest, _limits: Limits) -> None:
     """Refuses a list that is too long, without looping over it."""
+    if not (request.where or request.fields or request.floats or request.HasField("select")):
+        return
     if len(request.where) > FILTERS_MAX:
         message = f"a query has at most {FILTERS_MAX} further conditions, this one has {len(request.where)}"
         raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(FILTERS_MAX)})
@@ -94,6 +96,9 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
     if definition is None and request.HasField("equals"):  # the most frequent query, without the detour
         limits.check_index_value(request.equals)
         return [keyspace.equals_bounds(request.equals)]
+    if definition is not None and _is_one_value(request, definition):
+        meanings = _meanings(request.equals, definition.fields[0], request.infer_types, limits)
+        return sorted([keyspace.equals_bounds(value or b"") for value in meanings])
     given = fields_of(request, definition)
     choices, ranges = _choices(request, given, definition, limits)
     if definition and len(definition.fields) > 1:
@@ -103,6 +108,12 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
     if given and given[0].HasField("prefix"):
         return [keyspace.prefix_bounds(given[0].prefix)]
     return [keyspace.range_bounds(*each) for each in ranges]
+
+
+def _is_one_value(request: Selecting, definition: IndexDefinition) -> bool:
+    """Whether a plain value is wanted of an index with one field. Then there are no choices to combine."""
+    is_plain = request.HasField("equals") and not request.equals.startswith(COMPOUND) and not request.floats
+    return is_plain and len(definition.fields) == 1
 
 
 def equal_values(request: Selecting, definition: IndexDefinition, limits: Limits) -> list[bytes]:

@@ -4,8 +4,8 @@ It asks no other node and repeats nothing. If a partition is in no share, the cl
 See docs/internals/pages.md.
 """
 
-import asyncio
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import TypeVar
 
 from ....api._internal.access_rules import Permissions, Right
@@ -28,6 +28,9 @@ SHARES_LEVEL = 2
 
 SHORT_MERGES_MAX = 0.01
 """SHORT_PAGES_MAX for shares. A client's iterator fetches what a short page lacks, so nodes read a sixth less."""
+
+SHARES_CACHED_MAX = 8
+"""The partitions that a node leads seldom change."""
 
 
 def offers_shares(request: PageRequest, topology: Topology, user: Permissions | None) -> bool:
@@ -58,27 +61,40 @@ async def fill_share(
     if groups:
         short_max = SHORT_PAGES_MAX if spec.count_only else SHORT_MERGES_MAX
         own = node_spec(spec, len(groups), topology.partitions, min(nodes, topology.partitions), short_max)
+    timeout_s = deadline - coverage.router.clock.now()
     try:
-        async with asyncio.timeout(deadline - coverage.router.clock.now()):
-            found, refused, _, _, counts = await coverage.local_queries.query(groups, own)
+        found, refused, _, _, counts = await coverage.local_queries.query(groups, own, timeout_s)
     except TimeoutError as error:
         raise error_for(Reason.TIMED_OUT, "the share of the page was not read in time") from error
     share = response.share
-    share.query_checksum, share.page_bytes_max, response.topology_epoch = checksum, spec.bytes_max, topology.epoch
-    # A node counts the groups with a lease before those that it has had to confirm.
-    counted = [count.group for count in counts]
-    share.partitions.extend(map(partition_of_group, counted + without([*counted, *refused], groups)))
-    share.counts.extend([count.pairs for count in counts])
-    share.has_more, share.read_until = found.has_more, counts[-1].last if counts else found.read_until
+    share.query_checksum = checksum
+    share.page_bytes_max = spec.bytes_max
+    response.topology_epoch = topology.epoch
+    if counts or refused:
+        # A node counts the groups with a lease before those that it has had to confirm.
+        counted = [count.group for count in counts]
+        groups = counted + without([*counted, *refused], groups)
+        share.counts.extend([count.pairs for count in counts])
+    share.MergeFrom(share_of(tuple(groups)))
+    share.has_more = found.has_more
+    share.read_until = counts[-1].last if counts else found.read_until
     fill_stored(response.stored, found.matches, with_records=spec.with_records)
     if isinstance(response, kv_pb2.GetByIndexResponse):
         response.examined = found.examined
     return response
 
 
+@lru_cache(maxsize=SHARES_CACHED_MAX)
+def share_of(groups: tuple[int, ...]) -> kv_pb2.PageShare:
+    """A share that only names the partitions. Copying it is faster than adding one after the other."""
+    return kv_pb2.PageShare(partitions=map(partition_of_group, groups))
+
+
 def fill_stored(stored: kv_pb2.StoredMatches, matches: Sequence[Match], *, with_records: bool) -> None:
     """Pass matches on as they are stored, except for derived index entries."""
     stored.format = STORED_FORMAT
+    if not matches:
+        return
     stored.pairs.extend([pair for pair, _ in matches])
     if with_records:
         stored.rows.extend(without_derived([row for _, row in matches]))

@@ -73,6 +73,25 @@ class BoundedCursor:
         self._writable.raw = bound if len(bound) <= BOUND_BYTES else NO_BOUND
         return self._rows
 
+    def keys_of(self, ranges: Sequence[KeyRange], limit: int) -> list[list[bytes]]:
+        """The first keys of each range. Most ranges of a small query are empty, and these call no Python function."""
+        rows, writable = self._rows, self._writable
+        seek, key_here, check_status = rows.seek, rows.key, rows.status
+        found: list[list[bytes]] = []
+        for start, end in ranges:
+            if start >= end or limit <= 0:
+                found.append([])
+                continue
+            bound = end + BOUND_END  # as in `up_to`
+            writable.raw = bound if len(bound) <= BOUND_BYTES else NO_BOUND
+            seek(start)
+            if (first := key_here()) is None:
+                check_status()
+                found.append([])
+            else:
+                found.append(_keys_from(rows, first, end, limit))
+        return found
+
 
 class RocksdbView:
     """Two iterators, which see the state at their creation: one with a bound, and an *impatient* one without."""
@@ -126,7 +145,7 @@ class RocksdbView:
         with self._guard:
             if reverse:
                 return [self._backward(start, end, limit, None) for start, end in ranges]
-            return [_forward_keys(cursor.up_to(end), start, end, limit) for start, end in ranges]
+            return cursor.keys_of(ranges, limit)
 
     def close(self) -> None:
         self._iterators = None
@@ -155,7 +174,7 @@ class RocksdbView:
             return keys
         end = keys[-1] if keys else end
         rows = cursor.up_to(end)
-        if first := _forward_keys(rows, start, end, 1):
+        if first := cursor.keys_of([(start, end)], 1)[0]:
             keys += _down_to(rows, first[0], end, limit - len(keys), values)
             rows.status()
         return keys
@@ -188,17 +207,21 @@ def _forward(rows: RdictIter, start: bytes, end: bytes, limit: int, values: Valu
     return keys
 
 
-def _forward_keys(rows: RdictIter, start: bytes, end: bytes, limit: int) -> list[bytes]:
-    """`_forward` without values. The loop runs in C: `zip` takes a key and then a step, until there is no key."""
-    if start >= end or limit <= 0:
+def _keys_from(rows: RdictIter, first: bytes, end: bytes, limit: int) -> list[bytes]:
+    """The keys before `end`, from the one at which the iterator stands. Most ranges have one key, or many."""
+    if first >= end:  # the bound is not exact
         return []
-    rows.seek(start)
-    keys = list(map(_first, islice(zip(iter(rows.key, None), iter(rows.next, 0), strict=False), limit - 1)))
+    keys = [first]
+    if limit == 1:
+        return keys
+    rows.next()
+    if rows.valid():  # this loop runs in C: `zip` takes a key and then a step, until there is no key
+        keys += map(_first, islice(zip(iter(rows.key, None), iter(rows.next, 0), strict=False), limit - 2))
     if (last := rows.key()) is None:
         rows.status()
     else:
         keys.append(last)
-    if keys and keys[-1] >= end:  # the bound is not exact
+    if keys[-1] >= end:
         del keys[bisect_left(keys, end) :]
     return keys
 

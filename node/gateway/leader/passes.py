@@ -1,0 +1,68 @@
+"""Lets the queries that arrive in one iteration of the event loop share a check of leases and a view of the engine.
+
+A query joins the pass that has not begun yet, and yields once. The first one that continues begins the pass for all of
+them. So the view is never older than the arrival of a query that reads it (P4). See docs/internals/pages.md.
+"""
+
+import asyncio
+from collections.abc import Callable, Hashable
+from typing import Generic, TypeVar
+
+from ...storage.engine import EngineView
+
+Wanted = TypeVar("Wanted", bound=Hashable)
+Checked = TypeVar("Checked")
+
+
+class Pass(Generic[Wanted, Checked]):
+    """One view, and what was checked for each kind of its queries when it was opened. None until it has begun."""
+
+    def __init__(self) -> None:
+        self.view: EngineView | None = None
+        self.checked: dict[Wanted, Checked | None] = {}
+        self.queries = 0
+
+    def leave(self) -> None:
+        """The last query closes the view. No query owns the pass, so each can be cancelled without harm to others."""
+        self.queries -= 1
+        if not self.queries:
+            self.checked.clear()
+            if self.view is not None:
+                self.view.close()
+
+
+class Passes(Generic[Wanted, Checked]):
+    """`check` tells what a view that is opened now may be read for. It returns None if the query must read alone."""
+
+    def __init__(self, *, open_view: Callable[[], EngineView], check: Callable[[Wanted], Checked | None]) -> None:
+        self._open_view = open_view
+        self._check = check
+        self._next: Pass[Wanted, Checked] = Pass()
+        self.begun = 0
+
+    def is_wanted(self, wanted: Wanted) -> bool:
+        """Whether such a query waits for the next pass."""
+        return wanted in self._next.checked
+
+    async def join(self, wanted: Wanted) -> Pass[Wanted, Checked]:
+        """Return a pass that has begun after this call. The caller must `leave` it."""
+        joined = self._next
+        assert joined.view is None, "a query joins a pass that has begun"
+        joined.queries += 1
+        joined.checked[wanted] = None
+        try:
+            await asyncio.sleep(0)
+            if joined is self._next:
+                self._next = Pass()
+                self._begin(joined)
+        except BaseException:
+            joined.leave()
+            raise
+        return joined
+
+    def _begin(self, joined: Pass[Wanted, Checked]) -> None:
+        """There is no await between the checks and the view. If this raises, the other queries read alone."""
+        self.begun += 1
+        checked = {wanted: self._check(wanted) for wanted in joined.checked}
+        joined.view = self._open_view()
+        joined.checked = checked
