@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeAlias
 
+from .alignment import aligned_pause_s
 from .config import GossipConfig
 from .core.events import (
     AnswerLost,
@@ -193,8 +194,9 @@ class GossipAgent:
     async def _tick(self) -> None:
         while True:
             began_at = self._clock.now()
-            await self._clock.sleep(self._config.tick_s)
-            lag_s = self._clock.now() - began_at - self._config.tick_s
+            pause_s = aligned_pause_s(began_at, self._config.tick_s)
+            await self._clock.sleep(pause_s)
+            lag_s = self._clock.now() - began_at - pause_s
             self._handle(TimePassed(max(0.0, lag_s)))
 
     @staticmethod

@@ -93,9 +93,9 @@ class GossipConfig:
     """The interval at which one dead member or unknown seed is contacted, so that both sides of a healed network
     partition find each other. Raising it delays this."""
 
-    tick_s: float = 0.1
+    tick_s: float = 0.15
     """The resolution of all timers, and the interval at which the lag of the event loop is measured. Lowering it uses
-    more CPU while the node is idle."""
+    more CPU while the node is idle. The default is the interval of a node's heartbeats, so both share a wake-up."""
 
     leave_timeout_s: float = 1.0
     """The maximum time for announcing LEFT to peers during a shutdown. Raising it delays the shutdown if peers don't

@@ -63,6 +63,9 @@ class Incarnations:
         self._publish = publish
         self._starts = starts
         self._accepted: dict[str, ProcessIncarnation] = {}
+        self._own_report: ReportedPosition | None = None
+        self._last_reports: dict[str, tuple[ProcessIncarnation, int, int, bytes]] = {}
+        """What each peer has reported last. An idle one repeats it in every heartbeat."""
         self._asked_generations: dict[str, int] = {}
         """The generation of this node whose position each peer knows."""
 
@@ -127,11 +130,16 @@ class Incarnations:
 
     def add_position(self, heartbeat: Heartbeat) -> None:
         """Report the durable position of this node's engine in a heartbeat."""
-        report = ReportedPosition.of_own_engine(self._node_id, *self.own[:2], self._progress.synced)
+        report, synced = self._own_report, self._progress.synced
+        if report is None or report.position != synced:
+            report = self._own_report = ReportedPosition.of_own_engine(self._node_id, *self.own[:2], synced)
         (heartbeat.engine_id, heartbeat.synced_batch), heartbeat.position_checksum = report.position, report.checksum
 
     def record_position(self, peer_id: str, incarnation: ProcessIncarnation, heartbeat: Heartbeat) -> None:
         """Record the position that an accepted process of a peer has reported. Raises InvalidMessage."""
+        report = (incarnation, heartbeat.engine_id, heartbeat.synced_batch, heartbeat.position_checksum)
+        if report == self._last_reports.get(peer_id):
+            return
         position = EnginePosition(heartbeat.engine_id, heartbeat.synced_batch)
         if position.engine_id != incarnation.opened.engine_id:  # a process never replaces its engine
             raise InvalidMessage("a heartbeat names another engine than the hello of its sender")
@@ -141,6 +149,7 @@ class Incarnations:
         if not reported.is_from(peer_id):
             raise InvalidMessage("the position in a heartbeat has a wrong checksum")
         self._reported.record(peer_id, reported)
+        self._last_reports[peer_id] = report
 
 
 def nonce_with_checksum(node_id: str, generation: int, nonce: int) -> int:

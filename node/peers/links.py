@@ -2,16 +2,20 @@
 
 Heartbeats alone would make a peer seem alive while its Raft messages or requests do not arrive. So frames are numbered,
 each heartbeat announces the last ones, and the receiver says in its own heartbeats what it misses. Both ends then agree
-on the state of the link, without any further message. See docs/internals/network.md.
+on the state of the link, without any further message.
+
+A link that neither end needs *rests*: it carries a heartbeat only every few seconds, and its silence is no failure. See
+docs/internals/network.md.
 """
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from enum import Enum
+from enum import StrEnum
 from math import ceil, inf
 
 from ...api._internal.backoff import longest_pause_s
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+from ...gossip.alignment import aligned_pause_s
 from ..raft.support import HEARTBEAT_INTERVAL_S, SUPPORT_S, LinkState
 from ..runtime.clock import Clock
 
@@ -31,7 +35,15 @@ FORGET_S = 60.0
 """A link that has worked for this long starts with the shortest hold-down again."""
 
 
-class Carrier(Enum):
+REST_ROUNDS = 20
+"""A resting link carries a heartbeat in one of this many rounds, and a link may rest after this many without a frame.
+Higher: a node learns later that a peer which it does not use is silent, or that the cluster has its first user."""
+
+OVERDUE_ROUNDS = REST_ROUNDS + 4
+"""After this many rounds without a heartbeat a link stops resting. Clocks drift, and heartbeats are late."""
+
+
+class Carrier(StrEnum):
     """The kinds of sessions."""
 
     REQUESTS = "requests"
@@ -77,6 +89,27 @@ class Link:
     works_since: float = inf
     """When all carriers began to work; inf if they have not since the last failure, or since the peer's start."""
     failures: int = 0
+    frames: int = 0
+    """Those of both sessions in both directions, as of the last round of heartbeats."""
+    unused_rounds: int = 0
+    unheard_rounds: int = 0
+    skipped_rounds: int = 0
+    offered_rest_in: int = 0
+    """The number of the first of this node's heartbeats since which all have said `may_rest`; 0 if the last has not."""
+    presumed_alive_until: float = -inf
+
+    @property
+    def may_be_silent(self) -> bool:
+        """Whether both ends have offered to rest, so that the peer may have begun to."""
+        return bool(self.offered_rest_in) and self.newest.may_rest
+
+    def stays_steady(self, silent_checks_max: int) -> bool:
+        """The usual case, which is cheap to recognise: the link works, has no failure to forget, and misses nothing."""
+        requests, raft = self.sessions.values()
+        is_missing = requests.stalled_checks or raft.stalled_checks or self.silent_checks >= silent_checks_max
+        is_reported = self.newest.misses_requests or self.newest.misses_raft
+        has_worked = self.state is LinkState.STEADY and self.works_since < inf and not self.failures
+        return has_worked and not (is_missing or is_reported)
 
     @property
     def hold_down_s(self) -> float:
@@ -91,6 +124,7 @@ class Links:
         self._publish = publish
         self._stalled_checks_max = round(STALL_S * timeout_factor / CHECK_INTERVAL_S)
         self._silent_checks_max = ceil(SUPPORT_S * timeout_factor / CHECK_INTERVAL_S)
+        self._rest_s_max = OVERDUE_ROUNDS * HEARTBEAT_INTERVAL_S + SUPPORT_S * timeout_factor
         self._links: dict[str, Link] = {}
 
     def set_peers(self, peer_ids: Iterable[str]) -> None:
@@ -103,6 +137,32 @@ class Links:
             self._links[peer_id].sessions[carrier] = numbers
         return numbers
 
+    def begin_round(self, peer_id: str, *, is_needed: bool) -> bool:
+        """Whether the peer gets a heartbeat in this round. A link that is needed, in use or in doubt does not rest."""
+        link = self._links.get(peer_id)
+        if link is None:
+            return True
+        if is_needed or link.state is not LinkState.STEADY:
+            link.unused_rounds = 0
+            return True
+        requests, raft = link.sessions.values()
+        frames = requests.sent + requests.received + raft.sent + raft.received
+        link.unheard_rounds += 1
+        if frames != link.frames or link.unheard_rounds > OVERDUE_ROUNDS or not (requests.is_open and raft.is_open):
+            link.frames = frames
+            link.unused_rounds = 0
+            return True
+        link.unused_rounds += 1
+        link.skipped_rounds += 1
+        # Until the peer has acknowledged the offer, it would take silence for a failure.
+        is_agreed = link.may_be_silent and link.newest.last_received >= link.offered_rest_in
+        return not is_agreed or link.skipped_rounds >= REST_ROUNDS
+
+    def is_resting(self, peer_id: str) -> bool:
+        """Whether the link rests, or has done so until just now. The support of its peer then says nothing."""
+        link = self._links.get(peer_id)
+        return link is not None and self._clock.now() < link.presumed_alive_until
+
     def complete_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         """Adds what this node has sent, and what it misses. Not what the peer misses: that would return forever."""
         link = self._links.get(peer_id)
@@ -111,6 +171,12 @@ class Links:
             heartbeat.last_raft_frame = link.sessions[Carrier.RAFT].sent
             heartbeat.misses_requests = self._misses_requests(link)
             heartbeat.misses_raft = self._is_stalled(link, Carrier.RAFT)
+            link.skipped_rounds = 0
+            if link.unused_rounds >= REST_ROUNDS:
+                heartbeat.may_rest = True
+                link.offered_rest_in = link.offered_rest_in or heartbeat.number
+            else:
+                link.offered_rest_in = 0
 
     def receive_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         link = self._links.get(peer_id)
@@ -118,7 +184,10 @@ class Links:
             return
         if heartbeat.generation > link.newest.generation:  # a restart is no failure of the link
             link.failures, link.works_since = 0, inf
-        link.newest, link.silent_checks = heartbeat, 0
+        link.newest = heartbeat
+        link.silent_checks = link.unheard_rounds = 0
+        if heartbeat.may_rest:
+            link.presumed_alive_until = self._clock.now() + self._rest_s_max
         link.sessions[Carrier.REQUESTS].announced = heartbeat.last_frame
         link.sessions[Carrier.RAFT].announced = heartbeat.last_raft_frame
         self._update(peer_id, link)
@@ -127,11 +196,12 @@ class Links:
         """Check all links until cancelled. `on_down` is called with the peer of each that is DOWN, at every check."""
         while True:
             began = self._clock.now()
-            await self._clock.sleep(CHECK_INTERVAL_S)
+            await self._clock.sleep(aligned_pause_s(began, CHECK_INTERVAL_S))
             if self._clock.now() - began > 2 * CHECK_INTERVAL_S:
                 continue  # this process is too busy to read, so what it misses says nothing about a link
             for peer_id, link in self._links.items():
-                link.silent_checks += 1
+                if not link.may_be_silent:
+                    link.silent_checks += 1
                 for numbers in link.sessions.values():
                     numbers.check()
                 self._update(peer_id, link)
@@ -145,6 +215,8 @@ class Links:
         return link.sessions[carrier].stalled_checks >= self._stalled_checks_max
 
     def _update(self, peer_id: str, link: Link) -> None:
+        if link.stays_steady(self._silent_checks_max):
+            return
         now = self._clock.now()
         if now - link.works_since >= FORGET_S:
             link.failures = 0

@@ -1,9 +1,12 @@
 """The connections between real nodes. `Transport` is the interface.
 
-Between each pair of nodes there are two gRPC streams, for requests and for heartbeats, and a WebSocket for Raft
-messages, because a message on a WebSocket costs a third of one on a gRPC stream. The node with the lower id opens all
-three. Each is reopened independently when it fails, so that heartbeats never wait for frames. Snapshots have
-connections of their own (grpc_snapshots.py).
+Between each pair of nodes there are three streams: for requests, heartbeats and Raft messages. The node with the lower
+id opens all three. Each is reopened independently when it fails, so that heartbeats never wait for frames. Snapshots
+have connections of their own (grpc_snapshots.py).
+
+All three are WebSockets, because a message there costs a third of one on a gRPC stream. Those for requests and
+heartbeats begin as gRPC streams, on which nodes up to 0.2.0 continue. Between newer nodes the gRPC stream stays open as
+the *tether* of the WebSocket, which ends with it. So a link works only while the gRPC port does, which snapshots need.
 
 Each stream begins with a hello in both directions, by which the nodes prove that they know the cluster secret
 (authentication.py). It names the cluster, the sender and the intended receiver, so that a stream to a wrong node or
@@ -44,6 +47,7 @@ from .streams import (
     describe_error,
     raise_if_cancelled,
     read_message,
+    wait_for_end,
 )
 from .transport import (
     Chunks,
@@ -71,6 +75,11 @@ class OldDiskRefused(HelloRefused):
 
 def loop_time() -> float:
     return asyncio.get_running_loop().time()
+
+
+def is_tether(stream: ByteStream, hello: Hello) -> bool:
+    """Whether the messages of a stream travel over another one, given the hello of the peer."""
+    return hello.prefers_websocket and not isinstance(stream, RaftWebSocket)
 
 
 class NetworkTransport:
@@ -106,6 +115,8 @@ class NetworkTransport:
         """Cancelled tasks that have not ended yet. `stop` waits for them, because they still use the HTTP client."""
         self._is_stopped = False
         self._streams: dict[PeerStream[Frame] | PeerStream[RaftFrame] | PeerStream[Heartbeat], None] = {}
+        self._tethers: set[asyncio.Future[None]] = set()
+        """Wait for the end of the tethers that peers have opened."""
         self._heartbeat_senders: dict[str, HeartbeatSender] = {}
 
     def start(self, handlers: PeerHandlers) -> None:
@@ -181,6 +192,8 @@ class NetworkTransport:
         await asyncio.gather(*self._cancelled_dials, return_exceptions=True)
         for stream in self._streams:
             stream.ended.set()
+        for tether in self._tethers:
+            tether.cancel()
         if self._client is not None:
             await self._client.close()
             self._client = None
@@ -199,7 +212,14 @@ class NetworkTransport:
 
     async def accept_raft(self, socket: RaftWebSocket) -> None:
         """Serve a WebSocket that a peer has opened. Returns when either side has ended it."""
-        await self._accept(socket, RaftFrame, self._run_raft)
+        if socket.kind == Frame.__name__:
+            await self._accept(socket, Frame, self._run_requests)
+        elif socket.kind == Heartbeat.__name__:
+            await self._accept(socket, Heartbeat, self._run_heartbeats)
+        elif socket.kind:
+            await socket.abort(grpc.StatusCode.INVALID_ARGUMENT, "this kind of stream is unknown")
+        else:
+            await self._accept(socket, RaftFrame, self._run_raft)
 
     async def _accept_snapshot(self, accepted: AcceptedStream) -> None:
         opening = await self._receive_hello(accepted, PeerMethod.SNAPSHOT)
@@ -221,12 +241,29 @@ class NetworkTransport:
         run: Callable[[PeerStream[Message]], Awaitable[None]],
     ) -> None:
         opening = await self._receive_hello(accepted, kind.__name__)
-        if opening is not None:
-            hello, stream = opening.hello, MessageStream(accepted, kind)
-            try:
-                await self._run_stream(PeerStream(kind, hello.node_id, incarnation_of(hello), stream), run)
-            except InvalidMessage as error:
-                await accepted.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
+        if opening is None:
+            return
+        hello = opening.hello
+        if is_tether(accepted, hello):
+            await self._hold_tether(accepted)
+            return
+        stream = PeerStream(kind, hello.node_id, incarnation_of(hello), MessageStream(accepted, kind))
+        try:
+            await self._run_stream(stream, run)
+        except InvalidMessage as error:
+            await accepted.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
+
+    async def _hold_tether(self, accepted: AcceptedStream) -> None:
+        """Return when this node stops, or the peer ends the stream, which it does at the end of the WebSocket."""
+        if self._is_stopped:
+            return
+        tether = asyncio.ensure_future(wait_for_end(accepted))
+        self._tethers.add(tether)
+        try:
+            await asyncio.wait([tether])
+        finally:
+            tether.cancel()
+            self._tethers.remove(tether)
 
     async def _receive_hello(self, accepted: AcceptedStream, kind: str) -> Opening | None:
         """Receive the hello of a peer and answer it. None if the stream has ended."""
@@ -259,21 +296,15 @@ class NetworkTransport:
 
     async def _dial(self, peer_id: str, address: PeerAddress) -> None:
         """Keep all three streams to a peer open until cancelled."""
-        tls, name, factor = self._tls, address.name, self._authenticator.timeout_factor
-        channel = PeerChannel(lambda: tls.grpc_to_node(name) if tls else None)
+        tls = self._tls
+        channel = PeerChannel(lambda: tls.grpc_to_node(address.name) if tls else None)
         requests = partial(
             self._open_stream, partial(channel.stream, PeerMethod.EXCHANGE), Frame, peer_id, self._run_requests
         )
         heartbeats = partial(
             self._open_stream, partial(channel.stream, PeerMethod.HEARTBEATS), Heartbeat, peer_id, self._run_heartbeats
         )
-        raft = partial(
-            self._open_stream,
-            lambda target: connect(self._http_client, target, tls.http_to_node(name) if tls else None, factor),
-            RaftFrame,
-            peer_id,
-            self._run_raft,
-        )
+        raft = partial(self._open_stream, partial(self._connect, address.name, ""), RaftFrame, peer_id, self._run_raft)
         async with asyncio.TaskGroup() as tasks:
             for kind, at, open_stream in (
                 (Frame, address.grpc, requests),
@@ -282,6 +313,10 @@ class NetworkTransport:
             ):
                 record_failure = partial(self._dials.record_failure, peer_id, kind.__name__, at)
                 tasks.create_task(self._keep_open(at, open_stream, record_failure))
+
+    def _connect(self, name: str, kind: str, target: str) -> AbstractAsyncContextManager[RaftWebSocket]:
+        tls = self._tls.http_to_node(name) if self._tls else None
+        return connect(self._http_client, target, tls, self._authenticator.timeout_factor, kind)
 
     async def _keep_open(
         self, address: str, open_stream: Callable[[str], Awaitable[None]], record_failure: Callable[[str, float], None]
@@ -320,7 +355,30 @@ class NetworkTransport:
         """Open a stream, exchange hellos, and run it until it ends."""
         async with open_call(target) as call:
             hello = await self._exchange_hellos(call, kind.__name__, peer_id)
-            await self._run_stream(PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(call, kind)), run)
+            if is_tether(call, hello):
+                await self._open_tethered(call, kind, peer_id, run)
+            else:
+                await self._run_stream(PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(call, kind)), run)
+
+    async def _open_tethered(
+        self,
+        call: ByteStream,
+        kind: type[Message],
+        peer_id: str,
+        run: Callable[[PeerStream[Message]], Awaitable[None]],
+    ) -> None:
+        """Open the WebSocket of a gRPC stream, and run it until one of the two ends."""
+        address = self._addresses[peer_id]  # `_check_hello` has just found it
+        target = self._learned.target(address.http) if self._learned else address.http
+        async with self._connect(address.name, kind.__name__, target) as socket:
+            hello = await self._exchange_hellos(socket, kind.__name__, peer_id)
+            stream = PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(socket, kind))
+            tether = asyncio.ensure_future(wait_for_end(call))
+            tether.add_done_callback(lambda _: stream.ended.set())
+            try:
+                await self._run_stream(stream, run)
+            finally:
+                tether.cancel()
 
     async def _exchange_hellos(self, call: ByteStream, kind: str, peer_id: str) -> Hello:
         """Send a hello and return that of the peer.
@@ -426,7 +484,9 @@ class NetworkTransport:
     # Hellos
 
     def _hello(self, peer_id: str) -> Hello:
-        hello = Hello(cluster_id=self._cluster_id(), node_id=self._node_id, target_node_id=peer_id)
+        hello = Hello(
+            cluster_id=self._cluster_id(), node_id=self._node_id, target_node_id=peer_id, prefers_websocket=True
+        )
         return self._incarnations.complete_hello(hello, peer_id)
 
     def _check_hello(self, hello: Hello, expected_id: str | None) -> None:

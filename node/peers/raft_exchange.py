@@ -5,7 +5,7 @@ of every write (docs/internals/reasons.md).
 """
 
 from collections import defaultdict, deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -198,6 +198,12 @@ class RaftExchange:
             rider.complete_heartbeat(heartbeat)
         self._links.complete_heartbeat(peer_id, heartbeat)
         self._heartbeat_transport.send_heartbeat(peer_id, heartbeat)
+
+    def due_heartbeats(self, peers: Iterable[str], needed: Container[str]) -> list[str]:
+        return [peer_id for peer_id in peers if self._links.begin_round(peer_id, is_needed=peer_id in needed)]
+
+    def is_resting(self, peer_id: str) -> bool:
+        return self._links.is_resting(peer_id)
 
     def session_began(self, session: Session[RaftFrame]) -> None:
         numbers = self._links.session_began(session.peer_id, Carrier.RAFT)

@@ -1,4 +1,4 @@
-"""The WebSockets that carry Raft frames, on the HTTP port, with the interface of a gRPC stream of bytes."""
+"""The WebSockets between nodes, on the HTTP port, with the interface of a gRPC stream of bytes."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
@@ -24,6 +24,8 @@ from ...gossip.http import HttpTls
 from ..tls.credentials import uris_in
 
 RAFT_PATH = "/raft/v1"
+KIND_PARAMETER = "kind"
+"""Names the messages of a WebSocket in its URL, unless they are Raft frames."""
 
 CONNECT_S_MAX = 2.0
 """Limit for the WebSocket handshake. A peer that hangs still accepts TCP connections."""
@@ -94,7 +96,9 @@ class AcceptedWebSocket(web.WebSocketResponse):
 class RaftWebSocket:
     """One end of a WebSocket, as an `AcceptedStream`."""
 
-    def __init__(self, socket: ClientWebSocketResponse | web.WebSocketResponse, peer: str) -> None:
+    def __init__(self, socket: ClientWebSocketResponse | web.WebSocketResponse, peer: str, kind: str = "") -> None:
+        self.kind = kind
+        """The `KIND_PARAMETER`; empty without one."""
         self._socket = socket
         self._peer = peer
         self._writer: Any = socket._writer  # noqa: SLF001
@@ -143,7 +147,7 @@ def make_client_session() -> ClientSession:
 
 @asynccontextmanager
 async def connect(
-    client: ClientSession, address: str, tls: HttpTls | None = None, timeout_factor: float = 1.0
+    client: ClientSession, address: str, tls: HttpTls | None = None, timeout_factor: float = 1.0, kind: str = ""
 ) -> AsyncIterator[RaftWebSocket]:
     """A WebSocket to the node at this HTTP address, closed when the block ends. Raises WebSocketFailed."""
     scheme, options = ("https", tls.options) if tls else ("http", {})
@@ -152,6 +156,7 @@ async def connect(
         async with asyncio.timeout(timeout_s):
             socket = await client.ws_connect(
                 f"{scheme}://{address}{RAFT_PATH}",
+                params={KIND_PARAMETER: kind} if kind else None,
                 heartbeat=PING_S,
                 timeout=ClientWSTimeout(ws_close=CLOSE_S_MAX),
                 max_msg_size=FRAME_BYTES_MAX,
@@ -160,7 +165,7 @@ async def connect(
     except (ClientError, TimeoutError) as error:
         raise WebSocketFailed(str(error) or f"no answer within {timeout_s:.1f} s") from error
     async with socket:
-        yield RaftWebSocket(socket, address)
+        yield RaftWebSocket(socket, address, kind)
 
 
 def raft_route(serve: Callable[[RaftWebSocket], Awaitable[None]]) -> web.RouteDef:
@@ -170,7 +175,7 @@ def raft_route(serve: Callable[[RaftWebSocket], Awaitable[None]]) -> web.RouteDe
         socket = AcceptedWebSocket(heartbeat=PING_S, timeout=CLOSE_S_MAX, max_msg_size=FRAME_BYTES_MAX, compress=False)
         await socket.prepare(request)
         try:
-            await serve(RaftWebSocket(socket, request.remote or ""))
+            await serve(RaftWebSocket(socket, request.remote or "", request.query.get(KIND_PARAMETER, "")))
         finally:
             await socket.close()
         return socket

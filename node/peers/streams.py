@@ -5,6 +5,7 @@ gRPC and WebSockets transfer bytes, so that nothing is parsed before both ends h
 
 import asyncio
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Generic, Protocol, TypeVar
 
@@ -119,11 +120,16 @@ class HeartbeatSender:
 
     def __init__(self, stream: PeerStream[Heartbeat]) -> None:
         self._stream = stream
+        self._socket = stream.stream.socket if isinstance(stream.stream, MessageStream) else None
         self._newest = Heartbeat()
         self._has_heartbeat = asyncio.Event()
 
     def put(self, heartbeat: Heartbeat) -> None:
         """Send this heartbeat next. Replaces one that was not sent yet."""
+        is_next = not self._has_heartbeat.is_set() and not self._stream.ended.is_set()
+        if is_next and self._socket is not None and self._socket.is_writable:
+            self._socket.write_now(heartbeat.SerializeToString())
+            return
         self._newest = heartbeat
         self._has_heartbeat.set()
 
@@ -149,6 +155,12 @@ async def read_message(stream: Stream[Message], kind: type[Message]) -> Message 
     except DecodeError as error:
         raise InvalidMessage(f"it is not a {kind.__name__}") from error
     return message if isinstance(message, kind) else None
+
+
+async def wait_for_end(tether: ByteStream) -> None:
+    """Return when a stream that carries no messages has ended, or has carried one."""
+    with suppress(*STREAM_ERRORS):
+        await tether.read()
 
 
 class NoHello(Exception):

@@ -53,7 +53,7 @@ from .states import (
     StalenessBound,
     Writes,
 )
-from .support import Support
+from .support import HEARTBEAT_INTERVAL_S, Support
 from .validation import TERM_JUMP_MAX, InvalidMessage, check_numbers, decode_entries
 
 RANK_DELAY_S = 0.1
@@ -83,6 +83,9 @@ can be behind: a recent anchor must never seem to be more than ten minutes in th
 
 SNAPSHOT_TIMEOUT_S = 30.0
 """The log is not kept any longer for a snapshot without progress for this time."""
+
+QUIET_S_MIN = HEARTBEAT_INTERVAL_S
+"""A replica skips a tick only if it can also wait this long for the next one."""
 
 ALL = 1 << 62
 IS_LOST = attrgetter("is_lost")
@@ -455,9 +458,13 @@ class Replica(Generic[Pending]):
 
     # Time and connections
 
+    def is_quiet(self, now: float) -> bool:
+        """Whether ticks have nothing to do for `QUIET_S_MIN`, unless another event happens first."""
+        return now + QUIET_S_MIN < self._quiet_until
+
     def tick(self, now: float) -> Ready[Pending] | None:
         """Runs timeouts. Called several times per `SUPPORT_S`."""
-        if now < self._quiet_until:
+        if self.is_quiet(now):
             return None
         state = self.leader_state
         if state is not None:

@@ -53,6 +53,8 @@ class RecordExpiry:
         self._round_at = self._time_entries_at = -inf
         self._credit = KEYS_PER_ROUND_MAX
         """The number of keys that may be removed now (a token bucket)."""
+        self.has_expiring_records = False
+        """Whether a group had records with a TTL in the last round."""
         self._commands = 0
         self._last_command: dict[int, int] = {}
         """The number of the last removal of each group. The group that has waited longest comes first."""
@@ -65,7 +67,9 @@ class RecordExpiry:
         if now < self._round_at:
             return
         busy, led = set(self._pending.values()), []
-        for group, machine in expiring(self._state_machines, self._replicas):
+        machines = expiring(self._state_machines, self._replicas)
+        self.has_expiring_records = bool(machines)
+        for group, machine in machines:
             attached = machine.expiry_index.take_attached()
             if self._replicas[group].has_applied_current_term:
                 self._credit += attached

@@ -28,6 +28,15 @@ class Heartbeats:
         self._mismatches: dict[str, int] = {}
         """Consecutive heartbeats of each peer whose digest differed."""
 
+    def group_members(self) -> set[str]:
+        """The nodes with which this one shares a group, and this node itself."""
+        members: set[str] = set()
+        for replica in self._replicas():
+            members.update(replica.configuration.replica_ids)
+            if replica.leader is not None:  # it may be newer than the configuration
+                members.add(replica.leader)
+        return members
+
     def make_heartbeat(self, peer: str, now: float, *, refuses_leadership: bool) -> Heartbeat:
         """The next heartbeat for a peer."""
         heartbeat = self._support.make_heartbeat(peer, now)

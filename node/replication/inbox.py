@@ -45,6 +45,7 @@ class RaftInbox:
         """Messages that were sent before may be lost."""
         now = self._clock.now()
         self._support.withdraw(peer_id, now)
+        self._write_loop.needs_ticks.set()
         for replica in self._replicas.values():
             replica.session_changed(peer_id, now)
 
@@ -58,6 +59,7 @@ class RaftInbox:
         replica less, until this node is updated.
         """
         now = self._clock.now()
+        self._write_loop.needs_ticks.set()
         sent_after = (
             self._support.heartbeat_sent_at(peer_id, last_received_heartbeat) if last_received_heartbeat else None
         )

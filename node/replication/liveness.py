@@ -1,7 +1,9 @@
 """Sends this node's heartbeats, and concludes from those of the others which nodes can be reached."""
 
-from collections.abc import Iterable, Sequence
+import random
+from collections.abc import Container, Iterable, Sequence
 
+from ...gossip.alignment import aligned_pause_s
 from ..raft.support import HEARTBEAT_INTERVAL_S, LinkState, Support
 from ..runtime.clock import Clock
 from .heartbeats import Heartbeats
@@ -20,12 +22,14 @@ class Liveness:
         self,
         *,
         clock: Clock,
+        rng: random.Random,
         support: Support,
         heartbeats: Heartbeats,
         transfers: LeaderTransfers,
         transport: RaftTransport,
     ) -> None:
         self._clock = clock
+        self._rng = rng
         self._support = support
         self._heartbeats = heartbeats
         self._transfers = transfers
@@ -33,6 +37,8 @@ class Liveness:
         self._peers: Sequence[str] = ()
         self._link_states: dict[str, LinkState] = {}
         self._rounds_without_peers = 0
+        self._witness = ""
+        """A peer that shows that this node is not isolated, while no member of its groups does."""
 
     def set_peers(self, peers: Iterable[str]) -> None:
         """Set the nodes to exchange heartbeats with."""
@@ -46,7 +52,7 @@ class Liveness:
         """Whether heartbeats and requests pass between the peer and this node, in both directions."""
         if peer_id in self._support.broken_links:
             return self._link_states[peer_id] is LinkState.WITHOUT_RAFT
-        return self._support.is_connected(peer_id, self._clock.now())
+        return self._support.is_connected(peer_id, self._clock.now()) or self._transport.is_resting(peer_id)
 
     def _hears(self, peer_id: str, now: float) -> bool:
         """As `is_peer_alive`, but a late acknowledgement of this node's heartbeats does not count against the peer."""
@@ -62,8 +68,8 @@ class Liveness:
     def is_isolated(self) -> bool:
         """Whether this node has no connection to any other node, so that no request that needs one can succeed.
 
-        Every node sends a heartbeat to every other one each `HEARTBEAT_INTERVAL_S`, on the connection that also carries
-        the replies to requests. If none arrives for `SUPPORT_S`, or if all links are DOWN, no reply does either.
+        A node that hears nobody asks every other one for a heartbeat each `HEARTBEAT_INTERVAL_S`. If none arrives for
+        `SUPPORT_S`, or if all links are DOWN, no reply to a request does either.
         Without others there is no majority, so a leader on this node can't commit a command or confirm a read. Only
         reads under a lease that is still valid, stale reads, and groups whose sole voter is this node need no other.
 
@@ -73,12 +79,26 @@ class Liveness:
         return self._rounds_without_peers >= ISOLATED_ROUNDS * self._support.timeout_factor
 
     async def run(self) -> None:
-        """Send a heartbeat to each peer in regular intervals, until cancelled."""
+        """Send a heartbeat to each peer in regular intervals, rarely over a resting link, until cancelled."""
         while True:
             now = self._clock.now()
             self._rounds_without_peers = 0 if self.has_contact(now) else self._rounds_without_peers + 1
             refuses = self._transfers.refuses_leadership
-            for peer in self._peers:
+            for peer in self._transport.due_heartbeats(self._peers, self._needed_peers(now)):
                 heartbeat = self._heartbeats.make_heartbeat(peer, now, refuses_leadership=refuses)
                 self._transport.send_heartbeat(peer, heartbeat)
-            await self._clock.sleep(HEARTBEAT_INTERVAL_S)
+            await self._clock.sleep(aligned_pause_s(self._clock.now(), HEARTBEAT_INTERVAL_S))
+
+    def _needed_peers(self, now: float) -> Container[str]:
+        """The peers whose links must not rest: those of the groups, and enough to notice isolation."""
+        needed = self._heartbeats.group_members()
+        # Halfway through the support, so that the resting peers can answer before this node seems to be isolated.
+        soon = now + self._support.support_s / 2
+        if any(self._hears(peer, soon) for peer in needed):
+            return needed
+        heard = [peer for peer in self._peers if self._hears(peer, soon)]
+        if not heard:
+            return set(self._peers)
+        if self._witness not in heard:
+            self._witness = self._rng.choice(heard)
+        return needed | {self._witness}

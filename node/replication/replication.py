@@ -11,10 +11,11 @@ from dataclasses import dataclass, field
 from math import inf
 
 from ...api.limits import MIB
+from ...gossip.alignment import aligned_pause_s
 from ..context import NodeSettings
 from ..datadir.disk_space import Reserve
 from ..raft.log import BYTES_IN_MEMORY_MAX
-from ..raft.replica import Replica
+from ..raft.replica import QUIET_S_MIN, Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
 from ..raft.support import DiskRoom, Support
 from ..runtime.clock import Clock
@@ -193,7 +194,7 @@ class Replication:
             clock=clock, support=support, replica_set=replica_set, heartbeats=heartbeats, write_loop=write_loop
         )
         self.liveness = Liveness(
-            clock=clock, support=support, heartbeats=heartbeats, transfers=transfers, transport=transport
+            clock=clock, rng=rng, support=support, heartbeats=heartbeats, transfers=transfers, transport=transport
         )
         self.membership_changes = MembershipChanges(
             replicas=self._replicas, transfers=transfers, write_loop=write_loop, clock=clock
@@ -244,8 +245,7 @@ class Replication:
         """Tick the timers of all replicas, check for a stuck sync, and start leadership transfers, until cancelled."""
         look_at_logs_at = -inf
         while True:
-            due_at = self._clock.now() + TICK_INTERVAL_S
-            await self._clock.sleep(TICK_INTERVAL_S)
+            due_at = await self._wait_for_tick()
             now = self._clock.now()
             self._support.patience.record_delay(now - due_at, now)
             self.loop_lags.observe(max(0.0, now - due_at))
@@ -274,6 +274,36 @@ class Replication:
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
                 self.write_loop.carry_out(replica, ready)
 
+    async def _wait_for_tick(self) -> float:
+        """Return when the next tick was due. An idle node leaves out two of three ticks, until something happens."""
+        now = self._clock.now()
+        if self._is_idle(now):
+            pause_s = aligned_pause_s(now, QUIET_S_MIN)
+            due_at = now + pause_s
+            needs_ticks = self.write_loop.needs_ticks
+            needs_ticks.clear()
+            timer = asyncio.get_running_loop().call_later(pause_s, needs_ticks.set)
+            try:
+                await needs_ticks.wait()
+            finally:
+                timer.cancel()
+            now = self._clock.now()
+            if now > due_at - TICK_INTERVAL_S:
+                return due_at
+        pause_s = aligned_pause_s(now, TICK_INTERVAL_S)
+        await self._clock.sleep(pause_s)
+        return now + pause_s
+
+    def _is_idle(self, now: float) -> bool:
+        return (
+            self.write_loop.is_idle
+            and not self.admission.pending_commands
+            and not self.proposals.lock_queues.by_group
+            and not self._expiry.has_expiring_records
+            and not self.transfers.refuses_leadership
+            and all(replica.is_quiet(now) for replica in self._replicas.values())
+        )
+
     def _tick_transactions(self, now: float) -> None:
         self.proposals.lock_queues.tick()
         if now < self._announce_transactions_at:
@@ -290,6 +320,7 @@ class Replication:
     async def transfer_leaderships(self) -> None:
         """Refuse leadership from now on, and return when no group is led here that another node could lead."""
         self.transfers.set_leadership_blocker(DRAINING, True)
+        self.write_loop.needs_ticks.set()
         while any(
             replica.is_leader and self.transfers.has_transfer_target(replica, self._clock.now())
             for replica in self._replicas.values()

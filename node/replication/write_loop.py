@@ -23,7 +23,7 @@ See docs/internals/consensus.md. The rules of Raft are in node/raft/, the change
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import Protocol
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
@@ -85,6 +85,12 @@ class RaftTransport(Protocol):
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         """Send a heartbeat at once. It may be lost."""
 
+    def due_heartbeats(self, peers: Iterable[str], needed: Container[str]) -> Iterable[str]:
+        """Begin a round of heartbeats, and return the peers that get one: all whose links do not rest."""
+
+    def is_resting(self, peer_id: str) -> bool:
+        """Whether the peer is presumably alive although its heartbeats are rare."""
+
 
 class WriteLoop:
     """Runs the write cycles of a node. `run` is the loop. All other methods run between its awaits."""
@@ -112,6 +118,8 @@ class WriteLoop:
         """The messages of a step of the cycle, which leave together. None between the steps."""
         self.has_applied = asyncio.Event()
         """Set after each cycle that has applied entries. A task clears it before it waits."""
+        self.needs_ticks = asyncio.Event()
+        """Set when something happens that may give ticks work. They clear it before they pause for longer."""
         self._wake = asyncio.Event()
         self._to_write: dict[int, None] = {}
         """Groups that have something to store, in this order."""
@@ -152,6 +160,11 @@ class WriteLoop:
         self.compaction_backlog = self._engine.compaction_backlog()
 
     @property
+    def is_idle(self) -> bool:
+        """Whether nothing waits to be stored, synced or applied."""
+        return self._sync_task is None and not (self._wake.is_set() or self._deferred or self.refuses_commands)
+
+    @property
     def sync_running_s(self) -> float:
         """The duration of the running sync so far; 0 if none is running."""
         return self._clock.now() - self._sync_started_at if self._sync_task is not None else 0.0
@@ -172,6 +185,7 @@ class WriteLoop:
         try:
             while True:
                 await self._wake.wait()
+                self.needs_ticks.set()
                 self._finish_sync()
                 while self.is_paused:
                     await self._clock.sleep(BACKLOG_CHECK_S)

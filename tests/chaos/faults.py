@@ -16,6 +16,8 @@ from .network import Host, Network, routing_rules, rules_for_port
 
 GRPC_PORT = 50051
 HTTP_PORT = 50052
+WEBSOCKETS = 3
+"""Between two nodes. Under load, that for Raft messages sends the most packets."""
 
 
 @dataclass(frozen=True)
@@ -75,10 +77,12 @@ def port_rules(cluster: Cluster, port: int, *action: str) -> list[tuple[str, ...
     return [rule for other in cluster.hosts[1:] for rule in rules_for_port(cluster.first.host, other, port, *action)]
 
 
-def raft_socket_rules(cluster: Cluster, *action: str) -> list[tuple[str, ...]]:
-    """Gossip uses the same port as the WebSockets, but sends far fewer packets."""
+def websocket_rules(cluster: Cluster, count: int, *action: str) -> list[tuple[str, ...]]:
+    """Rules for the busiest connections to each other node. Gossip uses the same port, but sends far fewer packets."""
     host = cluster.first.host
-    ports = [(other, host.busiest_connection(other, HTTP_PORT)) for other in cluster.hosts[1:]]
+    ports = [
+        (other, port) for other in cluster.hosts[1:] for port in host.busiest_connections(other, HTTP_PORT)[:count]
+    ]
     return [rule for other, port in ports for rule in rules_for_port(host, other, port, *action)]
 
 
@@ -88,13 +92,15 @@ def cut_port(cluster: Cluster, port: int) -> AbstractContextManager[None]:
 
 
 def silence_raft(cluster: Cluster) -> AbstractContextManager[None]:
-    """The WebSockets of one node carry nothing. New ones work, once the keepalive has closed these."""
-    return routing_rules(raft_socket_rules(cluster, "blackhole"))
+    """The Raft WebSockets of one node carry nothing. New ones work, once the keepalive has closed these."""
+    return routing_rules(websocket_rules(cluster, 1, "blackhole"))
 
 
 def cut_gossip(cluster: Cluster) -> AbstractContextManager[None]:
     """Only its WebSockets pass on the HTTP port between one node and the others."""
-    return routing_rules([*port_rules(cluster, HTTP_PORT, "blackhole"), *raft_socket_rules(cluster, "lookup", "main")])
+    return routing_rules(
+        [*port_rules(cluster, HTTP_PORT, "blackhole"), *websocket_rules(cluster, WEBSOCKETS, "lookup", "main")]
+    )
 
 
 @contextmanager

@@ -84,14 +84,14 @@ class Host:
         """Arguments before a command that runs on the host."""
         return ("ip", "netns", "exec", self.name)
 
-    def busiest_connection(self, other: "Host", port: int) -> int:
-        """Of the connections with another host that have this port at one end, the other port of the busiest."""
+    def busiest_connections(self, other: "Host", port: int) -> list[int]:
+        """Of the connections with another host that have this port at one end, the other ports. The busiest first."""
         selection = f"dst {other.address} and ( sport = :{port} or dport = :{port} )"
         command = [*self.command_prefix, "ss", "-HOtni", "state", "established", selection]
         lines = subprocess.run(command, check=True, capture_output=True, text=True).stdout.splitlines()
-        busiest = max(lines, key=lambda line: int(re.findall(r" segs_out:(\d+)|$", line)[0] or 0))
-        (found,) = {int(address.rpartition(":")[2]) for address in busiest.split()[2:4]} - {port}
-        return found
+        lines.sort(key=lambda line: int(re.findall(r" segs_out:(\d+)|$", line)[0] or 0), reverse=True)
+        ends = [int(address.rpartition(":")[2]) for line in lines for address in line.split()[2:4]]
+        return [end for end in ends if end != port]
 
     def change_address(self) -> None:
         """Replace the address by one that the host has never had. The old one no longer answers."""

@@ -23,6 +23,7 @@ import pytest
 from support.node_certificates import certificates
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
+from support.releases import FORMAT_3
 
 from ringhold import AsyncClient, Client, InvalidRequest, Set, Tls, Unavailable
 from ringhold.node.tls.creation import CertificateAuthority
@@ -244,3 +245,23 @@ def test_pem_files_as_windows_saves_them(three_with_tls: Sequence[NodeProcess], 
         assert client.count(prefix="never written") == 0
     with pytest.raises(InvalidRequest, match=r"ca\.crt can't be used: it is in UTF-16; save it as UTF-8"):
         Client(three_with_tls[0].grpc, tls=saved("utf-16"))
+
+
+@pytest.mark.exhaustive
+@pytest.mark.timeout(300)
+def test_nodes_of_the_earlier_release_take_part(tmp_path: Path) -> None:
+    """They get requests and heartbeats over gRPC, while two upgraded nodes use WebSockets with each other."""
+    created = certificates(tmp_path / "certs", "node-1", "node-2", "node-3", users=("alice",))
+    nodes = node_processes(tmp_path, 3, ["--tls-client-auth", "--partitions", "8"])
+    for node in nodes:
+        node.certificates = created
+        node.release = FORMAT_3
+    with running_nodes(nodes):
+        for upgraded in nodes[:2]:
+            assert upgraded.terminate() == 0
+            upgraded.release = None
+            upgraded.start()
+            upgraded.wait_until_ready()
+            for node in nodes:
+                wait_until(lambda node=node: node.http_status("/health/caught-up") == 200, "all links work")
+                assert node.http_status("/v1/scan") == 200  # it asks every leader

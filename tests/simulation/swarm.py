@@ -18,6 +18,7 @@ from ringhold.node.gateway import batches, delete_matches
 from ringhold.node.gateway.leader import local_query, service
 from ringhold.node.gateway.routing import ordered_commands, router
 from ringhold.node.gateway.transactions import claims, coordinator, resolver
+from ringhold.node.peers import links
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.statemachine import parts, rehearsal
@@ -157,6 +158,7 @@ LIMITS: Mapping[str, Limit] = {
             (seams.PAGES_PAGE_BYTES_MAX, lambda _: 600),
         ],
     ),
+    "rests": Limit(0.5, [*constants("REST_ROUNDS", 2, links), *constants("OVERDUE_ROUNDS", 6, links)]),
 }
 
 

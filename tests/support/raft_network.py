@@ -1,7 +1,7 @@
 """Connects the groups of nodes in one process. Within a session messages are ordered and none is lost."""
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import aclosing
 from dataclasses import dataclass, field
 
@@ -192,6 +192,12 @@ class NodeTransport:
 
     def send_heartbeat(self, peer_id: str, heartbeat: Heartbeat) -> None:
         self._network.send_heartbeat(self._node_id, peer_id, heartbeat)
+
+    def due_heartbeats(self, peers: Iterable[str], needed: Container[str]) -> Iterable[str]:
+        return peers
+
+    def is_resting(self, peer_id: str) -> bool:
+        return False
 
     def serve_snapshots(self, server: SnapshotServer) -> None:
         self._network.serve_snapshots(self._node_id, server)

@@ -108,7 +108,7 @@ class NodeCollector:
         yield histogram("ringhold_sync_duration_seconds", synced, replication.write_loop.sync_times)
         applied = "Time to apply a slice of committed entries and write it to the engine."
         yield histogram("ringhold_apply_duration_seconds", applied, replication.write_loop.apply_times)
-        late = "Time by which the event loop runs a timer too late, measured 20 times a second."
+        late = "Time by which the event loop runs a timer too late, measured 7 to 20 times a second."
         yield histogram("ringhold_loop_lag_seconds", late, replication.loop_lags)
 
     def _partitions(self, survey: ReplicaSurvey) -> Iterable[Family]:

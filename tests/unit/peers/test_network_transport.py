@@ -323,8 +323,8 @@ async def test_both_sides_check_the_nonce() -> None:
         b = await start("b", generation=3, nonce=8)
         a.known["b"] = (3, 7)
         connect_all(a, b)
-        await wait_for(lambda: b.requests.ended)
-        assert a.requests.began == []
+        await wait_for(lambda: b.raft.ended)
+        assert a.requests.began == a.raft.began == []
         a.known["b"] = (3, 8)
         await wait_for(lambda: a.requests.open)
         await b.stop()
@@ -339,9 +339,28 @@ async def test_an_answer_with_a_lower_generation_is_refused() -> None:
         await b.crash()
         b = await start("b", ports=b.ports, generation=6)
         b.transport.set_peers({"a": a.address})
-        await wait_for(lambda: b.requests.ended)
+        await wait_for(lambda: b.raft.ended)
         assert len(a.requests.began) == 1
         await b.crash()
+
+
+async def test_websockets_carry_all_streams_and_end_with_their_tethers() -> None:
+    """Requests and heartbeats stop when the gRPC port does, so that a leader that can't send snapshots is replaced."""
+    async with peers("a", "b") as (a, b):
+        connect_all(a, b)
+        await wait_for(lambda: all(is_up(peer, kind) for peer in (a, b) for kind in KINDS))
+        assert all(stream.stream.socket for peer in (a, b) for stream in peer.transport._streams)
+        await b.server.stop(0)
+        await wait_for(lambda: not any(is_up(peer, kind) for peer in (a, b) for kind in (Frame, Heartbeat)))
+        assert not b.transport._tethers
+        assert not a.raft.ended
+
+
+async def test_a_websocket_of_an_unknown_kind_is_refused() -> None:
+    async with peers("b") as (b,), ClientSession() as client:
+        socket = await client.ws_connect(f"http://{b.address.http}{RAFT_PATH}?kind=Other")
+        received = await socket.receive()
+        assert (received.type, received.data) == (WSMsgType.CLOSE, WSCloseCode.POLICY_VIOLATION)
 
 
 async def test_a_new_stream_replaces_the_earlier_one() -> None:

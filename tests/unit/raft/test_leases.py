@@ -15,7 +15,7 @@ from ringhold.node.raft.messages import (
     VOTE,
     VOTE_RESPONSE,
 )
-from ringhold.node.raft.replica import RETRY_S, Replica
+from ringhold.node.raft.replica import QUIET_S_MIN, RETRY_S, Replica
 from ringhold.node.raft.support import SUPPORT_FROM_S, SUPPORT_S
 
 
@@ -271,7 +271,8 @@ def test_an_idle_leader_skips_its_ticks(monkeypatch: pytest.MonkeyPatch) -> None
         leader.pass_time(0)
     with monkeypatch.context() as patched:
         patched.setattr(Replica, "_tick_leader", pytest.fail)
-        leader.pass_time(SUPPORT_FROM_S - 0.01)
+        leader.pass_time(SUPPORT_FROM_S - QUIET_S_MIN - 0.01)
+    leader.pass_time(QUIET_S_MIN)
     assert leader.replica.is_leader
     leader.pass_time(SUPPORT_S)
     assert leader.replica.is_leader

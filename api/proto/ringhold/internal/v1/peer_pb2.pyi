@@ -56,7 +56,7 @@ class RaftFrame(_message.Message):
     def __init__(self, messages: _Optional[_Iterable[_Union[RaftMessage, _Mapping]]] = ..., last_received_heartbeat: _Optional[int] = ..., number: _Optional[int] = ...) -> None: ...
 
 class Heartbeat(_message.Message):
-    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes")
+    __slots__ = ("generation", "number", "last_received", "last_received_generation", "support_epoch", "digest", "digest_differs", "refuses_leadership", "engine_id", "synced_batch", "disk_full", "position_checksum", "epoch_with_users", "last_frame", "last_raft_frame", "misses_requests", "misses_raft", "disk_room_for_reads", "disk_room_for_deletes", "may_rest")
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIVED_FIELD_NUMBER: _ClassVar[int]
@@ -76,6 +76,7 @@ class Heartbeat(_message.Message):
     MISSES_RAFT_FIELD_NUMBER: _ClassVar[int]
     DISK_ROOM_FOR_READS_FIELD_NUMBER: _ClassVar[int]
     DISK_ROOM_FOR_DELETES_FIELD_NUMBER: _ClassVar[int]
+    MAY_REST_FIELD_NUMBER: _ClassVar[int]
     generation: int
     number: int
     last_received: int
@@ -95,7 +96,8 @@ class Heartbeat(_message.Message):
     misses_raft: bool
     disk_room_for_reads: int
     disk_room_for_deletes: int
-    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ...) -> None: ...
+    may_rest: bool
+    def __init__(self, generation: _Optional[int] = ..., number: _Optional[int] = ..., last_received: _Optional[int] = ..., last_received_generation: _Optional[int] = ..., support_epoch: _Optional[int] = ..., digest: _Optional[int] = ..., digest_differs: bool = ..., refuses_leadership: bool = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., disk_full: bool = ..., position_checksum: _Optional[bytes] = ..., epoch_with_users: _Optional[int] = ..., last_frame: _Optional[int] = ..., last_raft_frame: _Optional[int] = ..., misses_requests: bool = ..., misses_raft: bool = ..., disk_room_for_reads: _Optional[int] = ..., disk_room_for_deletes: _Optional[int] = ..., may_rest: bool = ...) -> None: ...
 
 class RaftMessage(_message.Message):
     __slots__ = ("kind", "group", "term", "source_replica", "target_replica", "index", "log_term", "commit", "entries", "rejected", "hint", "support_epoch", "round", "transfer", "replicated_index", "without_lease", "commit_only", "needs_snapshot", "loss_generation", "last_index")
@@ -142,7 +144,7 @@ class RaftMessage(_message.Message):
     def __init__(self, kind: _Optional[_Union[RaftKind, str]] = ..., group: _Optional[int] = ..., term: _Optional[int] = ..., source_replica: _Optional[int] = ..., target_replica: _Optional[int] = ..., index: _Optional[int] = ..., log_term: _Optional[int] = ..., commit: _Optional[int] = ..., entries: _Optional[_Iterable[bytes]] = ..., rejected: bool = ..., hint: _Optional[int] = ..., support_epoch: _Optional[int] = ..., round: _Optional[int] = ..., transfer: bool = ..., replicated_index: _Optional[int] = ..., without_lease: bool = ..., commit_only: bool = ..., needs_snapshot: bool = ..., loss_generation: _Optional[int] = ..., last_index: _Optional[int] = ...) -> None: ...
 
 class Hello(_message.Message):
-    __slots__ = ("cluster_id", "node_id", "generation", "target_node_id", "nonce", "engine_id", "opened_batch", "reported_position", "earlier_start")
+    __slots__ = ("cluster_id", "node_id", "generation", "target_node_id", "nonce", "engine_id", "opened_batch", "reported_position", "earlier_start", "prefers_websocket")
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
@@ -152,6 +154,7 @@ class Hello(_message.Message):
     OPENED_BATCH_FIELD_NUMBER: _ClassVar[int]
     REPORTED_POSITION_FIELD_NUMBER: _ClassVar[int]
     EARLIER_START_FIELD_NUMBER: _ClassVar[int]
+    PREFERS_WEBSOCKET_FIELD_NUMBER: _ClassVar[int]
     cluster_id: str
     node_id: str
     generation: int
@@ -161,7 +164,8 @@ class Hello(_message.Message):
     opened_batch: int
     reported_position: ReportedPosition
     earlier_start: EarlierStart
-    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., generation: _Optional[int] = ..., target_node_id: _Optional[str] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., opened_batch: _Optional[int] = ..., reported_position: _Optional[_Union[ReportedPosition, _Mapping]] = ..., earlier_start: _Optional[_Union[EarlierStart, _Mapping]] = ...) -> None: ...
+    prefers_websocket: bool
+    def __init__(self, cluster_id: _Optional[str] = ..., node_id: _Optional[str] = ..., generation: _Optional[int] = ..., target_node_id: _Optional[str] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., opened_batch: _Optional[int] = ..., reported_position: _Optional[_Union[ReportedPosition, _Mapping]] = ..., earlier_start: _Optional[_Union[EarlierStart, _Mapping]] = ..., prefers_websocket: bool = ...) -> None: ...
 
 class EarlierStart(_message.Message):
     __slots__ = ("generation", "nonce", "last_batch")
