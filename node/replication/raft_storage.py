@@ -26,7 +26,8 @@ class RaftStateLost(Exception):
 
 def put_writes(batch: WriteBatch, group: int, writes: Writes) -> int:
     """Stage the log entries and the vote of a replica. Returns the approximate number of bytes."""
-    delete_entries(batch, group, writes.truncated)
+    if writes.truncated:
+        delete_entries(batch, group, writes.truncated)
     size = 0
     for entry in writes.entries:
         batch.put(keyspace.log_key(group, entry.index), add_checksum(entry.encoded))

@@ -252,17 +252,19 @@ class Replication:
             cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
             if looks_at_logs := now >= look_at_logs_at:
                 look_at_logs_at = now + LOG_CHECK_INTERVAL_S
-            for count, replica in enumerate(list(self._replicas.values()), 1):
-                if cache_bytes < BYTES_IN_MEMORY_MAX:
-                    replica.log.evict(replica.applied_index, cache_bytes)
-                if (ready := replica.tick(now)) is not None:
-                    self.write_loop.carry_out(replica, ready)
-                if looks_at_logs and self._applier.has_log_to_compact(replica):
-                    self.write_loop.schedule(replica.group)  # an idle group has no other reason for a write cycle
-                    look_at_logs_at = now
-                if count % REPLICAS_PER_SLICE == 0:
+            replicas = list(self._replicas.values())
+            for start in range(0, len(replicas), REPLICAS_PER_SLICE):
+                if start:
                     await asyncio.sleep(0)
                     now = self._clock.now()
+                some = replicas[start : start + REPLICAS_PER_SLICE]
+                self.write_loop.tick(some, now)
+                for replica in some:
+                    if cache_bytes < BYTES_IN_MEMORY_MAX:
+                        replica.log.evict(replica.applied_index, cache_bytes)
+                    if looks_at_logs and self._applier.has_log_to_compact(replica):
+                        self.write_loop.schedule(replica.group)  # an idle group has no other reason for a write cycle
+                        look_at_logs_at = now
             if self._support.patience.has_expired(now - self.write_loop.sync_running_s + SYNC_STUCK_S, now):
                 self._sync_stuck_until = now + SYNC_STUCK_HOLD_S
             self.transfers.set_leadership_blocker(SYNC_STUCK, now < self._sync_stuck_until)

@@ -269,7 +269,11 @@ class WriteLoop:
             self._engine.write(batch)
             self._admission.reserve.charge(stored_bytes(batch))
         for replica, writes in stored:
-            if writes.entries and (pending := replica.pending_in(writes.last_index)):
+            if (
+                replica.leader_state is not None
+                and writes.entries
+                and (pending := replica.pending_in(writes.last_index))
+            ):
                 times = self.entry_timer.record_write(replica.group, writes.last_index, self._clock.now())
                 pending[0].entry_times = times
         if applied:
@@ -299,7 +303,7 @@ class WriteLoop:
                 for abandoned in replica.withdraw_queued(PendingCommand.is_abandoned):
                     self._admission.drop(abandoned)
         for replica in replicas:
-            if size >= limits.bytes_stored_max or self._applier.is_behind(replica):
+            if size >= limits.bytes_stored_max or (self._applier.backlog and self._applier.is_behind(replica)):
                 self.schedule(replica.group)
                 continue
             ready = replica.write(now, limits.reads_max // 2, limits.bytes_max)
@@ -313,10 +317,14 @@ class WriteLoop:
     def _complete(self, applied: Sequence[AppliedEntry]) -> None:
         """Answer the commands of applied entries. The engine write has returned, so reads see their effects (P4)."""
         now = self._clock.now()
+        last_indexes = {each.group: each.committed.entry.index for each in applied}
+        for group, index in last_indexes.items():
+            replica = self._replicas[group]
+            self.carry_out(replica, replica.applied(index, now))
         for each in applied:
-            replica, committed = self._replicas[each.group], each.committed
-            self.carry_out(replica, replica.applied(committed.entry.index, now))
+            committed = each.committed
             if committed.pending:
+                replica = self._replicas[each.group]
                 log_time_ms = committed.entry.content.log_time_ms
                 if (times := committed.pending[0].entry_times) is not None:
                     times.applied_at = now
@@ -326,7 +334,7 @@ class WriteLoop:
                     )
                     self._admission.complete(command, result)
                     self._admission.record_applied(command, now)
-        for group in {each.group: None for each in applied}:
+        for group in last_indexes:
             state_machine = self._applier.state_machines[group]
             assert state_machine.state.applied_index == self._replicas[group].applied_index, "rows and log disagree"
             state_machine.after_write()
@@ -407,7 +415,7 @@ class WriteLoop:
         if not ready.unapplied_count:
             return
         if (
-            replica.is_leader
+            replica.leader_state is not None
             or ready.unapplied_count >= DEFERRED_ENTRIES_MAX
             # Many steps of a build at once would hold up the commands of all other groups.
             or self._applier.state_machines[replica.group].state.has_unfinished_index
@@ -417,6 +425,14 @@ class WriteLoop:
             self._wake.set()
         else:  # no caller waits at a follower, so it applies in bulk
             self._deferred[replica.group] = None
+
+    def tick(self, replicas: Iterable[Replica[PendingCommand]], now: float) -> None:
+        """Run the timers of these replicas. Their messages leave together."""
+        self._outbox = []
+        for replica in replicas:
+            if (ready := replica.tick(now)) is not None:
+                self.carry_out(replica, ready)
+        self._send_outbox()
 
     def schedule(self, group: int) -> None:
         """Have the replica of the group store what it has in the next write cycle."""
