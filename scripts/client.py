@@ -38,6 +38,7 @@ CLASSES = (
     "BackupCalls",
     "Client",
     "Collection",
+    "CollectionIndexes",
     "Counter",
     "Election",
     "Iterator",

@@ -37,6 +37,7 @@ GUIDES = (
     "queries",
     "models",
     "changing-models",
+    "shard-keys",
     "watches",
     "recipes",
     "retries",

@@ -1078,18 +1078,32 @@ class AsyncClient:
         return self.namespace(b"").with_codec(codec)
 
     def collection(
-        self, model: type[Model], *, prefix: Text, index_prefix: str = "", on_loss: "OnLoss" = "warn"
+        self,
+        model: type[Model],
+        *,
+        prefix: Text,
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str | None = None,
     ) -> "AsyncCollection[Model]":
         """Returns the records under `prefix` as objects of a pydantic model, a dataclass or a msgspec struct.
 
         In the cluster, the names of the model's `__indexes__` begin with `index_prefix`. `on_loss` says what a write
         does if the model itself drops a value, as with an excluded field: "warn" once, "allow" or "refuse".
+
+        `shard_key` names a field. The records with one value in it are stored in one partition: see `shard` of the
+        collection. All programs that use the prefix must name the same field.
         """
         from .collection import AsyncCollection
 
         self._connections.check_usable()
         return AsyncCollection(
-            client=self, model=model, prefix=to_bytes("prefix", prefix), index_prefix=index_prefix, on_loss=on_loss
+            client=self,
+            model=model,
+            prefix=to_bytes("prefix", prefix),
+            index_prefix=index_prefix,
+            on_loss=on_loss,
+            shard_key=shard_key,
         )
 
     # `make client` adds `mapping` here. The methods of a dictionary can only block.

@@ -3,11 +3,10 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
-from contextlib import suppress
-from copy import deepcopy
+from copy import copy, deepcopy
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
 
 from ..._internal.arguments import (
     Duration,
@@ -17,15 +16,11 @@ from ..._internal.arguments import (
     check_int,
     check_keys,
     check_seconds,
-    check_str,
     check_updated,
-    to_bytes,
     to_ttl_ms,
     wrong_type,
 )
-from ..._internal.indexes.index_definitions import LATEST_RULES
 from ...errors import (
-    ChangeRefused,
     ConditionNotMet,
     Conflict,
     InvalidRequest,
@@ -35,10 +30,10 @@ from ...errors import (
     format_key,
 )
 from .._core.conflicts import conflict_pauses
-from .._core.declared_indexes import DeclaredIndex, IndexListing
+from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import warn_program
-from .._core.model_checks import MissedRecords, RecordChecker, RecordProblem
-from .._core.model_indexes import ModelIndex, ModelSelection, indexes_of_model
+from .._core.model_checks import RecordProblem
+from .._core.model_indexes import ModelIndex, ModelSelection
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_options import (
     ModelMatchOptions,
@@ -49,8 +44,9 @@ from .._core.model_options import (
     check_options,
 )
 from .._core.model_patches import Amount, ModelPatch
+from .._core.model_shards import ShardedKeys, ShardValue, keys_of
 from .._core.model_writes import ModelWriter, OnLoss
-from .._core.models import ModelMismatch, check_is_object, is_model, load_model, suggestion
+from .._core.models import ModelMismatch, check_is_object, is_model, load_model
 from .._core.value_codecs import Codec, Model
 from .._transport.channels import now_s
 from ..operations import (
@@ -73,11 +69,12 @@ from ..operations import (
     check_operations,
 )
 from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
+from .collection_indexes import AsyncCollectionIndexes
 from .deprecated import add_to_collection
 from .iterators import AsyncResults
 from .migrations import AsyncPageMigration
-from .probes import warn_of_missing_unique
 from .run import Result
+from .view import decoded_results
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
@@ -86,14 +83,13 @@ if TYPE_CHECKING:
 
 Fallback = TypeVar("Fallback")
 
-SAMPLE_RECORDS = 200
-"""So many are checked at each start of a program."""
-
 
 class AsyncCollection(Generic[Model]):
     """The records under a `prefix` as objects of a `model`. Keys in arguments and results are without the prefix.
 
     The methods are those of `AsyncClient`. A name or a value that does not fit the model raises ModelMismatch.
+
+    With a `shard_key`, each key begins with the value of that field, as in "{ann}/1". See `shard` and `key_for`.
     """
 
     def __init__(
@@ -104,6 +100,7 @@ class AsyncCollection(Generic[Model]):
         prefix: bytes,
         index_prefix: str,
         on_loss: OnLoss = "warn",
+        shard_key: str | None = None,
     ) -> None:
         if not is_model(model):
             raise wrong_type("model", "a pydantic model, a dataclass or a msgspec struct", model)
@@ -114,12 +111,32 @@ class AsyncCollection(Generic[Model]):
         self._namespace = client.namespace(prefix)
         self._writer = ModelWriter(model, on_loss)
         self.codec: Codec[Model] = Codec(self._writer.encode, partial(load_model, model))
-        self._indexes = indexes_of_model(model, prefix, check_str("index_prefix", index_prefix))
-        self._unique_indexes = [each for each in self._indexes.values() if each.definition.unique]
-        self._known_to_exist: set[ModelIndex] = set()
+        self._keys = keys_of(model, prefix, shard_key)
+        self._indexes = AsyncCollectionIndexes(client=client, keys=self._keys, index_prefix=index_prefix)
 
     def __repr__(self) -> str:
         return f"<AsyncCollection of {self.model.__name__} at {format_key(self.prefix)} in {self.client!r}>"
+
+    def shard(self, value: ShardValue) -> Self:
+        """Returns the collection of the records whose shard key has `value`. Its keys are without that value.
+
+        Its queries ask one partition, and its transactions are one command unless they change a unique value. It sends
+        nothing, so call it for each use.
+        """
+        shard = copy(self)
+        shard._keys = self._sharded_keys().of_shard(value)
+        shard.prefix = shard._keys.prefix
+        shard._namespace = self.client.namespace(shard.prefix)
+        return shard
+
+    def key_for(self, value: ShardValue, key: Text) -> bytes:
+        """Returns the key in the whole collection for `key` in `shard(value)`, as for a batch over several shards."""
+        return self._sharded_keys().of_shard(value).whole(key).removeprefix(self.prefix)
+
+    def _sharded_keys(self) -> ShardedKeys:
+        if not isinstance(self._keys, ShardedKeys):
+            raise ModelMismatch(f"the collection of {self.model.__name__} has no shards: create it with a shard_key")
+        return self._keys
 
     async def ensure_indexes(
         self, *, wait: bool = True, check_records: bool = True, timeout: Duration | None = None
@@ -132,48 +149,10 @@ class AsyncCollection(Generic[Model]):
 
         With `wait` and `check_records` it warns if an index does not find records by the values that `get` shows. For
         that it reads all records after a build, and otherwise the first 200.
-        """
-        check_bool("check_records", check_records)
-        listing = await self.client._index_listing(timeout)
-        existing = listing.indexes
-        for index in self._indexes.values():
-            if found := existing.get(index.definition.name):
-                index.check_definition(found, listing.latest_rules)
-        ready = {name for name, each in existing.items() if each.state == "READY"}
-        for waits in (False, True) if wait else (False,):  # so the builds run side by side
-            for index in self._indexes.values():
-                name = index.definition.name
-                if name not in existing or existing[name].state != "READY":
-                    existing[name] = await self._create_index(index, listing, wait=waits, timeout=timeout)
-        self._known_to_exist.update(self._indexes.values())
-        if wait and check_records and self._indexes:
-            has_built = any(each.definition.name not in ready for each in self._indexes.values())
-            await self._warn_of_missed_records(self._checker(existing), None if has_built else SAMPLE_RECORDS, timeout)
-        return [existing[index.definition.name] for index in self._indexes.values()]
 
-    async def _create_index(
-        self, index: ModelIndex, listing: IndexListing, *, wait: bool, timeout: Duration | None
-    ) -> DeclaredIndex:
-        """An index that is listed keeps its definition, which `check_definition` has accepted."""
-        name = index.definition.name
-        found = listing.indexes.get(name)
-        fields = found.fields if found and found.state != "DROPPING" else index.fields_under(listing.latest_rules)
-        try:
-            return await self.client.create_index(
-                name, prefix=self.prefix, fields=fields, unique=index.definition.unique, wait=wait, timeout=timeout
-            )
-        except ChangeRefused:
-            # A process with another version of the model may have been first.
-            if found is not None or name not in (listing := await self.client._index_listing(timeout)).indexes:
-                raise
-        except Conflict as error:
-            if error.reason == Reason.INDEX_NOT_READY:
-                error.add_note(
-                    "Rewrite such records with migrate() of the collection, and call ensure_indexes() again."
-                )
-            raise
-        index.check_definition(listing.indexes[name], listing.latest_rules)
-        return listing.indexes[name]
+        With a shard key and `check_records` it first raises Conflict if records were stored without that shard key.
+        """
+        return await self._indexes.ensure(wait=wait, check_records=check_records, timeout=timeout)
 
     async def rebuild_indexes(self, *, wait: bool = True, timeout: Duration | None = None) -> list[DeclaredIndex]:
         """Rebuilds the existing indexes of the model that have another definition or earlier rules, and returns them.
@@ -181,49 +160,16 @@ class AsyncCollection(Generic[Model]):
         Each serves until its successor is complete; see `AsyncClient.rebuild_index`. Raises ChangeRefused, before it
         changes anything, if a name belongs to an index on another prefix.
         """
-        check_bool("wait", wait)
-        existing = (await self.client._index_listing(timeout)).indexes
-        outdated = []
-        for index in self._indexes.values():
-            found = existing.get(index.definition.name)
-            if found is None or index.is_current(found):
-                continue
-            if found.prefix != self.prefix:
-                message = f"index {found.name!r} is on {format_key(found.prefix)}: give the collection an index_prefix"
-                raise ChangeRefused(Reason.CHANGE_REFUSED, message)
-            outdated.append(index)
-        return [
-            await self.client.rebuild_index(
-                each.definition.name,
-                fields=each.fields_under(LATEST_RULES),
-                unique=each.definition.unique,
-                wait=wait,
-                timeout=timeout,
-            )
-            for each in outdated
-        ]
-
-    def _checker(self, existing: Mapping[str, DeclaredIndex]) -> RecordChecker:
-        return RecordChecker(model=self.model, prefix=self.prefix, indexes=self._indexes, existing=existing)
-
-    async def _warn_of_missed_records(
-        self, checker: RecordChecker, limit: int | None, timeout: Duration | None
-    ) -> None:
-        missed = MissedRecords(checker)
-        records = self.client.scan(prefix=self.prefix, limit=limit, timeout=timeout)
-        with suppress(RingholdError):  # the indexes are ready, also for a user who may not scan
-            while (page := await records._next_page()) is not None:
-                missed.add(page)
-        missed.warn()
+        return await self._indexes.rebuild(wait=wait, timeout=timeout)
 
     async def check(self, *, limit: int | None = None, timeout: Duration | None = None) -> list[RecordProblem]:
-        """Reads all records, and lists those that don't fit the model or that one of its indexes would miss.
+        """Reads all records, and lists those that don't fit the model or their shard, or that an index would miss.
 
         It stops after `limit` problems. `timeout` is that of each page.
         """
         if limit is not None and check_int("limit", limit) < 1:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must be at least 1")
-        checker = self._checker((await self.client._index_listing(timeout)).indexes if self._indexes else {})
+        checker = await self._indexes.checker(self._keys, timeout)
         problems: list[RecordProblem] = []
         async for record in self.client.scan(prefix=self.prefix, timeout=timeout):
             problems += checker.problems(record)
@@ -238,6 +184,7 @@ class AsyncCollection(Generic[Model]):
         resume_token: str | None = None,
         on_progress: Callable[[MigrationProgress], object] | None = None,
         dry_run: bool = False,
+        move_to_shards: bool = False,
         page_size: int = 100,
         timeout: Duration | None = None,
     ) -> MigrationProgress:
@@ -249,11 +196,15 @@ class AsyncCollection(Generic[Model]):
 
         A record that still does not fit, or that an index refuses, stays as it is. It is in the `problems` of the
         result, and the call warns of them. `on_progress` is called after each page. `dry_run` only counts.
+
+        With `move_to_shards`, a record that is not in the shard of its shard key is moved there by a transaction,
+        unless its key is taken. The function can't change the shard key of a record that is in its shard.
         """
         check_bool("dry_run", dry_run)
         if on_progress is not None and not callable(on_progress):
             raise wrong_type("on_progress", "a function of the progress", on_progress)
-        migration = Migration(writer=self._writer, function=function)
+        moves = self._sharded_keys() if check_bool("move_to_shards", move_to_shards) else None
+        migration = Migration(writer=self._writer, function=function, keys=self._keys, moves=moves)
         records = self.client.scan(prefix=self.prefix, page_size=page_size, page_token=resume_token, timeout=timeout)
         progress = MigrationProgress()
         while (page := await records._next_page()) is not None:
@@ -271,20 +222,22 @@ class AsyncCollection(Generic[Model]):
 
     def key(self, key: Text) -> bytes:
         """Returns `key` with the prefix of the collection, for methods that only the client has."""
-        return self.prefix + to_bytes("key", key)
+        return self._keys.whole(key)
 
     def decoded(self, record: Record[Any]) -> Record[Model]:
         """Returns a record that the client has read under `key(…)` as the collection would."""
-        value = load_model(self.model, record.value, record.key)
+        value = self._keys.loaded(record.key, record.value)
         return replace(record, key=record.key.removeprefix(self.prefix), value=value)
 
-    def _encoded(self, value: Model, stored: bytes | None) -> bytes:
+    def _encoded(self, whole_key: bytes, value: Model, stored: bytes | None) -> bytes:
         """Returns what a transaction writes for an object: its JSON, with the unknown fields of a `stored` value."""
-        return self._writer.encode(value) if stored is None else self._writer.encode_over(stored, value)
+        encoded = self._writer.encode(value) if stored is None else self._writer.encode_over(stored, value)
+        return self._keys.checked(whole_key, encoded)
 
     def _patched(self, record: Record, changes: Mapping[str, object] | None, add: Mapping[str, Amount] | None) -> bytes:
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
-        return ModelPatch(writer=self._writer, changes=changes, amounts=add).applied_to(record.key, record.value)
+        patch = ModelPatch(writer=self._writer, changes=changes, amounts=add)
+        return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
 
     @overload
     async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Model]: ...
@@ -337,7 +290,7 @@ class AsyncCollection(Generic[Model]):
         With `return_previous` the previous record is returned as stored, since it may not fit: `decoded` loads it.
         """
         whole_key = self.key(key)
-        encoded = self._writer.encode(value)
+        encoded = self._encoded(whole_key, value, None)
         await self._before_write()
         return await self.client.set(whole_key, encoded, indexes, **options)
 
@@ -358,8 +311,17 @@ class AsyncCollection(Generic[Model]):
             raise TypeError("in a batch, Patch and Increment would bypass the model: use patch, or a transaction")
         if any(isinstance(each, Set) for each in listed):
             await self._before_write()
-        objects = self._namespace.with_codec(self.codec)
-        return await objects.batch(cast("list[Any]", listed), request_id=request_id, timeout=timeout)
+        whole = list(map(self._whole_operation, listed))
+        return decoded_results(await self.client.batch(whole, request_id=request_id, timeout=timeout), self.decoded)
+
+    def _whole_operation(self, operation: Any) -> Any:
+        """The client refuses an object that is no operation."""
+        if isinstance(operation, Set):
+            whole_key = self.key(operation.key)
+            return replace(operation, key=whole_key, value=self._encoded(whole_key, operation.value, None))
+        if isinstance(operation, Get | Delete | Touch):
+            return replace(operation, key=self.key(operation.key))
+        return operation
 
     @overload
     async def update(
@@ -395,8 +357,8 @@ class AsyncCollection(Generic[Model]):
         whole_key = self.key(key)
 
         def changed(stored: bytes | None) -> bytes:
-            present = deepcopy(default) if stored is None else load_model(self.model, stored, whole_key)
-            return self._encoded(check_updated(function(present)), stored)
+            present = deepcopy(default) if stored is None else self._keys.loaded(whole_key, stored)
+            return self._encoded(whole_key, check_updated(function(present)), stored)
 
         await self._before_write()
         missing: Any = default if default is NoDefault.NO_DEFAULT else None
@@ -405,8 +367,7 @@ class AsyncCollection(Generic[Model]):
 
     async def _before_write(self) -> None:
         """Warns, once for each client, if a unique index of the model is missing. Transactions use it."""
-        if unsure := [it for it in self._unique_indexes if it not in self._known_to_exist]:
-            await warn_of_missing_unique(self.client, self.model, unsure)
+        await self._indexes.before_write()
 
     @overload
     async def patch(
@@ -455,7 +416,8 @@ class AsyncCollection(Generic[Model]):
         ttl_s = upsert_ttl_s(upsert, ttl)
         await self._before_write()
         # The cluster does not check the other fields. A record that it returned might fail to load after the write.
-        if not return_record and (parts := patch.for_cluster()) is not None:
+        # It would not check the shard key either.
+        if not return_record and not self._keys.depend_on(patch.paths) and (parts := patch.for_cluster()) is not None:
             merge, sums = parts
             try:
                 return await self.client.patch(whole_key, merge, add=sums, if_version=if_version, timeout=timeout)
@@ -486,10 +448,10 @@ class AsyncCollection(Generic[Model]):
     ) -> Record:
         """Returns the new record. Raises ConditionNotMet if somebody else has written since `present` was read."""
         if present is None:
-            value = patch.created(whole_key)
+            value = self._keys.checked(whole_key, patch.created(whole_key))
             version = await self.client.set(whole_key, value, ttl=ttl_s, if_absent=True, timeout=timeout)
             return Record(whole_key, value, version, create_version=version, indexes={}, ttl_s=ttl_s)
-        value = patch.applied_to(whole_key, present.value)
+        value = self._keys.checked(whole_key, patch.applied_to(whole_key, present.value))
         version = await self.client.set(
             whole_key, value, present.indexes, keep_ttl=True, if_version=present.version, timeout=timeout
         )
@@ -526,6 +488,7 @@ class AsyncCollection(Generic[Model]):
     ) -> AsyncResults[Any]:
         """Returns the records in the order of their keys, like `AsyncClient.scan`. See `find` for `on_mismatch`."""
         check_on_mismatch(on_mismatch)
+        self._check_range(options)
         if check_bool("keys_only", keys_only):
             return self._namespace.keys(**options)
         self._namespace._select(options)
@@ -533,11 +496,16 @@ class AsyncCollection(Generic[Model]):
 
     async def count(self, **options: Unpack[RangeOptions]) -> int:
         """Returns the number of records in the collection, or in a `prefix` or a range of its keys."""
+        self._check_range(options)
         return await self._namespace.count(**options)
 
     async def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
         """Removes the records in a `prefix` or a range of keys, and returns their number. prefix="" is all."""
+        self._check_range(options)
         return await self._namespace.delete_range(dry_run=dry_run, **options)
+
+    def _check_range(self, options: RangeOptions) -> None:
+        self._keys.check_bounds(options.get("prefix"), options.get("start"), options.get("end"))
 
     async def watch(
         self,
@@ -554,6 +522,9 @@ class AsyncCollection(Generic[Model]):
         With `on_mismatch` it is left out, and this function gets the error.
         """
         check_on_mismatch(on_mismatch)
+        self._keys.check_bounds(prefix)
+        if isinstance(key, str | bytes):
+            self.key(key)  # refuses one that no record of the collection can have
         entry: Any = None
         if index is not None:
             if not isinstance(index, tuple) or len(index) != 2:
@@ -600,14 +571,17 @@ class AsyncCollection(Generic[Model]):
 
         A record that does not fit raises ModelMismatch. With `on_mismatch` it is left out, and this function gets the
         error. It still counts for `limit`.
+
+        A query asks one partition if it is made in a `shard`, or has one value for the shard key in any of its indexes.
         """
         check_options(options, ModelQueryOptions.__optional_keys__ | {"limit"})
         on_mismatch = check_on_mismatch(options.pop("on_mismatch", None))
         token = options.pop("page_token", None)
         query, indexes = self._query(name, value, options)
         matches = self.client.find(limit=limit, with_records=True, **query)
-        matches._within(self.prefix, token, lambda match: match)
-        matches._after_empty_page(partial(self._check_existence, indexes, options.get("timeout")))
+        matches._within(self._keys.indexed_prefix, token, lambda match: match)
+        matches._before_each_page(partial(self._indexes.before_query, options.get("timeout")))
+        matches._after_empty_page(partial(self._indexes.check_existence, indexes, options.get("timeout")))
         return matches._converted(lambda match: self._fitting(match.record, on_mismatch))
 
     async def count_matches(
@@ -636,11 +610,7 @@ class AsyncCollection(Generic[Model]):
         Raises ChangeRefused if an index has the defaults or earlier names of another model.
         """
         query = await self._checked_query(name, value, options)
-        # Another program may have rebuilt an index since it was checked.
-        existing = (await self.client._index_listing(options.get("timeout"))).indexes
-        for index in map(self._index, (name, *(options.get("where") or ()))):
-            if found := existing.get(index.definition.name):
-                index.check_for_deleting(found)
+        await self._indexes.check_for_deleting((name, *(options.get("where") or ())), options.get("timeout"))
         return await self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
 
     async def explain_query(
@@ -660,18 +630,28 @@ class AsyncCollection(Generic[Model]):
         self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions
     ) -> tuple[dict[str, Any], AbstractSet[ModelIndex]]:
         """The arguments of the client for a query in the terms of the model, and the indexes that it uses."""
-        index = self._index(name)
+        index = self._indexes.named(name)
         if not isinstance(where := options.get("where") or {}, Mapping):
             raise wrong_type("where", "a mapping from the names of indexes", where)
-        conditions = {self._index(other): wanted for other, wanted in where.items()}
-        for other in conditions:  # `_check_existence` raises an error where the client would warn
+        conditions = {self._indexes.named(other): wanted for other, wanted in where.items()}
+        for other in conditions:  # `check_existence` raises an error where the client would warn
             self.client._suspicions.take("condition", other.definition.name)
+        own = value if isinstance(value, NoDefault) else index.selection(value)
+        others = {other: other.selection(wanted) for other, wanted in conditions.items()}
         query = {
             **options,
             "name": index.definition.name,
-            "value": value if isinstance(value, NoDefault) else index.selection(value),
-            "where": {other.definition.name: other.selection(wanted) for other, wanted in conditions.items()},
+            "value": own,
+            "where": {other.definition.name: selection for other, selection in others.items()},
         }
+        by_path = [
+            pair
+            for each, selection in [(index, own), *others.items()]
+            if isinstance(selection, tuple)
+            for pair in zip(each.fields, selection, strict=False)
+        ]
+        if (hash_tag := self._keys.hash_tag(options.get("hash_tag"), by_path)) is not None:
+            query["hash_tag"] = hash_tag
         return query, {index, *conditions}
 
     async def _checked_query(
@@ -680,7 +660,8 @@ class AsyncCollection(Generic[Model]):
         """Checks the definitions first: another index of the same name would count or delete other records."""
         check_options(options, ModelMatchOptions.__optional_keys__)
         query, indexes = self._query(name, value, options)
-        await self._check_existence(indexes, options.get("timeout"))
+        await self._indexes.before_query(options.get("timeout"))
+        await self._indexes.check_existence(indexes, options.get("timeout"))
         return query
 
     def _fitting(self, record: Record, on_mismatch: OnMismatch) -> Record[Model] | None:
@@ -691,23 +672,6 @@ class AsyncCollection(Generic[Model]):
                 raise
             on_mismatch(error)
             return None
-
-    def _index(self, name: str) -> ModelIndex:
-        if check_str("name", name) not in self._indexes:
-            raise ModelMismatch(f"{self.model.__name__} has no index {name!r}{suggestion(name, self._indexes)}")
-        return self._indexes[name]
-
-    async def _check_existence(self, indexes: AbstractSet[ModelIndex], timeout: Duration | None) -> None:
-        """To the cluster an undeclared name is an index without entries, so a query of it would find nothing."""
-        if indexes <= self._known_to_exist:
-            return
-        listing = await self.client._index_listing(timeout)
-        for index in indexes:
-            if (name := index.definition.name) not in listing.indexes:
-                raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
-        for index in indexes:
-            index.check_definition(listing.indexes[index.definition.name], listing.latest_rules)
-        self._known_to_exist |= indexes
 
 
 def upsert_ttl_s(upsert: bool, ttl: Duration | None) -> float | None:

@@ -51,7 +51,7 @@ class AsyncKeySpace(Protocol[Decoded]):
 
     def decoded(self, record: Record) -> Record[Decoded]: ...
 
-    def _encoded(self, value: Decoded, stored: bytes | None) -> bytes: ...
+    def _encoded(self, whole_key: bytes, value: Decoded, stored: bytes | None) -> bytes: ...
 
     async def _before_write(self) -> None: ...
 
@@ -139,7 +139,7 @@ class AsyncTransactionScope(Generic[Decoded]):
         In a collection, a record that the run has read keeps the fields that the model does not know.
         """
         whole_key = self._space.key(key)
-        encoded = self._space._encoded(value, self._reads.known_value(whole_key))
+        encoded = self._space._encoded(whole_key, value, self._reads.known_value(whole_key))
         entries = {} if indexes is None else indexes
         self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
         self._reads.before_commit[self._space._before_write] = None

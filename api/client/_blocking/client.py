@@ -1076,18 +1076,32 @@ class Client:
         return self.namespace(b"").with_codec(codec)
 
     def collection(
-        self, model: type[Model], *, prefix: Text, index_prefix: str = "", on_loss: "OnLoss" = "warn"
+        self,
+        model: type[Model],
+        *,
+        prefix: Text,
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str | None = None,
     ) -> "Collection[Model]":
         """Returns the records under `prefix` as objects of a pydantic model, a dataclass or a msgspec struct.
 
         In the cluster, the names of the model's `__indexes__` begin with `index_prefix`. `on_loss` says what a write
         does if the model itself drops a value, as with an excluded field: "warn" once, "allow" or "refuse".
+
+        `shard_key` names a field. The records with one value in it are stored in one partition: see `shard` of the
+        collection. All programs that use the prefix must name the same field.
         """
         from .collection import Collection
 
         self._connections.check_usable()
         return Collection(
-            client=self, model=model, prefix=to_bytes("prefix", prefix), index_prefix=index_prefix, on_loss=on_loss
+            client=self,
+            model=model,
+            prefix=to_bytes("prefix", prefix),
+            index_prefix=index_prefix,
+            on_loss=on_loss,
+            shard_key=shard_key,
         )
 
     def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:

@@ -57,6 +57,16 @@ class Results(Iterator[Item]):
         self._convert = convert
         return self
 
+    def _before_each_page(self, check: Callable[[], None]) -> None:
+        """From now on calls `check` before it fetches a page. Collections use it."""
+        fetch = self._fetch
+
+        def checked_page() -> list[Any] | None:
+            check()
+            return fetch()
+
+        self._fetch = checked_page
+
     def _after_empty_page(self, check: Callable[[], None]) -> None:
         """From now on calls `check` after each page without results. The client uses it."""
         fetch = self._fetch

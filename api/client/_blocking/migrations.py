@@ -9,7 +9,7 @@ from ..._internal.arguments import Duration, check_seconds, to_bytes
 from ...errors import ConditionNotMet, Reason, RingholdError, format_key
 from .._core.conflicts import conflict_pauses
 from .._core.model_checks import RecordProblem
-from .._core.model_migrations import Migration, batches_of
+from .._core.model_migrations import Migration, Move, batches_of
 from .._core.models import ModelMismatch
 from .._transport.channels import now_s
 from ..operations import Set
@@ -18,7 +18,7 @@ from ..results import Record
 if TYPE_CHECKING:
     from .client import Client
 
-REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE)
+REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE, Reason.KEY_TOO_LARGE)
 """The errors that concern one record. Any other one ends the migration."""
 
 
@@ -49,7 +49,7 @@ class PageMigration:
         for key in changed:
             self._fail(key, "", f"somebody else has kept changing {format_key(key)}: migrate again")
 
-    def _writes(self, records: Sequence[Record]) -> list[Set[bytes]]:
+    def _writes(self, records: Sequence[Record]) -> list[Set[bytes] | Move]:
         writes = []
         for record in records:
             try:
@@ -62,10 +62,12 @@ class PageMigration:
                 raise
         return writes
 
-    def _store(self, writes: Sequence[Set[bytes]]) -> list[bytes]:
+    def _store(self, writes: Sequence[Set[bytes] | Move]) -> list[bytes]:
         """Returns the keys of the records that have changed since they were read."""
         changed = []
-        for batch in batches_of(writes):
+        for move in [each for each in writes if isinstance(each, Move)]:
+            changed += self._move(move)
+        for batch in batches_of([each for each in writes if isinstance(each, Set)]):
             for write, result in zip(batch, self._client.batch(batch, timeout=self._timeout), strict=True):
                 key = to_bytes("key", write.key)
                 if isinstance(result, ConditionNotMet):
@@ -77,6 +79,26 @@ class PageMigration:
                 else:
                     raise result
         return changed
+
+    def _move(self, move: Move) -> list[bytes]:
+        """Returns the key of the record if that has changed since it was read."""
+        key = move.record.key
+        transaction = self._client.transact().when(*move.comparisons()).then(*move.operations())
+        try:
+            done = transaction.commit(timeout=self._timeout)
+        except RingholdError as error:
+            if error.reason not in REFUSALS:
+                raise
+            self._fail(key, "", str(error))
+            return []
+        if done.succeeded:
+            self.rewritten += 1
+            return []
+        present = self._client.get(key, default=None, timeout=self._timeout)
+        if present is None or present.version != move.record.version:
+            return [key]
+        self._fail(key, "", f"{format_key(key)} belongs at {format_key(move.target)}, which has a record: delete one")
+        return []
 
     def _fail(self, key: bytes, field: str, message: str) -> None:
         self.problems.append(RecordProblem(key.removeprefix(self._prefix), field, message))

@@ -88,13 +88,24 @@ class View(Generic[Decoded]):
         return View(client=self.client, prefix=self.prefix, codec=codec_of(codec))
 
     def collection(
-        self, model: type[Model], *, prefix: Text = b"", index_prefix: str = "", on_loss: "OnLoss" = "warn"
+        self,
+        model: type[Model],
+        *,
+        prefix: Text = b"",
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str | None = None,
     ) -> "Collection[Model]":
         """Like `Client.collection`, within the view. Views that share a model each need an `index_prefix`."""
         from .collection import Collection
 
         return Collection(
-            client=self.client, model=model, prefix=self.key(prefix), index_prefix=index_prefix, on_loss=on_loss
+            client=self.client,
+            model=model,
+            prefix=self.key(prefix),
+            index_prefix=index_prefix,
+            on_loss=on_loss,
+            shard_key=shard_key,
         )
 
     def key(self, key: Text) -> bytes:
@@ -105,7 +116,7 @@ class View(Generic[Decoded]):
         """Returns a record that the client has read under `key(…)` as the view would."""
         return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
 
-    def _encoded(self, value: Decoded, stored: bytes | None) -> bytes:
+    def _encoded(self, whole_key: bytes, value: Decoded, stored: bytes | None) -> bytes:
         """Returns what a transaction writes for `value`. Only a collection keeps something of the `stored` value."""
         return self.codec.encode(value)
 
@@ -307,14 +318,7 @@ class View(Generic[Decoded]):
         A value that can't be decoded gives InvalidRequest as its result, so that the other results are not lost.
         """
         whole = [whole_operation(self, each) for each in operations]
-        results: list[Record[Decoded] | int | RingholdError] = []
-        for result in self.client.batch(whole, request_id=request_id, timeout=timeout):
-            try:
-                results.append(self.decoded(result) if isinstance(result, Record) else result)
-            except ValueError as error:
-                message = f"the codec can't decode the value: {error}"
-                results.append(InvalidRequest(Reason.ARGUMENT_INVALID, message))
-        return results
+        return decoded_results(self.client.batch(whole, request_id=request_id, timeout=timeout), self.decoded)
 
     def transact(self) -> "ViewTransaction[Decoded]":
         """Begins a transaction on keys of the view."""
@@ -494,6 +498,19 @@ class ViewTransaction(Generic[Decoded]):
             error.add_note(f"the transaction has been executed, with succeeded={done.succeeded}")
             raise
         return TransactionResult(done.succeeded, tuple(results))
+
+
+def decoded_results(
+    results: Iterable[Record | int | RingholdError], decode: Callable[[Record], Record[Decoded]]
+) -> list[Record[Decoded] | int | RingholdError]:
+    """The results of a batch. A record that can't be decoded gives an error in its place."""
+    decoded: list[Record[Decoded] | int | RingholdError] = []
+    for result in results:
+        try:
+            decoded.append(decode(result) if isinstance(result, Record) else result)
+        except ValueError as error:
+            decoded.append(InvalidRequest(Reason.ARGUMENT_INVALID, f"the codec can't decode the value: {error}"))
+    return decoded
 
 
 def whole_operation(view: View[Any], operation: Any) -> Any:

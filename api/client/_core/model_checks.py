@@ -19,8 +19,9 @@ from .declared_indexes import DeclaredIndex
 from .hints import warn_program
 from .model_indexes import REBUILD, ModelIndex, ModelIndexField
 from .model_objects import values_at
+from .model_shards import MOVE, CollectionKeys, ShardedKeys
 from .model_writes import has_json_form
-from .models import ModelMismatch, load_model, unchecked_json
+from .models import ModelMismatch, unchecked_json
 
 OUTDATED = (
     "the record lacks the value that the model shows, as with a default that is computed, or a validator. "
@@ -51,16 +52,16 @@ class RecordProblem:
 
 
 class RecordChecker:
-    """Checks records under a `prefix` against a `model` and its `indexes`.
+    """Checks records against the `keys` of a collection, its model and its `indexes`.
 
     An index has the definition that is `existing` in the cluster, or else that of the model.
     """
 
     def __init__(
-        self, *, model: type, prefix: bytes, indexes: Mapping[str, ModelIndex], existing: Mapping[str, DeclaredIndex]
+        self, *, keys: CollectionKeys, indexes: Mapping[str, ModelIndex], existing: Mapping[str, DeclaredIndex]
     ) -> None:
-        self._model = model
-        self._prefix = prefix
+        self._keys = keys
+        prefix = keys.indexed_prefix
         self._indexes = indexes
         self._definitions = {name: index.definition for name, index in indexes.items()}
         for name, index in indexes.items():
@@ -70,13 +71,14 @@ class RecordChecker:
 
     def problems(self, record: Record) -> list[RecordProblem]:
         """At most one for each index."""
-        key = record.key.removeprefix(self._prefix)
+        key = record.key.removeprefix(self._keys.prefix)
         try:
-            value = load_model(self._model, record.value, record.key)
+            value = self._keys.loaded(record.key, record.value)
         except ModelMismatch as error:
             return [RecordProblem(key, error.field, str(error))]
         except Exception as error:  # a validator of the program can fail in any way on a record that it does not expect
-            return [RecordProblem(key, "", f"{self._model.__name__} raises {error!r} for {format_key(record.key)}")]
+            message = f"{self._keys.model.__name__} raises {error!r} for {format_key(record.key)}"
+            return [RecordProblem(key, "", message)]
         found = []
         for name, index in self._indexes.items():
             if (field := missed_field(index, self._definitions[name], value, record.value)) is not None:
@@ -85,21 +87,24 @@ class RecordChecker:
                 found.append(RecordProblem(key, field.path, message, name))
         return found
 
+    def misplacement(self, record: Record) -> str | None:
+        return misplacement(self._keys, record) if isinstance(self._keys, ShardedKeys) else None
+
 
 class MissedRecords:
-    """Counts the records that indexes miss, for one warning about each index."""
+    """Counts the records that indexes miss, for one warning about each index, and one about the shard key."""
 
     def __init__(self, checker: RecordChecker) -> None:
         self._checker = checker
         self._examined = 0
-        self._counts: Counter[str] = Counter()
-        self._examples: dict[str, str] = {}
+        self._counts: Counter[str | None] = Counter()
+        self._examples: dict[str | None, str] = {}
 
     def add(self, records: Sequence[Record]) -> None:
         self._examined += len(records)
         for record in records:
             for problem in self._checker.problems(record):
-                if problem.index is not None:
+                if problem.index is not None or self._checker.misplacement(record):
                     self._counts[problem.index] += 1
                     self._examples.setdefault(problem.index, problem.message)
 
@@ -109,6 +114,17 @@ class MissedRecords:
                 f"queries miss {count} of {self._examined} records that were examined; check() lists all. "
                 f"For example, {self._examples[name]}"
             )
+
+
+def misplacement(keys: ShardedKeys, record: Record) -> str | None:
+    """Why a record is known not to be in its shard. One that has a shard and does not load may well be."""
+    remedy = f"check() lists such records, and {MOVE} moves them"
+    if not keys.has_shard(record.key):
+        return f"{format_key(record.key)} was stored without {keys.shard_key.label}: {remedy}"
+    with suppress(ModelMismatch, LookupError, TypeError, AttributeError):  # pydantic passes these on from a validator
+        if (place := keys.place_of(record.key, record.value)) != record.key:
+            return f"{format_key(record.key)} belongs at {format_key(place)} by {keys.shard_key.label}: {remedy}"
+    return None
 
 
 def cause_of_miss(index: ModelIndex, existing: IndexDefinition, field: ModelIndexField, value: Any, text: bytes) -> str:

@@ -282,6 +282,10 @@ class ModelIndex:
             remedy = "Rename the index in the model, give the collection an index_prefix, or drop the existing index"
             if found.prefix == wanted.prefix:
                 remedy += f". To replace it while it serves, {REBUILD}"
+            elif found.prefix + b"{" == wanted.prefix:
+                remedy += f". If the collection has got a shard key, and its records are moved, {REBUILD}"
+            elif found.prefix == wanted.prefix + b"{":
+                remedy = "It is that of a collection with a shard key: give this collection the same shard_key"
             raise ChangeRefused(Reason.CHANGE_REFUSED, f"{problem}. {remedy}")
         warn_program(f"{problem}. {effect}. When no program of version 0.2.0 or with another model is left, {REBUILD}")
 

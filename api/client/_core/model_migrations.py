@@ -10,10 +10,11 @@ import msgspec
 from ..._internal.arguments import wrong_type
 from ...errors import format_key
 from ...limits import KIB
-from ..operations import Set
+from ..operations import Compare, Delete, Set
 from ..results import Record
-from .model_checks import RecordProblem
+from .model_checks import RecordProblem, misplacement
 from .model_records import parsed
+from .model_shards import CollectionKeys, ShardedKeys
 from .model_writes import ModelWriter, never_meant
 from .models import ModelMismatch, encoded_by_hook, load_model, mismatch, unfit
 
@@ -24,6 +25,7 @@ BATCH_BYTES_MAX = 256 * KIB
 """Far below the limit of a node. A larger record is written alone."""
 
 PROBLEMS_MAX = 1_000
+TTL_S_MIN = 0.001
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,22 +65,60 @@ def encoded_with_digits(value: object) -> Any:
     return msgspec.Raw(value.digits) if isinstance(value, StoredFloat) else encoded_by_hook(value)
 
 
-class Migration:
-    """Applies a `function` to records, and then writes them as the model does."""
+@dataclass(frozen=True, slots=True)
+class Move:
+    """Gives a `record` the key `target` and a new `value`, in one transaction."""
 
-    def __init__(self, *, writer: ModelWriter, function: MigrationFunction | None) -> None:
+    record: Record
+    target: bytes
+    value: bytes
+
+    def comparisons(self) -> list[Compare]:
+        return [Compare(self.record.key, version=self.record.version), Compare(self.target, exists=False)]
+
+    def operations(self) -> list[Delete | Set[bytes]]:
+        ttl_s = None if self.record.ttl_s is None else max(self.record.ttl_s, TTL_S_MIN)
+        return [Delete(self.record.key), Set(self.target, self.value, self.record.indexes, ttl=ttl_s)]
+
+
+class Migration:
+    """Applies a `function` to records, and then writes them as the model does.
+
+    With `moves`, a record that is not in its shard of these keys goes there.
+    """
+
+    def __init__(
+        self,
+        *,
+        writer: ModelWriter,
+        function: MigrationFunction | None,
+        keys: CollectionKeys,
+        moves: ShardedKeys | None,
+    ) -> None:
         if function is not None and not callable(function):
             raise wrong_type("function", "a function of the JSON object of a record", function)
         self._writer = writer
         self._model = writer.model
         self._function = function
+        self._keys = keys
+        self._moves = moves
 
-    def write_for(self, record: Record) -> Set[bytes] | None:
+    def write_for(self, record: Record) -> Set[bytes] | Move | None:
         """None if the record needs no change. Raises ModelMismatch, and what the function raises."""
         value = self._migrated(record)
+        if (target := self._target(record, value)) != record.key:
+            return Move(record, target, value)
         if parsed(value) == parsed(record.value):
+            self._keys.loaded(record.key, value)  # so that a record outside of its shard is reported
             return None
+        self._keys.checked(record.key, value)
         return Set(record.key, value, record.indexes, keep_ttl=True, if_version=record.version)
+
+    def _target(self, record: Record, value: bytes) -> bytes:
+        """The stored record decides whether it may move, so that a function can't change a shard key."""
+        if self._moves is None or not misplacement(self._moves, record):
+            return record.key
+        return self._moves.place_of(record.key, value)
 
     def _migrated(self, record: Record) -> bytes:
         text = record.value

@@ -49,6 +49,7 @@ class ModelPatch:
             raise ModelMismatch("a value of the patch contains itself, or is nested too deeply") from None
         self._amounts = dict(amounts or {})
         paths = [check_str("the name of a field", each) for each in (*self._changes, *self._amounts)]
+        self.paths = paths
         choices = {path: path_choices(self._model, path) for path in paths}
         self._steps = {path: [each[-1] for each in steps] for path, steps in choices.items()}
         self._kinds = {

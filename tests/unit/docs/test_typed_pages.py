@@ -19,6 +19,7 @@ GUIDES = (
     "queries",
     "models",
     "changing-models",
+    "shard-keys",
     "watches",
     "recipes",
     "retries",

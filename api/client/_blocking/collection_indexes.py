@@ -1,0 +1,175 @@
+# Written by `make client` from _async/collection_indexes.py: change that module instead.
+"""The indexes of a collection in the cluster: creates them, and checks what its queries rely on."""
+
+from collections.abc import Iterable, Mapping
+from collections.abc import Set as AbstractSet
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from ..._internal.arguments import Duration, check_bool, check_str
+from ..._internal.indexes.index_definitions import LATEST_RULES
+from ...errors import AccessDenied, ChangeRefused, Conflict, Reason, RingholdError, format_key
+from .._core.declared_indexes import DeclaredIndex, IndexListing
+from .._core.model_checks import MissedRecords, RecordChecker, misplacement
+from .._core.model_indexes import ModelIndex, indexes_of_model
+from .._core.model_shards import CollectionKeys, ShardedKeys
+from .._core.models import ModelMismatch, suggestion
+from .probes import warn_of_missing_unique
+
+if TYPE_CHECKING:
+    from .client import Client
+
+SAMPLE_RECORDS = 200
+"""So many are checked at each start of a program."""
+
+
+class CollectionIndexes:
+    """The indexes of a whole collection. Its shards share them, and so what is known about them."""
+
+    def __init__(self, *, client: "Client", keys: CollectionKeys, index_prefix: str) -> None:
+        self._client = client
+        self._keys = keys
+        self._indexes = indexes_of_model(keys.model, keys.indexed_prefix, check_str("index_prefix", index_prefix))
+        self._unique_indexes = [each for each in self._indexes.values() if each.definition.unique]
+        self._known_to_exist: set[ModelIndex] = set()
+        self._trusts_keys = False
+
+    def named(self, name: str) -> ModelIndex:
+        if check_str("name", name) not in self._indexes:
+            raise ModelMismatch(f"{self._keys.model.__name__} has no index {name!r}{suggestion(name, self._indexes)}")
+        return self._indexes[name]
+
+    def ensure(self, *, wait: bool, check_records: bool, timeout: Duration | None) -> list[DeclaredIndex]:
+        """See `Collection.ensure_indexes`."""
+        if check_bool("check_records", check_records):
+            self._check_keys(timeout)
+        listing = self._client._index_listing(timeout)
+        existing = listing.indexes
+        for index in self._indexes.values():
+            if found := existing.get(index.definition.name):
+                index.check_definition(found, listing.latest_rules)
+        ready = {name for name, each in existing.items() if each.state == "READY"}
+        for waits in (False, True) if wait else (False,):  # so the builds run side by side
+            for index in self._indexes.values():
+                name = index.definition.name
+                if name not in existing or existing[name].state != "READY":
+                    existing[name] = self._create_index(index, listing, wait=waits, timeout=timeout)
+        self._known_to_exist.update(self._indexes.values())
+        self._trusts_keys = True
+        if wait and check_records and self._indexes:
+            has_built = any(each.definition.name not in ready for each in self._indexes.values())
+            self._warn_of_missed_records(existing, None if has_built else SAMPLE_RECORDS, timeout)
+        return [existing[index.definition.name] for index in self._indexes.values()]
+
+    def _create_index(
+        self, index: ModelIndex, listing: IndexListing, *, wait: bool, timeout: Duration | None
+    ) -> DeclaredIndex:
+        """An index that is listed keeps its definition, which `check_definition` has accepted."""
+        name = index.definition.name
+        found = listing.indexes.get(name)
+        fields = found.fields if found and found.state != "DROPPING" else index.fields_under(listing.latest_rules)
+        try:
+            return self._client.create_index(
+                name,
+                prefix=index.definition.prefix,
+                fields=fields,
+                unique=index.definition.unique,
+                wait=wait,
+                timeout=timeout,
+            )
+        except ChangeRefused:
+            # A process with another version of the model may have been first.
+            if found is not None or name not in (listing := self._client._index_listing(timeout)).indexes:
+                raise
+        except Conflict as error:
+            if error.reason == Reason.INDEX_NOT_READY:
+                error.add_note(
+                    "Rewrite such records with migrate() of the collection, and call ensure_indexes() again."
+                )
+            raise
+        index.check_definition(listing.indexes[name], listing.latest_rules)
+        return listing.indexes[name]
+
+    def rebuild(self, *, wait: bool, timeout: Duration | None) -> list[DeclaredIndex]:
+        """See `Collection.rebuild_indexes`."""
+        check_bool("wait", wait)
+        self._check_keys(timeout)
+        existing = (self._client._index_listing(timeout)).indexes
+        outdated = []
+        for index in self._indexes.values():
+            found = existing.get(index.definition.name)
+            if found is None or index.is_current(found):
+                continue
+            if found.prefix not in (self._keys.prefix, self._keys.indexed_prefix):
+                message = f"index {found.name!r} is on {format_key(found.prefix)}: give the collection an index_prefix"
+                raise ChangeRefused(Reason.CHANGE_REFUSED, message)
+            outdated.append(index)
+        return [
+            self._client.rebuild_index(
+                each.definition.name,
+                fields=each.fields_under(LATEST_RULES),
+                prefix=self._keys.indexed_prefix,
+                unique=each.definition.unique,
+                wait=wait,
+                timeout=timeout,
+            )
+            for each in outdated
+        ]
+
+    def checker(self, keys: CollectionKeys, timeout: Duration | None) -> RecordChecker:
+        """For the records with these keys, which may be those of a shard."""
+        existing = (self._client._index_listing(timeout)).indexes if self._indexes else {}
+        return RecordChecker(keys=keys, indexes=self._indexes, existing=existing)
+
+    def _warn_of_missed_records(
+        self, existing: Mapping[str, DeclaredIndex], limit: int | None, timeout: Duration | None
+    ) -> None:
+        missed = MissedRecords(RecordChecker(keys=self._keys, indexes=self._indexes, existing=existing))
+        records = self._client.scan(prefix=self._keys.prefix, limit=limit, timeout=timeout)
+        with suppress(RingholdError):  # the indexes are ready, also for a user who may not scan
+            while (page := records._next_page()) is not None:
+                missed.add(page)
+        missed.warn()
+
+    def before_write(self) -> None:
+        """Warns, once for each client, if a unique index of the model is missing."""
+        if unsure := [it for it in self._unique_indexes if it not in self._known_to_exist]:
+            warn_of_missing_unique(self._client, self._keys.model, unsure)
+
+    def before_query(self, timeout: Duration | None) -> None:
+        """Raises Conflict if the records are not under the keys at which a query will look for them."""
+        if not self._trusts_keys:
+            self._check_keys(timeout)
+            self._trusts_keys = True
+
+    def _check_keys(self, timeout: Duration | None) -> None:
+        """A key that does not begin with a brace sorts before or after all that do, so the ends prove there is none.
+
+        Records that were stored by another shard key show there, too.
+        """
+        if not isinstance(keys := self._keys, ShardedKeys):
+            return
+        with suppress(AccessDenied):  # a user may have the rights for one shard only
+            for descending in (False, True):
+                for record in self._client.scan(prefix=keys.root, descending=descending, limit=1, timeout=timeout):
+                    if problem := misplacement(keys, record):
+                        raise Conflict(Reason.INDEX_NOT_READY, f"queries would miss records, because {problem}")
+
+    def check_existence(self, indexes: AbstractSet[ModelIndex], timeout: Duration | None) -> None:
+        """To the cluster an undeclared name is an index without entries, so a query of it would find nothing."""
+        if indexes <= self._known_to_exist:
+            return
+        listing = self._client._index_listing(timeout)
+        for index in indexes:
+            if (name := index.definition.name) not in listing.indexes:
+                raise Conflict(Reason.INDEX_NOT_READY, f"index {name!r} does not exist: call ensure_indexes() first")
+        for index in indexes:
+            index.check_definition(listing.indexes[index.definition.name], listing.latest_rules)
+        self._known_to_exist |= indexes
+
+    def check_for_deleting(self, names: Iterable[str], timeout: Duration | None) -> None:
+        """Another program may have rebuilt an index since it was checked."""
+        existing = (self._client._index_listing(timeout)).indexes
+        for index in map(self.named, names):
+            if found := existing.get(index.definition.name):
+                index.check_for_deleting(found)
