@@ -110,7 +110,7 @@ help:
 	$(ENVIRONMENT_PYTHON) -m venv .venv/$*
 	.venv/$*/bin/python -m pip install -q --upgrade pip setuptools
 	$(call build_wheel,$*)
-	sed -n 's/^    \([a-z-]*\)>=/\1==/p' setup.cfg >build/lowest.txt
+	sed -n 's/^    \([a-z0-9-]*\)>=/\1==/p' setup.cfg >build/lowest.txt
 	.venv/$*/bin/python -m pip install -q --no-compile $(call constraint,$*) $(GROUPS_$*) \
 		"$$(echo build/wheel/$*/*.whl)$(EXTRAS_$*:%=[%])"
 	touch $@
