@@ -213,6 +213,8 @@ def query_in_slices(
     found, examined, read_until = yield from (_first_pairs_of_ranges if spec.ranges else _first_pairs)(
         view, groups, spec, times, Spent()
     )
+    if not found:
+        return NodeMatches([], False, examined, read_until)
     wanted = found[: spec.limit]
     matches: list[Match] = []
     size = 0
@@ -382,7 +384,7 @@ def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
     return [IndexCount(name, *sums[name]) for name in sorted(sums)]
 
 
-def _first_pairs(
+def _first_pairs(  # noqa: C901 - a further generator would cost each query
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
 ) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
     """Return the first `spec.limit` + 1 pairs of all groups together, in order, and two fields of NodeMatches.
@@ -390,14 +392,23 @@ def _first_pairs(
     A group is read further only while its next pair may be among them.
     """
     chunk = share = min(spec.limit + 1, -(-spec.limit // max(1, len(groups))) + CHUNK_SPARE)
-    left = dict(zip(groups, spec.stored_ranges(groups), strict=True))
+    ranges = spec.stored_ranges(groups)
     skip, prefixes = spec.pair_offset(), spec.key_prefixes
+    first_scans = None
+    if len(groups) < SCANS_PER_SLICE and not (spec.where or prefixes or spec.hash_tag or times):
+        first_scans = view.scan_keys(ranges, limit=chunk, reverse=spec.descending)
+        if max(map(len, first_scans), default=0) < chunk:  # few matches: each group was read to its end
+            pairs = [(key[skip:], group) for group, keys in zip(groups, first_scans, strict=True) for key in keys]
+            pairs.sort(key=_pair_of, reverse=spec.descending)
+            return pairs[: spec.limit + 1], len(pairs), b""
+    left = dict(zip(groups, ranges, strict=True))
     found: list[GroupPair] = []
     examined = hidden = 0
     while left:
         last_keys: dict[int, bytes] = {}  # of the groups that may have more
         for some in _slices_of(list(left)):
-            scans = view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
+            scans = first_scans or view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
+            first_scans = None
             for group, scanned in compress(zip(some, scans, strict=True), scans):  # with few matches, most are empty
                 examined += len(scanned)
                 visible = [key for key in scanned if has_key_prefix(key[skip:], prefixes)] if prefixes else scanned

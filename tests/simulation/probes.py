@@ -53,6 +53,7 @@ RARE_PATHS = (
     "page merged from truncated results",
     "partial page",
     "support outlived its epoch",
+    "queries shared a pass",
     "query retried",
     "ReadIndex round confirmed",
     "redirect",
@@ -158,6 +159,7 @@ def counting_paths() -> Iterator["Counter[str]"]:
         (seams.COVERAGE_MERGE_PAGE, count_cut_answers),
         (seams.ROUTING_SETTLED_PARTITION, partial(count_results, "first attempt at a settled leader")),
         (seams.PAGE_CALLS_MERGE_SHARES, partial(count_results, "shares merged by a client")),
+        (seams.PASSES_BEGIN, count_shared_passes),
         *RAFT_PROBES,
         *STORAGE_PROBES,
         *REBALANCE_PROBES,
@@ -166,6 +168,18 @@ def counting_paths() -> Iterator["Counter[str]"]:
         for seam, make in places:
             stack.enter_context(patched(seam, make(note)))
         yield counts
+
+
+def count_shared_passes(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def begin(passes: Any, joined: Any) -> None:
+            if joined.queries > 1:
+                note("queries shared a pass")
+            original(passes, joined)
+
+        return begin
+
+    return make
 
 
 def count_results(path: str, note: CountPath) -> Replace:

@@ -22,6 +22,7 @@ from ringhold.node.gateway import delete_matches
 from ringhold.node.gateway.delete_range import RangeDeletes
 from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.leader.local_query import LocalQueries
+from ringhold.node.gateway.leader.passes import Passes
 from ringhold.node.gateway.queries import coverage
 from ringhold.node.gateway.queries.coverage import PageQuestion
 from ringhold.node.gateway.routing import ordered_commands
@@ -192,6 +193,7 @@ PAGE_CALLS_HAS_EACH_PARTITION_ONCE = used_by(page_calls, page_calls.has_each_par
 PAGE_CALLS_MERGE_SHARES = used_by(page_calls, page_calls.merge_shares)
 PAGE_QUESTION_ASSIGN = method(PageQuestion.assign)
 ORDERED_COMMANDS_HOLDS_BACK = used_by(ordered_commands, ordered_commands.holds_back)
+PASSES_BEGIN = method(Passes._begin)
 PARTS_PREDATE = method(Parts.predate)
 PATCHES_GUARD_OF = used_by(patches, patches.guard_of)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)

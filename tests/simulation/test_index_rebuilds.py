@@ -213,7 +213,7 @@ async def test_the_scan_of_a_sweep_notices_the_switch():
         await values_in(node)
         gateway = node.gateway
         query = kv_pb2.GetByIndexRequest(index="i", range={})
-        plan = gateway._planner._plan(query, gateway._topology(), gateway._planner._known)
+        plan = gateway._planner._plan(query, gateway._topology(), gateway._planner._shape_of(query))
         await rebuilt(node)
         sweep = Sweep(coverage=gateway._coverage, plan=plan, prefixes=[b""], deadline=soon(node))
         with pytest.raises(CatalogDiffers):
@@ -338,3 +338,13 @@ async def test_rights_and_limits(monkeypatch):
         monkeypatch.setattr(service, "REBUILDS_LEVEL", FEATURE_LEVEL + 1)
         with pytest.raises(Unsupported, match="cluster upgrade"):
             await rebuild(node, names[0], "root")
+
+
+@virtual_time
+async def test_an_equality_follows_a_rebuild_although_its_plan_was_remembered():
+    """Neither the shape at the gateway nor the checks that leaders remember outlast the catalog."""
+    async with cluster(1) as made:
+        node = await indexed(made.node(0))
+        assert [await found(node, value) for value in (b"x", b"y", b"x")] == [RECORDS, 0, RECORDS]
+        await rebuilt(node, fields=["b"])
+        assert [await found(node, value) for value in (b"y", b"x", b"y")] == [RECORDS, 0, RECORDS]

@@ -87,6 +87,8 @@ class Routing:
         self._without_quorum_until: dict[str, float] = {}
         self._unresponsive: set[str] = set()
         self._partitions: list[PartitionState] = []
+        self._leaders: Sequence[str] = ()
+        """Each leader in `_partitions` once, and "" if one is unknown. Only a topology changes them."""
         self._first_ips: dict[str, str] = {}
         """The IP address that the first topology with one has named, by the address of the node."""
         self._alternatives: dict[str, str] = {}
@@ -139,7 +141,7 @@ class Routing:
         """The nodes that lead partitions. Empty unless all are known, and none has failed since its last answer."""
         if self._is_outdated or self.endpoints_to_check or now - self._updated_at > self._config.topology_age_s_max:
             return ()
-        leaders = list(dict.fromkeys([state.leader or "" for state in self._partitions]))
+        leaders = self._leaders
         if "" in leaders or self.mixed_endpoints_error:
             return ()
         has_trouble = self._backoffs or self._unresponsive or self._without_quorum_until
@@ -247,6 +249,7 @@ class Routing:
             # A node that is not the leader may report the same old log time again and again. Only a newer one is fresh.
             if partition.log_time_ms > state.log_time_ms:
                 state.log_time_ms, state.observed_at = partition.log_time_ms, now
+        self._leaders = tuple(dict.fromkeys([state.leader or "" for state in self._partitions]))
 
     def _ways_to(self, node: cluster_pb2.Node) -> Sequence[str]:
         """The addresses of a node, the best first: that with fewer failures, and its IP address if it has a new one.

@@ -120,7 +120,7 @@ class LocalQueries:
         self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
         self._agreements: set[tuple[object, Assumptions]] = set()
         self._led: tuple[int, ...] = ()
-        self.passes = Passes(open_view=self._open_view, check=self._check_for_pass)
+        self._passes = Passes(open_view=self._open_view, check=self._check_for_pass)
         self.refused = 0
 
     @property
@@ -130,7 +130,7 @@ class LocalQueries:
 
     def led(self, partitions: int) -> Sequence[int]:
         """The groups of partitions that this node believes to lead. `query` finds out whether it does."""
-        if not self.passes.is_wanted((self._select_with_lease, self._led)):  # else the belief is of this iteration
+        if not self._passes.is_wanted((self._select_with_lease, self._led)):  # else the belief is of this iteration
             groups = range(group_of_partition(0), group_of_partition(partitions))
             self._led = tuple(filter(self._groups.is_leader, groups))
         return self._led
@@ -188,7 +188,7 @@ class LocalQueries:
                 failure = None
                 if may_share:
                     wanted = select, tuple(groups)
-                    joined = await self.passes.join(wanted)
+                    joined = await self._passes.join(wanted)
                     try:
                         if joined.view is not None and (viewed := joined.checked[wanted]) is not None:
                             return await self._query(joined.view, viewed, spec, until)

@@ -38,7 +38,6 @@ class Passes(Generic[Wanted, Checked]):
         self._open_view = open_view
         self._check = check
         self._next: Pass[Wanted, Checked] = Pass()
-        self.begun = 0
 
     def is_wanted(self, wanted: Wanted) -> bool:
         """Whether such a query waits for the next pass."""
@@ -62,7 +61,6 @@ class Passes(Generic[Wanted, Checked]):
 
     def _begin(self, joined: Pass[Wanted, Checked]) -> None:
         """There is no await between the checks and the view. If this raises, the other queries read alone."""
-        self.begun += 1
         checked = {wanted: self._check(wanted) for wanted in joined.checked}
         joined.view = self._open_view()
         joined.checked = checked

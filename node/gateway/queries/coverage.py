@@ -198,7 +198,7 @@ class PageQuestion(Question):
                 raise CatalogDiffers(decode_catalog(sent.catalog))
             except (ValueError, InvalidRequest):  # an invalid answer counts as none
                 return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
-        pairs, rows = sent.pairs, sent.rows
+        pairs, rows = sent.pairs[:], sent.rows[:]
         if rows and len(rows) != len(pairs):  # an invalid answer counts as none
             return self._add(node, groups, NodeAnswer(NO_MATCHES, groups))
         matches = list(zip(pairs, rows or [b""] * len(pairs), strict=True))
@@ -209,7 +209,7 @@ class PageQuestion(Question):
             counts.append(GroupCount(count.group, count.pairs, count.last, indexes, values))
         found = NodeMatches(matches, sent.has_more, sent.examined, sent.read_until)
         behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
-        answer = NodeAnswer(found, sent.refused_groups, behind_ms, sent.lost_groups, counts)
+        answer = NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts)
         return self._add(node, groups, answer, sent.leader_hints)
 
     def fail(self, node: str, groups: Sequence[int], error: Exception) -> Refusals:
@@ -224,8 +224,11 @@ class PageQuestion(Question):
             self._gathering.add(response_bytes(answer.answer.matches))
             page.answers.append(answer.answer)
             page.sources.append((node, len(answered), self.router.clock.now() - self._round_began_at))
-            page.counts.update({count.group: count for count in answer.counts if count.group in answered})
+            if answer.counts:
+                page.counts.update({count.group: count for count in answer.counts if count.group in answered})
             page.behind_ms = max_behind_ms((page.behind_ms, answer.behind_ms))
+        if not answer.refused:
+            return {}
         named, lost = dict(zip(answer.refused, leaders, strict=False)), set(answer.lost)
         refusals = {group: named.get(group) or None for group in groups if group not in answered}
         for group in refusals:

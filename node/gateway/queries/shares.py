@@ -68,16 +68,17 @@ async def fill_share(
         raise error_for(Reason.TIMED_OUT, "the share of the page was not read in time") from error
     share = response.share
     share.query_checksum = checksum
-    share.page_bytes_max = spec.bytes_max
     response.topology_epoch = topology.epoch
     if counts or refused:
         # A node counts the groups with a lease before those that it has had to confirm.
         counted = [count.group for count in counts]
         groups = counted + without([*counted, *refused], groups)
         share.counts.extend([count.pairs for count in counts])
-    share.MergeFrom(share_of(tuple(groups)))
-    share.has_more = found.has_more
-    share.read_until = counts[-1].last if counts else found.read_until
+    share.MergeFrom(share_of(tuple(groups), spec.bytes_max))
+    if found.has_more:
+        share.has_more = True
+    if read_until := counts[-1].last if counts else found.read_until:
+        share.read_until = read_until
     fill_stored(response.stored, found.matches, with_records=spec.with_records)
     if isinstance(response, kv_pb2.GetByIndexResponse):
         response.examined = found.examined
@@ -85,9 +86,9 @@ async def fill_share(
 
 
 @lru_cache(maxsize=SHARES_CACHED_MAX)
-def share_of(groups: tuple[int, ...]) -> kv_pb2.PageShare:
-    """A share that only names the partitions. Copying it is faster than adding one after the other."""
-    return kv_pb2.PageShare(partitions=map(partition_of_group, groups))
+def share_of(groups: tuple[int, ...], page_bytes_max: int) -> kv_pb2.PageShare:
+    """What the shares of all queries have in common. Copying it is faster than adding one partition after the other."""
+    return kv_pb2.PageShare(partitions=map(partition_of_group, groups), page_bytes_max=page_bytes_max)
 
 
 def fill_stored(stored: kv_pb2.StoredMatches, matches: Sequence[Match], *, with_records: bool) -> None:

@@ -40,8 +40,7 @@ class LostReplicas:
 
     def pick_other_replica(self, group: int, node: str) -> str:
         """Return `node`, or, if its replica is lost, another node whose replica is not known to be lost."""
-        lost = self._lost(group)
-        if node not in lost:
+        if group not in self._reported or node not in (lost := self._lost(group)):
             return node
         return next((replica for replica in self._leader_cache.replicas(group) if replica not in lost), node)
 

@@ -3,7 +3,6 @@
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
 from typing import TypeAlias
 
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
@@ -94,12 +93,23 @@ async def ask_node(
     return refusals
 
 
+class Reachability(dict[str, bool]):
+    """Asks the router once about each node, because there are many more groups than nodes."""
+
+    def __init__(self, router: Router) -> None:
+        self._router = router
+
+    def __missing__(self, node: str) -> bool:
+        self[node] = is_reachable = self._router.is_reachable(node)
+        return is_reachable
+
+
 def by_leader(
     router: Router, groups: Sequence[int], redirect: Callable[[int, str], str] = lambda _, leader: leader
 ) -> dict[str, list[int]]:
     """The groups by their presumed leaders. `redirect` may name another node for a group."""
     assigned: dict[str, list[int]] = {}
-    is_reachable = cache(router.is_reachable)  # there are many more groups than nodes
+    is_reachable = Reachability(router).__getitem__
     for group in groups:
         assigned.setdefault(redirect(group, router.pick_target(group, is_reachable)), []).append(group)
     return assigned
