@@ -17,7 +17,7 @@ from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost
 from ..runtime.event_loop import next_slice
-from ..statemachine.cost import SLICE_WORK_MAX, parsing_work
+from ..statemachine.cost import SLICE_WORK_MAX, checking_work, parsing_work
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import Command, key_of
 from .gathering import Gathering, GatheringRoom
@@ -36,7 +36,9 @@ from .routing.ordered_commands import run_in_order
 from .submitter import Submitter
 
 OPERATIONS_PER_SLICE = 128
-PROPOSING_WORK_MAX = SLICE_WORK_MAX // 2
+BATCH_WORK_MAX = SLICE_WORK_MAX // 2
+LIGHT_OPERATION_BYTES_MAX = 256
+"""A slice of checking or proposing also ends after this work, which is not counted for so small an operation."""
 
 READS_PER_WAVE = 64
 """Partitions that a batch reads at a time. The leader of each may read one record in vain, to learn its size."""
@@ -141,10 +143,11 @@ class BatchInProgress:
     async def _sort_operations(self, request: kv_pb2.BatchRequest, shared_id: bytes) -> None:
         """Group the operations by partition. Mutations without a request_id use `shared_id`."""
         topology = self._topology()
-        partitions = topology.partitions
+        partitions, work = topology.partitions, 0
         for position, operation in enumerate(request.operations):
-            if position % OPERATIONS_PER_SLICE == 0 and self._is_large:
+            if (position % OPERATIONS_PER_SLICE == 0 and self._is_large) or work >= BATCH_WORK_MAX:
                 await next_slice()
+                work = 0
             try:
                 match operation.WhichOneof("kind"):
                     case "get":
@@ -166,6 +169,8 @@ class BatchInProgress:
                             if operation.patch.return_record:
                                 raise record_not_allowed()
                             command.has_patches = True
+                        if len(encoded) > LIGHT_OPERATION_BYTES_MAX:
+                            work += checking_work(encoded, has_patches=kind == "patch")
                         command.positions.append(position)
                         command.operations.append(encoded)
                         command.mutations.append(MUTATIONS[type(asked)])
@@ -319,7 +324,7 @@ def cut_by_work(commands: Sequence[BatchCommand]) -> Sequence[Sequence[BatchComm
     slices: list[list[BatchCommand]] = [[]]
     work = 0
     for command in commands:
-        if work >= PROPOSING_WORK_MAX:
+        if work >= BATCH_WORK_MAX:
             slices.append([])
             work = 0
         slices[-1].append(command)

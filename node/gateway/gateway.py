@@ -9,6 +9,7 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -17,7 +18,7 @@ from ...api._internal.access_rules import Permissions
 from ...api._internal.wire.commands import REQUEST_ID_BYTES
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import keys_of_transaction
-from ...api.limits import Limits
+from ...api.limits import KIB, Limits
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
@@ -27,10 +28,11 @@ from ..replication.liveness import Liveness
 from ..replication.proposals import Proposals
 from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
+from ..runtime.event_loop import next_slice
 from ..runtime.supervisor import Supervisor
 from ..statemachine.encoding import Outcome, Verdict, decode_row
 from ..statemachine.levels import TRANSACTIONS_LEVEL, check_enabled, owner_at
-from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction, parse_operations
+from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
 from .batches import BatchInProgress, check_batch
 from .delete_matches import MatchDeletes
@@ -58,6 +60,8 @@ from .transactions.resolver import Resolver
 from .turns import Turns
 from .watch.change_feed import ChangeFeed
 from .watch.streams import Watches
+
+SMALL_TRANSACTION_BYTES_MAX = 256 * KIB
 
 REQUEST_OUTCOMES: Mapping[Verdict, kv_pb2.RequestOutcome] = {
     Verdict.APPLIED: kv_pb2.REQUEST_OUTCOME_APPLIED,
@@ -218,6 +222,8 @@ class Gateway:
     ) -> kv_pb2.TransactResponse:
         """Raises the errors of its mutations."""
         lists = operations_of(request, self._limits)
+        if sum(map(len, chain(*lists))) > SMALL_TRANSACTION_BYTES_MAX:
+            await next_slice()  # planning and proposing parse it again (P8)
         outcome, header = await self._propose_transaction(request, keys_of_transaction(request), lists, deadline, user)
         return transact_response(request, outcome, header, user)
 
@@ -326,7 +332,7 @@ class Gateway:
         partition = partition_of(keys[0], topology.partitions)
         request_id = request.request_id or self._rng.randbytes(REQUEST_ID_BYTES)
         owner = owner_at(topology.feature_level, user)
-        has_patches = any(kind in PATCH_KINDS for kind, _, _ in parse_operations(transaction))
+        has_patches = any(operation[0] in PATCH_KINDS for operation in chain(*lists))
         command = Command(request_id, request.anchor, transaction, len(keys), owner=owner, has_patches=has_patches)
         other_key = next((key for key in keys if partition_of(key, topology.partitions) != partition), None)
         if other_key is None:

@@ -95,6 +95,12 @@ def parsing_work(encoded: bytes) -> int:
     return len(encoded) + encoded.count(END) // 2 * ENTRY_WORK
 
 
+def checking_work(encoded: bytes, *, has_patches: bool) -> int:
+    """The work of checking operations, which may be too high. The sum of a patch takes about as long as an entry."""
+    sums = encoded.count(b'":"') if has_patches else 0
+    return len(encoded) + (encoded.count(END) // 2 + sums) * DECODED_ENTRY_WORK
+
+
 def decoding_work(content: bytes) -> int:
     """The work of reading a content, and of taking its index entries apart into names and values."""
     return len(content) + entries_in(content)[0] * DECODED_ENTRY_WORK

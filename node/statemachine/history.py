@@ -18,6 +18,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import history_key
+from .cost import ROW_WORK
 from .encoding import DERIVED, ROW_HEAD_BYTES, IndexEntry, StoredRecord, decode_indexes, decode_row, with_expiry
 from .operations import KEEP_ELASTIC_HISTORY, KEEP_HISTORY
 from .staged import StagedBatch
@@ -173,7 +174,7 @@ class History:
         if size > state.history_bytes or not state.history_changes:
             raise Damaged("the history is larger than the state of the group says")
         staged.changes[key] = None
-        staged.cost.work += size
+        staged.cost.work += size + 2 * ROW_WORK  # it is read and deleted
         state.history_changes -= 1
         state.history_bytes -= size
 

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Self, TypeAlias
 from ringhold.api._internal.documents import json_texts
 from ringhold.api._internal.wire import commands
 from ringhold.node.backups import restoring
-from ringhold.node.gateway import batches, delete_matches
+from ringhold.node.gateway import batches, delete_matches, gateway
 from ringhold.node.gateway.leader import local_query, service
 from ringhold.node.gateway.routing import ordered_commands, router
 from ringhold.node.gateway.transactions import claims, coordinator, resolver
@@ -120,7 +120,9 @@ LIMITS: Mapping[str, Limit] = {
             *constants("OPERATIONS_PER_SLICE", 2, batches),
             *constants("MATCHES_PER_SLICE", 2, local_query),
             *constants("RECORDS_PER_SLICE", 2, restoring),
-            *constants("PROPOSING_WORK_MAX", 1, batches),
+            *constants("BATCH_WORK_MAX", 1, batches),
+            *constants("LIGHT_OPERATION_BYTES_MAX", 0, batches),
+            *constants("SMALL_TRANSACTION_BYTES_MAX", 0, gateway),
             *constants("CHECKING_WORK_MAX", 1, service),
             *constants("UNCOUNTED_BYTES_MAX", 0, service),
             *constants("MEMBERS_AT_ONCE_MAX", 0, json_texts),

@@ -11,7 +11,10 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api._internal.indexes import field_values, index_derivation
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import HistoryRequest
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.node.gateway import batches
 from ringhold.node.gateway.leader import service
 from ringhold.node.gateway.routing.router import Router
 from ringhold.node.replication.leader_transfer import DRAINING
@@ -19,7 +22,10 @@ from ringhold.node.scrub import checks
 from ringhold.node.statemachine import rehearsal
 from ringhold.node.statemachine.cost import PATCH_WORK, SLICE_WORK_MAX
 from ringhold.node.statemachine.encoding import StoredRecord
+from ringhold.node.statemachine.history import HISTORY_BYTES_MAX, NO_EXPIRIES, History
 from ringhold.node.statemachine.projection import chosen_by, project_row
+from ringhold.node.statemachine.staged import StagedBatch
+from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
@@ -183,6 +189,43 @@ async def test_a_gateway_proposes_the_commands_of_a_heavy_batch_in_slices(monkey
 
 
 @virtual_time
+async def test_a_gateway_checks_few_heavy_operations_in_slices(monkeypatch):
+    """Their number alone would not make it pause."""
+    checked = counting_calls(monkeypatch, batches, "operation_of")
+    sums = {f"s{number}": "1" for number in range(64)}
+    async with cluster(1) as made:
+        patches = [{"patch": {"key": key, "add": sums, "upsert": True}} for key in keys_of(64)]
+        assert await batch(made.node(0), patches) == []
+    assert checked.sums == [32, 32]
+
+
+@pytest.mark.parametrize(("size", "pauses"), [(KIB, False), (512 * KIB, True)])
+@virtual_time
+async def test_a_large_transaction_is_not_checked_and_proposed_in_one_callback(size, pauses):
+    """A small one does not wait."""
+    async with cluster(1) as made:
+        request, node = kv_pb2.TransactRequest(then=sets([b"k"], bytes(size))), made.node(0)
+        await put(node, b"k", b"")
+        transaction = asyncio.ensure_future(node.gateway.transact(request, soon(node)))
+        await asyncio.sleep(0)
+        assert bool(node.replication.admission.pending_commands) != pauses
+        assert (await transaction).succeeded
+
+
+@virtual_time
+async def test_a_reply_has_fewer_changes_if_they_have_many_entries():
+    """The gateway decodes it in one callback. By their size, all would fit."""
+    group = group_of_partition(partition_of(b"{a}", PARTITIONS))
+    async with cluster(1) as made:
+        await declare(node := made.node(0))
+        history = node.gateway.leader._history
+        await history.read(HistoryRequest(groups=[group]))
+        assert await batch(node, sets(keys_of(64), TAGS)) == []
+        (read,) = (await history.read(HistoryRequest(groups=[group], after=[0]))).groups
+    assert (read.revision, len(read.changes)) == (64, 32)
+
+
+@virtual_time
 async def test_small_patches_are_computed_in_slices(monkeypatch):
     """A patch takes its time even if its record has two bytes."""
     computed = counting_calls(monkeypatch, rehearsal, "encode_result")
@@ -331,3 +374,17 @@ def test_a_projection_can_pause_at_each_level_of_a_record():
     work = list(project_row(StoredRecord(value, 1, 1).encode(), chosen_by(["a." * 30 + "b"])))
     assert sum(work) > 30 * 100_000
     assert max(work) < 2 * 100_000
+
+
+def test_a_slice_evicts_small_changes_by_their_number():
+    """One large change pushes thousands of them out of the history, and each is a read and a delete."""
+    engine, state, filling = MemoryEngine(), GroupState(revision=2_000, history_until_ms=1), WriteBatch()
+    history = History(1, state)
+    for revision in range(1, 2_001):
+        history.record(revision, b"k", b"", bytes(900), NO_EXPIRIES, StagedBatch(engine, filling))
+    engine.write(filling)
+    state.history_bytes += HISTORY_BYTES_MAX
+    staged = StagedBatch(engine, WriteBatch())
+    staged.pause_at_work = SLICE_WORK_MAX
+    assert not history.evict(2_000, staged)
+    assert 0 < len(staged.changes) < 600

@@ -18,6 +18,7 @@ from ...statemachine.operations import KEEP_ELASTIC_HISTORY, KEEP_HISTORY, OPCOD
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
 from ...storage.engine import Engine
+from ...storage.keyspace import END
 from .local_query import LocalQueries
 
 WAIT_S = 1.0
@@ -37,6 +38,9 @@ SHRINK_AFTER_MS = 1_000
 
 REPLY_BYTES_MAX = 256 * KIB
 """A reply ends with the change that reaches this size. So it has at most 256 of them (P8)."""
+
+ENTRY_BYTES_MIN = 64
+"""Each index entry of a change counts as at least this size, because the gateway decodes a reply without a pause."""
 
 
 class LocalHistory:
@@ -135,7 +139,7 @@ class LocalHistory:
             try:
                 while size < REPLY_BYTES_MAX and (change := next(changes, None)) is not None:
                     read.changes.append(change)
-                    size += size_of(change)
+                    size += max(size_of(change), change.count(END) // 2 * ENTRY_BYTES_MIN)
             except Damaged as error:
                 if self._replica_set.rebuild_from_peers(group, f"a change that was read is damaged: {error}"):
                     del reply.groups[-1]

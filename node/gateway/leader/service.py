@@ -26,7 +26,7 @@ from ...replication.proposals import Proposals
 from ...runtime.event_loop import next_slice
 from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.contract import UnknownCommand
-from ...statemachine.cost import DECODED_ENTRY_WORK, SLICE_WORK_MAX
+from ...statemachine.cost import SLICE_WORK_MAX, checking_work
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
 from ...statemachine.operations import (
     COMPARE_FIELD,
@@ -43,7 +43,7 @@ from ...statemachine.operations import (
 from ...statemachine.patches import check_requested, decode_relation
 from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, QuerySpec
-from ...storage.keyspace import END, Bounds
+from ...storage.keyspace import Bounds
 from ..peer_service import in_task
 from ..routing.commit_timer import time_out
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
@@ -123,7 +123,8 @@ class LeaderService:
         if len(encoded) > UNCOUNTED_BYTES_MAX:
             if not self._checking_work:
                 asyncio.get_running_loop().call_soon(self._end_iteration)
-            self._checking_work += checking_work(encoded, command)
+            has_patches = isinstance(command, ParsedCommand) and command.has_patches
+            self._checking_work += checking_work(encoded, has_patches=has_patches)
         return group, encoded, command
 
     def _end_iteration(self) -> None:
@@ -309,12 +310,6 @@ def parse_proposed(group: int, encoded: bytes, limits: Limits) -> ParsedCommand:
 def may_wait(encoded: bytes) -> bool:
     """After a pause, the step of a transaction could lock its keys behind the request that ends the transaction."""
     return len(encoded) > UNCOUNTED_BYTES_MAX and encoded[0] != STEP
-
-
-def checking_work(encoded: bytes, command: ParsedCommand | RingholdError) -> int:
-    """The work of `parse_proposed`, which may be too high. The sum of a patch takes about as long as an index entry."""
-    sums = encoded.count(b'":"') if isinstance(command, ParsedCommand) and command.has_patches else 0
-    return len(encoded) + (encoded.count(END) // 2 + sums) * DECODED_ENTRY_WORK
 
 
 def check_computable(kind: int, requested: bytes, limits: Limits) -> None:
