@@ -3,7 +3,7 @@
 A record may gain an entry only in a command whose attempt has locked its claim. See docs/internals/transactions.md.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TypeAlias
 
 from xxhash import xxh3_64_intdigest
@@ -12,6 +12,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, Claim, Grant, G
 from ..storage.checksums import Damaged, add_checksum, decode_message
 from ..storage.keyspace import END, PREFIX_BYTES, Kind, escape, prefix
 from .catalog import MAINTAINED, load_catalog
+from .cost import ROW_WORK
 from .encoding import (
     DUPLICATE,
     NO_INDEXES,
@@ -39,6 +40,8 @@ from .stored_names import stored_name
 
 Grants: TypeAlias = Mapping[bytes, Grant]
 """By entry."""
+
+SINGLE_LOOKUPS_MAX = 8
 
 TOO_MANY_CLAIMS = encode_refusal(
     NOT_INDEXABLE,
@@ -79,8 +82,10 @@ class UniqueEntries:
         gained: list[UniqueEntry] = []
         lost: list[UniqueEntry] = []
         starts = tuple(self._index_prefix + name for name in self.names(before))
-        for stored_key, value in after.changes.items() if starts else ():
-            if stored_key.startswith(starts) and (value is None) != (before.get(stored_key) is None):
+        rows = {key: value for key, value in after.changes.items() if key.startswith(starts)} if starts else {}
+        prepare_lookups(rows, before)
+        for stored_key, value in rows.items():
+            if (value is None) != (before.get(stored_key) is None):
                 key_start = stored_key.find(END, stored_key.find(END, PREFIX_BYTES) + len(END)) + len(END)
                 changed = UniqueEntry(entry=stored_key[PREFIX_BYTES:key_start], key=stored_key[key_start:])
                 (lost if value is None else gained).append(changed)
@@ -104,6 +109,7 @@ class UniqueEntries:
             for entry in split_valid_indexes(written_content(kind, rest) or NO_INDEXES)
             if entry.startswith(names)
         }
+        prepare_lookups([self._index_prefix + entry + key for entry, key in written], staged)
         new = [(entry, key) for entry, key in written if not self.has(key, entry, staged)]
         if all(entry in grants and is_settled(grants[entry], key) for entry, key in new):
             return
@@ -129,6 +135,13 @@ class UniqueEntries:
             raise Damaged("the group has more claims than its state says")
         self._state.claims = count
         staged.changes[place] = add_checksum(Claim(keys=claim.keys).SerializeToString()) if claim.keys else None
+
+
+def prepare_lookups(index_keys: Collection[bytes], staged: StagedBatch) -> None:
+    """A command can have thousands, and no pause between them. So they are read together, and end the slice (P8)."""
+    if len(index_keys) > SINGLE_LOOKUPS_MAX:
+        staged.prefetch(index_keys)
+        staged.cost.work += len(index_keys) * ROW_WORK
 
 
 def refusal_by_grants(

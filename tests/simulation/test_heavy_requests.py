@@ -26,6 +26,7 @@ from ringhold.node.statemachine.history import HISTORY_BYTES_MAX, NO_EXPIRIES, H
 from ringhold.node.statemachine.projection import chosen_by, project_row
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.keyspace import Kind
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import group_of_partition
@@ -223,6 +224,27 @@ async def test_a_reply_has_fewer_changes_if_they_have_many_entries():
         assert await batch(node, sets(keys_of(64), TAGS)) == []
         (read,) = (await history.read(HistoryRequest(groups=[group], after=[0]))).groups
     assert (read.revision, len(read.changes)) == (64, 32)
+
+
+@virtual_time
+async def test_the_entries_of_a_unique_index_are_not_looked_up_one_by_one(monkeypatch):
+    """Their lookups have no pause in between."""
+    single, get = [], StagedBatch.get
+
+    def counting(staged, key):
+        if not isinstance(staged._reader, StagedBatch) and key not in staged._cache and key not in staged.changes:
+            single.append(key[0])
+        return get(staged, key)
+
+    async with cluster(1) as made:
+        node, definition = made.node(0), {"name": "i", "fields": ["t"], "unique": True}
+        await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node))
+        await settle(node, [indexes_pb2.INDEX_STATE_READY])
+        monkeypatch.setattr(StagedBatch, "get", counting)
+        for value in TAGS, b'{"t":"other"}':
+            assert await batch(node, sets([b"k"], value)) == []
+    assert Kind.CLAIM in single
+    assert single.count(Kind.INDEX) < 8
 
 
 @virtual_time
