@@ -7,7 +7,7 @@ docs/internals/cluster.md.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ...ring.topology import Topology
@@ -70,10 +70,11 @@ def next_steps(
     about a node. It orders and delays steps, but does not determine targets.
     """
     copies = RunningCopies(placements.values())
+    hosts = {node.id: (node.zone, node.host) for node in topology.nodes}
     removals = 0
     steps: list[MembershipStep] = []
     for placement in sorted(placements.values(), key=lambda each: (all(map(is_alive, each.voters)), each.group)):
-        step = next_step(topology.targets_of(placement.group), placement, is_alive, copies)
+        step = next_step(topology.targets_of(placement.group), placement, is_alive, copies, hosts.get)
         if isinstance(step, AddLearner):
             copies.add(step)
         elif step is not None:
@@ -86,11 +87,16 @@ def next_steps(
 
 
 def next_step(
-    targets: tuple[str, ...], placement: Placement, is_alive: Callable[[str], bool], copies: "RunningCopies"
+    targets: tuple[str, ...],
+    placement: Placement,
+    is_alive: Callable[[str], bool],
+    copies: "RunningCopies",
+    host_of: Callable[[str], Hashable],
 ) -> MembershipStep | None:
     """The next step for one group, or None if it must wait.
 
     There is one change at a time (Ongaro, section 4.1), and a new replica becomes a voter before an old one is removed.
+    The order of the steps keeps the voters on different hosts wherever that is possible, also between two steps.
     """
     if not placement.is_committed:
         return None
@@ -100,25 +106,40 @@ def next_step(
         return _removal(placement, extra_learners[0])
     if any(map(is_alive, placement.learners)):
         return None  # the leader makes the learner a voter when it has caught up
-    if extra_voters and len(placement.voters) > len(targets):
-        return _first_removal(placement, extra_voters, is_alive)
     missing = [node for node in targets if node not in placement.members]
+    if extra_voters and len(placement.voters) > len(targets):
+        return _first_removal(placement, extra_voters, missing, is_alive, host_of)
     if missing:
-        available = (node for node in missing if is_alive(node) and copies.has_room(placement.leader, node))
-        node = next(available, None)
+        # A host without a voter comes first: that addition lets a voter go whose host gets another one.
+        voters_on = Counter(map(host_of, placement.voters))
+        neighbours = {node: voters_on[host_of(node)] for node in missing if is_alive(node)}
+        best = [node for node, count in neighbours.items() if count == min(neighbours.values())]
+        node = next((node for node in best if copies.has_room(placement.leader, node)), None)
         return (
             None if node is None else AddLearner(placement.group, placement.leader, placement.configuration_index, node)
         )
-    return _first_removal(placement, extra_voters, is_alive) if not placement.learners else None
+    return _first_removal(placement, extra_voters, missing, is_alive, host_of) if not placement.learners else None
 
 
 def _first_removal(
-    placement: Placement, extra_voters: Iterable[str], is_alive: Callable[[str], bool]
+    placement: Placement,
+    extra_voters: Iterable[str],
+    missing: Iterable[str],
+    is_alive: Callable[[str], bool],
+    host_of: Callable[[str], Hashable],
 ) -> MembershipStep | None:
-    """Dead voters are removed first. The leader is removed last, because it must transfer its leadership before."""
+    """Dead voters are removed first, then those whose host has the most voters, now and with the missing targets.
+
+    Among equals the leader is removed last, because it must transfer its leadership before.
+    """
+    voters_on = Counter(map(host_of, placement.voters))
+    missing_on = Counter(map(host_of, missing))
+
+    def rank(node: str) -> tuple[bool, int, int, bool]:
+        return is_alive(node), -voters_on[host_of(node)], -missing_on[host_of(node)], node == placement.leader
+
     removable = [node for node in extra_voters if node in placement.removable_voters]
-    removable.sort(key=lambda node: (is_alive(node), node == placement.leader))
-    return _removal(placement, removable[0]) if removable else None
+    return _removal(placement, min(removable, key=rank)) if removable else None
 
 
 def _removal(placement: Placement, node: str) -> RemoveMember:
