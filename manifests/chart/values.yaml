@@ -8,6 +8,8 @@ image:
 
 # At least 3, or 0 to stop the cluster. If it is not set, an upgrade keeps the present number, and a new cluster has 3.
 replicas: null
+# Nodes in each pod, one for each core. Raise `resources` with it: each needs a core and 1Gi.
+processes: 1
 # As long as DNS caches an answer, so that each answer during a rollout has the address of a pod that still runs.
 minReadySeconds: 30
 # For pods that are scaled away: allow 1 s for every 32 MiB of all leaving volumes together, plus 30 minutes.

@@ -15,7 +15,9 @@ from support.pods import expand, of_kind, pod_of
 from support.releases import FORMAT_3
 from support.serve_settings import node_config
 
+from ringhold.api._internal.wire.addresses import parse_address
 from ringhold.node.cli.app import main
+from ringhold.node.process.division import process_config
 from ringhold.node.process.first_users import read_first_users
 from ringhold.node.tls.credentials import is_valid_for
 from ringhold.node.tls.node_tls import NodeTls
@@ -24,7 +26,7 @@ CHART = MANIFESTS / "chart"
 PLAIN = ("tls.enabled=false", "users.enabled=false", "networkPolicy.enabled=false")
 EVERYTHING = (
     *("backup.enabled=true", "backup.keySecret=key", "storage.className=fast", "replicas=5", "nodeSelector.disk=ssd"),
-    *("monitoring.serviceMonitor.enabled=true", "monitoring.prometheusRule.enabled=true"),
+    *("processes=3", "monitoring.serviceMonitor.enabled=true", "monitoring.prometheusRule.enabled=true"),
     *("networkPolicy.monitoring[0].namespaceSelector.matchLabels.team=ops", "tls.extraHosts={db.example,10.0.0.1}"),
 )
 EXISTING = (
@@ -124,6 +126,26 @@ def test_settings_reach_the_node(monkeypatch: pytest.MonkeyPatch) -> None:
     assert (config.is_exposed, config.needs_users) == (False, True)
 
 
+def test_each_process_has_its_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The container, the Services, the NetworkPolicy and the monitor have the ports on which the processes listen."""
+    resources = chart(*EVERYTHING)
+    pod = pod_of(of_kind(resources, "StatefulSet")[0], 0)
+    for name, value in {**pod.variables, "KUBERNETES_SERVICE_HOST": "10.96.0.1"}.items():
+        monkeypatch.setenv(name, value)
+    nodes = [process_config(node_config(pod.arguments), number, ()) for number in (1, 2, 3)]
+    listening = [parse_address(address)[1] for node in nodes for address in (node.grpc, node.http)]
+    ports = {each["name"]: each["containerPort"] for each in pod_specs(resources)[0]["containers"][0]["ports"]}
+    assert list(ports.values()) == listening
+    for service in of_kind(resources, "Service"):
+        assert {each["targetPort"]: each["port"] for each in service["spec"]["ports"]} == ports
+    rules = of_kind(resources, "NetworkPolicy")[0]["spec"]["ingress"]
+    assert [[each["port"] for each in rule["ports"]] for rule in rules] == [listening, listening[1::2]]
+    scraped = of_kind(resources, "ServiceMonitor")[0]["spec"]["endpoints"]
+    assert [ports[each["port"]] for each in scraped] == listening[1::2]
+    instances = [each["relabelings"][0].get("replacement", "${1}").replace("${1}", "ringhold-0") for each in scraped]
+    assert instances == [node.name for node in nodes]
+
+
 def test_all_pods_get_the_priority_and_the_labels() -> None:
     """Selectors and claims do not, because Kubernetes lets no upgrade change them."""
     resources = chart(*ADDITIONS)
@@ -186,6 +208,9 @@ def test_the_rules_are_those_of_the_manual() -> None:
     [
         "replicas=2",
         "replica=3",
+        "processes=0",
+        "processes=auto",
+        "settings.processes=2",
         "tls.enabled=yes",
         "backup.s3.url=b",
         "storage.size=1",

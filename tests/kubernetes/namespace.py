@@ -17,6 +17,7 @@ from kubernetes.traffic import Caller, RestClient, read_newest, write_and_see
 from kubernetes.writer import Writer, missing_keys
 
 from ringhold import Client, RingholdError, Tls
+from ringhold.ring.node import process_name
 
 PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 """With the `ringhold` under test."""
@@ -125,10 +126,11 @@ class Namespace:
 
         self.plane.wait_until(is_rolled_out, f"{number} pods are ready", timeout_s)
 
-    def wait_for_nodes(self, number: int) -> None:
+    def wait_for_nodes(self, number: int, processes: int = 1) -> None:
         """Until so many pods are the only members of a healthy cluster in which nothing moves."""
         self.wait_for_pods(number)
-        names, seen = {f"ringhold-{ordinal}" for ordinal in range(number)}, []
+        names = {process_name(f"ringhold-{pod}", each) for pod in range(number) for each in range(1, processes + 1)}
+        seen = []
 
         def is_settled() -> bool:
             try:

@@ -40,3 +40,13 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 app.kubernetes.io/name: ringhold-client
 app.kubernetes.io/instance: {{ include "ringhold.name" . }}
 {{- end }}
+
+{{/* The ports of the processes of a pod, as a JSON list. `suffix` ends the names of its ports, `node` that of its node. */}}
+{{- define "ringhold.processes" -}}
+{{- $processes := list (dict "suffix" "" "node" "" "grpc" 50051 "http" 50052) -}}
+{{- range $number := untilStep 2 (.Values.processes | default 1 | add1 | int) 1 -}}
+{{- $grpc := add 50049 (mul 2 $number) -}}
+{{- $processes = append $processes (dict "suffix" (printf "-%d" $number) "node" (printf "~%d" $number) "grpc" $grpc "http" (add1 $grpc)) -}}
+{{- end -}}
+{{ toJson $processes }}
+{{- end }}

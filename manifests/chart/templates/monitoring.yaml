@@ -12,27 +12,29 @@ spec:
       {{- include "ringhold.selector" . | nindent 6 }}
       app.kubernetes.io/component: peers
   endpoints:
-    - port: http
+    {{- range include "ringhold.processes" . | fromJsonArray }}
+    - port: http{{ .suffix }}
       path: /metrics
       interval: 5s # the alerts tell a failover from an outage by it
       scrapeTimeout: 5s
-      {{- if .Values.tls.enabled }}
+      {{- if $.Values.tls.enabled }}
       scheme: https
       tlsConfig:
         serverName: {{ $name }}.ringhold.internal # in the certificates of all nodes
         ca:
           secret:
-            name: {{ include "ringhold.caSecret" . }}
-            key: {{ include "ringhold.caCertificateEntry" . | quote }}
+            name: {{ include "ringhold.caSecret" $ }}
+            key: {{ include "ringhold.caCertificateEntry" $ | quote }}
       {{- end }}
-      {{- if .Values.users.enabled }}
+      {{- if $.Values.users.enabled }}
       authorization:
         credentials:
-          name: {{ include "ringhold.usersSecret" . }}
+          name: {{ include "ringhold.usersSecret" $ }}
           key: metrics
       {{- end }}
       relabelings: # the IP address changes with each restart
-        - { sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance }
+        - { sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance{{ with .node }}, replacement: "${1}{{ . }}"{{ end }} }
+    {{- end }}
 {{- end }}
 {{- if .Values.monitoring.prometheusRule.enabled }}
 ---

@@ -1,4 +1,5 @@
 {{- if .Values.networkPolicy.enabled }}
+{{- $processes := include "ringhold.processes" . | fromJsonArray }}
 # Only incoming connections: a policy can't name the API server, which the pods must reach.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -10,7 +11,11 @@ spec:
     matchLabels: {{- include "ringhold.selector" . | nindent 6 }}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{ port: 50051 }, { port: 50052 }]
+    - ports:
+        {{- range $processes }}
+        - { port: {{ .grpc }} }
+        - { port: {{ .http }} }
+        {{- end }}
       from:
         - podSelector:
             matchLabels: {{- include "ringhold.selector" . | nindent 14 }}
@@ -20,7 +25,10 @@ spec:
         - {{ toJson . }}
         {{- end }}
     {{- with .Values.networkPolicy.monitoring }}
-    - ports: [{ port: 50052 }]
+    - ports:
+        {{- range $processes }}
+        - { port: {{ .http }} }
+        {{- end }}
       from: {{ toJson . }}
     {{- end }}
 {{- end }}

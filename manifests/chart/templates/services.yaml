@@ -15,6 +15,8 @@ spec:
   {{- end }}
   selector: {{- include "ringhold.selector" $ | nindent 4 }}
   ports:
-    - { name: grpc, port: 50051, targetPort: grpc, appProtocol: {{ ternary "tls" "grpc" $.Values.tls.enabled }} }
-    - { name: http, port: 50052, targetPort: http, appProtocol: {{ ternary "https" "http" $.Values.tls.enabled }} }
+    {{- range include "ringhold.processes" $ | fromJsonArray }}
+    - { name: grpc{{ .suffix }}, port: {{ .grpc }}, targetPort: grpc{{ .suffix }}, appProtocol: {{ ternary "tls" "grpc" $.Values.tls.enabled }} }
+    - { name: http{{ .suffix }}, port: {{ .http }}, targetPort: http{{ .suffix }}, appProtocol: {{ ternary "https" "http" $.Values.tls.enabled }} }
+    {{- end }}
 {{- end }}

@@ -30,6 +30,7 @@
 {{- $tls := .Values.tls.enabled }}
 {{- $users := .Values.users.enabled }}
 {{- $scheme := ternary ", scheme: HTTPS" "" $tls }}
+{{- $processes := include "ringhold.processes" . | fromJsonArray }}
 {{- $replicas := .Values.replicas }}
 {{- if kindIs "invalid" $replicas }}
 {{- $replicas = dig "spec" "replicas" 3 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
@@ -119,13 +120,18 @@ spec:
             - --bootstrap-expect=3
             - --cluster-secret-file=/run/secrets/ringhold/cluster-secret
             - --on-sigterm=kubernetes
+            {{- if gt (len $processes) 1 }}
+            - --processes={{ len $processes }}
+            {{- end }}
             {{- if not (and $tls $users) }}
             - --insecure
             {{- end }}
           env: {{- include "ringhold.variables" (list (include "ringhold.nodeVariables" .) .Values.extraEnv) | nindent 12 }}
           ports:
-            - { name: grpc, containerPort: 50051 }
-            - { name: http, containerPort: 50052 }
+            {{- range $processes }}
+            - { name: grpc{{ .suffix }}, containerPort: {{ .grpc }} }
+            - { name: http{{ .suffix }}, containerPort: {{ .http }} }
+            {{- end }}
           startupProbe:
             httpGet: { path: /health/live, port: http{{ $scheme }} }
             periodSeconds: 2
