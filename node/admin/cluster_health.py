@@ -14,6 +14,7 @@ from ...api.errors import format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
+from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 from ..replication.leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK
@@ -203,6 +204,7 @@ def replica_problems(report: ClusterReport) -> Iterator[Problem]:
         each = (f"{counted(range(count), 'partition has', 'partitions have')} {number}" for number, count in short)
         yield DEGRADED, "UNDER_REPLICATED", f"{', '.join(each)} of {wanted} replicas"
     yield from missing_nodes(report.topology)
+    yield from missing_hosts(report.topology)
     rebuilding = report.rebuilding
     names = [f"{node.name} ({rebuilding[node.id]})" for node in report.topology.nodes if rebuilding[node.id]]
     if names:
@@ -266,6 +268,30 @@ def missing_nodes(topology: Topology) -> Iterator[Problem]:
     suffix = f"; cordoned: {listed(cordoned)}" if cordoned else ""
     can = counted(eligible, "node can", "nodes can")
     yield DEGRADED, "TOO_FEW_NODES", f"the replication factor is {wanted}, but only {can} hold replicas{suffix}"
+
+
+def missing_hosts(topology: Topology) -> Iterator[Problem]:
+    """Whether the processes of one machine make up for missing machines, so that a group can't do without it.
+
+    The cluster stays healthy, because a cluster on one machine may be what the operator wants.
+    """
+    host_of = {node.id: (node.zone, node.host) for node in topology.nodes}
+    shared = {host_of[node.id] for node in topology.nodes if node.name != first_process_name(node.name)}
+    if not shared:
+        return
+    needed = {
+        host
+        for targets in map(topology.targets_of, topology.groups)
+        for host, count in Counter(host_of[node_id] for node_id in targets).items()
+        if host in shared and count > 1 and 2 * count >= len(targets)
+    }
+    if names := sorted(name for _, name in needed):
+        hold = counted(names, "host holds", "hosts hold")
+        yield (
+            HEALTHY,
+            "TOO_FEW_HOSTS",
+            f"{hold} so many replicas of a group that it stops without them: {listed(names)}",
+        )
 
 
 def nodes_with_blocker(report: ClusterReport, blocker: str) -> list[str]:

@@ -13,8 +13,9 @@ from rich.table import Table
 from ...api.cli.errors import CommandFailed, UsageError
 from ...api.cli.options import open_input
 from ...api.cli.output import console, stacked, styled
+from ..datadir.process_folders import member_folders
 from ..quorum_recovery.application import apply_plan, is_plan_pending
-from ..quorum_recovery.documents import DOCUMENT_BYTES_MAX, Content, MalformedDocument, decode_document
+from ..quorum_recovery.documents import DOCUMENT_BYTES_MAX, MalformedDocument, decode_document, decode_documents
 from ..quorum_recovery.inspection import StoppedNode, UnusableFolder, open_stopped_node
 from ..quorum_recovery.planning import RecoveryRefused, plan_recovery
 from ..quorum_recovery.plans import GroupVerdict, RecoveryPlan
@@ -43,6 +44,16 @@ def locked_nodes(folders: Sequence[Path]) -> Iterator[list[StoppedNode]]:
         raise CommandFailed(str(error)) from error
     except OSError as error:
         raise CommandFailed(f"can't open {error.filename or 'a data directory'}: {error.strerror}") from error
+
+
+def with_further_processes(data_dirs: Sequence[Path]) -> list[Path]:
+    """A node that is left out counts as lost, so a directory stands for all its processes. Raises CommandFailed."""
+    given = {path.resolve() for path in data_dirs}
+    try:
+        found = [(path, folder) for path in data_dirs for folder in member_folders(path)]
+    except FolderError as error:
+        raise CommandFailed(str(error)) from error
+    return [folder for path, folder in found if folder == path or folder.resolve() not in given]
 
 
 def new_plan(reports: Sequence[NodeReport], restart_empty: bool) -> RecoveryPlan:
@@ -85,10 +96,22 @@ def apply_to_nodes(plan: RecoveryPlan, nodes: Sequence[StoppedNode]) -> None:
         typer.echo(f"{node.identity.name} now belongs to the cluster with id {plan.cluster_id}")
 
 
-def read_document(kind: type[Content], path: Path) -> Content:
-    """The report or plan in a file. Raises CommandFailed."""
+def read_plan(path: Path) -> RecoveryPlan:
+    """Raises CommandFailed."""
+    with document_text(RecoveryPlan.KIND, path) as text:
+        return decode_document(RecoveryPlan, text)
+
+
+def read_reports(path: Path) -> list[NodeReport]:
+    """The reports of the nodes of one machine. Raises CommandFailed."""
+    with document_text(NodeReport.KIND, path) as text:
+        return decode_documents(NodeReport, text)
+
+
+@contextmanager
+def document_text(kind: str, path: Path) -> Iterator[bytes]:
     try:
         with open_input(str(path)) as file:
-            return decode_document(kind, file.read(DOCUMENT_BYTES_MAX + 1))
+            yield file.read(DOCUMENT_BYTES_MAX + 1)
     except MalformedDocument as error:
-        raise UsageError(f"{path} is not a valid {kind.KIND}: {error}") from error
+        raise UsageError(f"{path} is not a valid {kind}: {error}") from error

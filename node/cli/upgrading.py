@@ -26,6 +26,7 @@ from ...api.cli.output import (
     tab_separated,
 )
 from ...api.cli.progress import progress_bar
+from ..datadir.process_folders import further_members, process_folder
 from ..runtime.descriptors import limit_descriptors
 from ..upgrade.folders import UpgradeFolder, exchange_files, is_exchange_due, lock_for_exchange, restore_old_files
 from ..upgrade.old_nodes import open_old_cluster
@@ -169,6 +170,9 @@ def revert_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> N
     for folder in folders:
         if not folder.is_unchanged and not folder.has_old_files:
             raise CommandFailed(f"{folder.path} has no old data to go back to: {folder.old_files} is missing")
+        if further := further_members(folder.path):
+            paths = ", ".join(str(process_folder(folder.path, number)) for number in further)
+            raise CommandFailed(f"the old data knows no further processes: first move {paths} elsewhere")
     is_clean = all(each.is_unchanged and not (each.old_files.exists() or each.new_files.exists()) for each in folders)
     dialog.carry_out(summary_of("none" if is_clean else "revert", folders), lambda: restore_old_files(folders))
 

@@ -44,4 +44,4 @@ def member_folders(data_dir: Path) -> Sequence[Path]:
     if not further:
         return [data_dir]
     first = read_identity(data_dir)
-    return [data_dir, *further] if first and not first.left else further
+    return [data_dir, *further] if first and first.cluster_id and not first.left else further

@@ -25,7 +25,7 @@ from ..storage.checksums import Damaged
 from .environment import learned_addresses, make_node
 from .first_users import create_first_users, read_first_users
 from .pod import start_pod_upkeep, with_zone
-from .servers import bind_grpc, make_grpc_server, start_servers
+from .servers import BoundPorts, bind_grpc, make_grpc_server, start_servers
 from .startup import STARTUP_ERRORS, StartupError, open_cluster_secrets, open_storage, open_tls, prepare_process
 from .stopping import drain, install_signal_handlers, make_shutdown, wait_for_library_tasks
 from .supervisor_link import SupervisorLink
@@ -118,7 +118,8 @@ async def run_once(
 
         health = await add_standard_services(server)
         node = make_node(config, opened, checks, exchange, health, note_damage_and_fail)
-        direct, peer_server = await start_servers(node, opened.engine, checks, config, server, listeners, stack, link)
+        ports = BoundPorts(server, listeners)
+        direct, peer_server = await start_servers(node, opened.engine, checks, config, ports, stack, link)
         start_upkeep(node, opened, config, checks)
         start_pod_upkeep(node, folder, config, signals.graceful)
         if first_users is not None:

@@ -3,6 +3,7 @@
 import socket
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 
 import grpc
 
@@ -51,6 +52,14 @@ HANDSHAKE_MS_MAX = 10_000
 PENDING_CALL_S_MAX = 3_600
 """gRPC cancels a call that the event loop has not accepted after this time. The default, 30 s, is less than some
 deadlines."""
+
+
+@dataclass(frozen=True, slots=True)
+class BoundPorts:
+    """The two ports of a node, which are bound before the node exists."""
+
+    grpc_server: grpc.aio.Server
+    http_listeners: Sequence[socket.socket]
 
 
 def make_grpc_server(
@@ -165,12 +174,11 @@ async def start_servers(
     engine: Engine,
     checks: ClusterChecks,
     config: NodeConfig,
-    server: grpc.aio.Server,
-    listeners: Sequence[socket.socket],
+    ports: BoundPorts,
     stack: AsyncExitStack,
     link: SupervisorLink | None,
 ) -> tuple[DirectFront, RequestServer]:
-    """Start the gRPC server, and the HTTP server on `listeners`. `stack` stops the latter.
+    """Start the gRPC server, and the HTTP server. `stack` stops the latter.
 
     Until the node is ready they refuse requests, and say why. Returns the direct front, and what serves other nodes.
     """
@@ -188,8 +196,8 @@ async def start_servers(
     node.administration.activity_log.start(lambda: activity_totals(node, engine, dispatcher.counters))
     transport = node.peering.transport
     assert isinstance(transport, NetworkTransport)
-    server.add_generic_rpc_handlers((*client_services(dispatcher), transport.service()))
-    await server.start()
+    ports.grpc_server.add_generic_rpc_handlers((*client_services(dispatcher), transport.service()))
+    await ports.grpc_server.start()
     collector = NodeCollector(
         node=node,
         engine=engine,
@@ -212,5 +220,5 @@ async def start_servers(
         is_accepting=config.direct,
     )
     rest = rest_and_console(node, dispatcher, checks, config)
-    await stack.enter_async_context(serving_http(others, rest, listeners, context, config.memory, direct))
+    await stack.enter_async_context(serving_http(others, rest, ports.http_listeners, context, config.memory, direct))
     return direct, observer.peer_server

@@ -68,7 +68,9 @@ async def run_machine(config: NodeConfig, given: tuple[str, ...]) -> int:
             machine = prepare_machine(machine, count)
     except (DivisionRefused, *STARTUP_ERRORS) as error:
         raise StartupError(str(error)) from error
-    return await (run_node(machine) if count == 1 else MachineSupervisor(machine, count, given).run())
+    if count == 1:
+        return await run_node(machine)
+    return await MachineSupervisor(machine=machine, count=count, given=given).run()
 
 
 def prepare_machine(config: NodeConfig, count: int) -> NodeConfig:
@@ -116,7 +118,7 @@ class Child:
 class MachineSupervisor:
     """Runs `count` processes until it is stopped, or the cluster has removed all of their nodes."""
 
-    def __init__(self, machine: NodeConfig, count: int, given: tuple[str, ...]) -> None:
+    def __init__(self, *, machine: NodeConfig, count: int, given: tuple[str, ...]) -> None:
         self._machine = machine
         self._given = given
         self._children = [Child(number) for number in range(1, count + 1)]
@@ -212,11 +214,14 @@ class MachineSupervisor:
 
     async def _run_process(self, child: Child) -> tuple[int, bool]:
         """Start the process and wait for its end. Returns its exit code, and whether it was asked to stop."""
+        variables = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}  # so that it runs the same installation
         own_end, other_end = socket.socketpair()
         reader, link = await asyncio.open_connection(sock=own_end)
         try:
             with other_end:  # in a group of its own, the process gets a Ctrl-C only from the supervisor
-                process = await asyncio.create_subprocess_exec(*COMMAND, stdin=other_end, process_group=0)
+                process = await asyncio.create_subprocess_exec(
+                    *COMMAND, stdin=other_end.fileno(), process_group=0, env=variables
+                )
         except OSError as error:  # out of memory or of processes, which may pass
             link.close()
             self._log.error("process_not_started", process=child.number, reason=str(error))

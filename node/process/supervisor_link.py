@@ -21,6 +21,8 @@ from ..runtime.clock import Clock
 from .division import process_config
 
 STDIN = 0
+REASON_CHARACTERS_MAX = 1_000
+"""Keeps a report so short that the socket takes all of it or nothing."""
 REPORT_INTERVAL_S = 0.5
 """The health check of the first process learns this much later that another one has fallen behind."""
 
@@ -68,7 +70,7 @@ class SupervisorLink:
         """Run until cancelled."""
         with socket.socket(fileno=os.dup(STDIN)) as link:
             while True:
-                line = encode_line(Report(node.reason_not_caught_up(), node.settings.node.zone))
+                line = encode_line(Report(node.reason_not_caught_up()[:REASON_CHARACTERS_MAX], node.settings.node.zone))
                 with suppress(BlockingIOError, ConnectionError):  # a supervisor that is paused must not stall the node
                     link.send(line, socket.MSG_DONTWAIT)
                 await clock.sleep(REPORT_INTERVAL_S)

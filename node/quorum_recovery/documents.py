@@ -1,7 +1,7 @@
 """The file format of reports and plans: readable JSON with a checksum, because operators copy these files by hand."""
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import ClassVar, Protocol, TypeVar
 
 from pydantic import TypeAdapter
@@ -39,12 +39,30 @@ def encode_document(content: Document, extend: Callable[[object], object] = lamb
 
 def decode_document(kind: type[Content], text: bytes) -> Content:
     """The inverse of `encode_document`. Raises MalformedDocument."""
+    return _content_of(kind, _parse(text))
+
+
+def join_documents(documents: Sequence[bytes]) -> bytes:
+    """One file with the documents of all processes of a machine. A single document stays as it is."""
+    return documents[0] if len(documents) == 1 else b"[\n" + b",\n".join(documents) + b"]\n"
+
+
+def decode_documents(kind: type[Content], text: bytes) -> list[Content]:
+    """The inverse of `join_documents`. Raises MalformedDocument."""
+    parsed = _parse(text)
+    return [_content_of(kind, each) for each in (parsed if isinstance(parsed, list) and parsed else [parsed])]
+
+
+def _parse(text: bytes) -> object:
     if len(text) > DOCUMENT_BYTES_MAX:
         raise MalformedDocument(f"it is larger than {DOCUMENT_BYTES_MAX} bytes")
     try:
-        document = json.loads(text)
+        return json.loads(text)
     except (ValueError, RecursionError) as error:
         raise MalformedDocument("it is not JSON, or is truncated") from error
+
+
+def _content_of(kind: type[Content], document: object) -> Content:
     if not isinstance(document, dict) or document.get("ringhold") != kind.KIND:
         raise MalformedDocument(f"it is not a Ringhold {kind.KIND}")
     if document.get("format") != FORMAT:

@@ -65,5 +65,6 @@ def exit_text(code: int | None) -> str:
     ('exited with code 1', 'was killed by SIGKILL')
     """
     if code is not None and code < 0:
-        return f"was killed by {signal.Signals(-code).name}"
+        names = {number.value: number.name for number in signal.Signals}  # most real-time signals have none
+        return f"was killed by {names.get(-code, f'signal {-code}')}"
     return f"exited with code {code}"

@@ -61,9 +61,17 @@ def recover(
         raise UsageError("give --data-dir for each surviving node (see `ringhold recover --help`)")
     from ...quorum_recovery.inspection import inspect_node
     from ...quorum_recovery.unfinished import delete_plan, find_unfinished_plan, store_plan
-    from ..recovering import apply_to_nodes, confirm, locked_nodes, new_plan, print_plan, require_unsafe
+    from ..recovering import (
+        apply_to_nodes,
+        confirm,
+        locked_nodes,
+        new_plan,
+        print_plan,
+        require_unsafe,
+        with_further_processes,
+    )
 
-    with locked_nodes(data_dir) as nodes:
+    with locked_nodes(with_further_processes(data_dir)) as nodes:
         plan = find_unfinished_plan(nodes)
         if plan is None:
             plan = new_plan([inspect_node(node) for node in nodes], restart_empty)
@@ -84,13 +92,13 @@ def inspect_folder(data_dir: OneFolder) -> None:
 
     Changes nothing.
     """
-    from ...quorum_recovery.documents import encode_document
+    from ...quorum_recovery.documents import encode_document, join_documents
     from ...quorum_recovery.inspection import inspect_node
-    from ..recovering import locked_nodes
+    from ..recovering import locked_nodes, with_further_processes
 
-    with locked_nodes([data_dir]) as [node]:
-        document = encode_document(inspect_node(node), deprecated.recovery_fields)
-    sys.stdout.buffer.write(document)
+    with locked_nodes(with_further_processes([data_dir])) as nodes:
+        documents = [encode_document(inspect_node(node), deprecated.recovery_fields) for node in nodes]
+    sys.stdout.buffer.write(join_documents(documents))
 
 
 @recovery.subcommand("plan", "ringhold recover plan --unsafe a.json b.json > plan.json")
@@ -104,10 +112,9 @@ def make_plan(
     What may be lost is shown on stderr. Changes nothing.
     """
     from ...quorum_recovery.documents import encode_document
-    from ...quorum_recovery.reports import NodeReport
-    from ..recovering import new_plan, print_plan, read_document, require_unsafe
+    from ..recovering import new_plan, print_plan, read_reports, require_unsafe
 
-    plan = new_plan([read_document(NodeReport, path) for path in reports], restart_empty)
+    plan = new_plan([report for path in reports for report in read_reports(path)], restart_empty)
     print_plan(plan, to_stderr=True)
     require_unsafe(unsafe)
     sys.stdout.buffer.write(encode_document(plan, deprecated.recovery_fields))
@@ -122,12 +129,11 @@ def apply_plan(
     It is safe to apply a plan again.
     """
     from ...quorum_recovery.application import is_plan_pending
-    from ...quorum_recovery.plans import RecoveryPlan
-    from ..recovering import apply_to_nodes, confirm, locked_nodes, print_plan, read_document
+    from ..recovering import apply_to_nodes, confirm, locked_nodes, print_plan, read_plan, with_further_processes
 
-    plan = read_document(RecoveryPlan, plan_file)
-    with locked_nodes([data_dir]) as nodes:
-        if is_plan_pending(nodes[0], plan):
+    plan = read_plan(plan_file)
+    with locked_nodes(with_further_processes([data_dir])) as nodes:
+        if any(is_plan_pending(node, plan) for node in nodes):
             print_plan(plan, to_stderr=False)
             confirm(plan, yes)
         apply_to_nodes(plan, nodes)

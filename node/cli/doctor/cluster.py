@@ -19,6 +19,7 @@ HEALTH_ADVICE = {
     "NODE_STOPPING": "Start it again when it has stopped.",
     "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
     "REBUILDING": "Wait, and stop no other node.",
+    "TOO_FEW_HOSTS": "To survive the loss of a machine, use at least as many machines as replicas.",
     "TOO_FEW_NODES": "Add nodes, or lower the replication factor with `ringhold cluster set rf=N`.",
     "SYNC_STUCK": "Check the device of its data directory.",
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",

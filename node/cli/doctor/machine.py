@@ -20,6 +20,14 @@ from ...config import NodeConfig
 from ...datadir.cluster_secret import ClusterSecretError, read_cluster_secrets
 from ...datadir.disk_space import reserve_in_bytes
 from ...datadir.folder import read_identity
+from ...process.division import (
+    DivisionRefused,
+    count_processes,
+    fitting_processes,
+    how_to_shrink,
+    shifted,
+    usable_cores,
+)
 from ...process.startup import StartupError, check_interpreter, open_tls, secret_file
 from ...runtime.descriptors import without_reserve
 from ...server.listeners import AddressUnavailable, bind
@@ -40,7 +48,7 @@ def machine_findings(flags: Mapping[str, str], file: Path | None) -> Iterator[Fi
         yield Finding("failure", "settings", str(error), "Correct it, and run the other checks again.")
         return
     yield Finding("ok", "settings", "they are valid")
-    for check in (check_versions, check_ports, check_seeds, check_folder, check_certificate):
+    for check in (check_versions, check_processes, check_seeds, check_folder, check_certificate):
         yield from check(config)
     yield judge_descriptors(0, without_reserve(system.descriptors_max()))
 
@@ -57,8 +65,30 @@ def check_versions(config: NodeConfig) -> Iterator[Finding]:
         yield Finding("ok", "versions", f"Ringhold {__version__}, Python {platform.python_version()}, {config.engine}")
 
 
-def check_ports(config: NodeConfig) -> Iterator[Finding]:
-    for server, address in (("gRPC", config.grpc), ("HTTP", config.http)):
+def check_processes(config: NodeConfig) -> Iterator[Finding]:
+    """Their number, and the ports of each."""
+    count = 1
+    try:
+        count = count_processes(config)
+    except DivisionRefused as error:
+        yield Finding("failure", "processes", str(error), "Correct that, or set another --processes.")
+    except FolderError as error:
+        if config.processes != 1:  # otherwise `check_folder` says the same
+            yield Finding("failure", "processes", str(error), "Correct that, or set --data-dir to another directory.")
+    if count > (fitting := fitting_processes(config)):
+        kept = f"{count} processes run, although this machine fits {fitting}"
+        yield Finding(
+            "warning", "processes", kept, f"Use a larger machine, or fewer: {how_to_shrink(config, fitting)}."
+        )
+    elif count > 1:
+        each = size_text(config.memory.total_bytes // count)
+        yield Finding("ok", "processes", f"{count} processes with {each} of memory each, on {usable_cores()} cores")
+    for number in range(1, count + 1):
+        yield from check_ports(shifted(config.grpc, number), shifted(config.http, number))
+
+
+def check_ports(grpc: str, http: str) -> Iterator[Finding]:
+    for server, address in (("gRPC", grpc), ("HTTP", http)):
         try:
             with ExitStack() as opened:
                 for listener in bind(address, server):

@@ -130,3 +130,14 @@ def test_malformed_states_are_rejected(body: bytes) -> None:
     if body != encode(A):
         with pytest.raises(WireError):
             decode(body, FormationState)
+
+
+def test_the_processes_of_a_machine_count_once() -> None:
+    """One machine with three processes creates no cluster. Three machines create it with all their processes."""
+    first = replace(A, processes=3, feature_level_max=3)
+    further = {name: replace(empty(name), bootstrap_expect=0) for name in ("a~2", "a~3")}
+    assert isinstance(decide(first, "a:2", {"a:2": first, **further}), Wait)
+    founders = {"a:2": first, "b:2": replace(B, feature_level_max=3), "c:2": replace(C, feature_level_max=3)}
+    assert decide(first, "a:2", founders) == Wait("processes of the founding machines have not answered yet: a~2, a~3")
+    assert decide(first, "a:2", founders | further) == CreateCluster([*founders.values(), *further.values()])
+    assert decide(first, "a:2", {**ALL, "a:2": first, **further}) == CreateCluster([first, B, C])  # earlier releases

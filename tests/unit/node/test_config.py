@@ -102,6 +102,7 @@ def test_every_setting_has_a_variable(tmp_path: Path, monkeypatch: pytest.Monkey
         "memory_bytes": "536870912",
         "on_sigterm": "leave",
         "partitions": "128",
+        "processes": "auto",
         "reads": "quorum",
         "replication_factor": "5",
         "round_trip_ms_max": "200",

@@ -42,6 +42,7 @@ ADVICE: Final = {
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "REBUILDING": "Wait, and stop no other node.",
     "SYNC_STUCK": "Check the device. The node leads nothing until its syncs are fast again.",
+    "TOO_FEW_HOSTS": "To survive the loss of a machine, use at least as many machines as replicas.",
     "TOO_FEW_NODES": "Add or uncordon nodes, or lower the factor with `ringhold cluster set rf=N`.",
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
     "UNDER_REPLICATED": "Stop no other node until the replicas are back.",

@@ -1,0 +1,73 @@
+"""The voters of a group stay on different hosts while machines with several nodes come, grow and go."""
+
+from collections import Counter
+from collections.abc import Iterator
+from random import Random
+
+import pytest
+from support.ring_nodes import node_record
+
+from ringhold.node.admin.cluster_health import missing_hosts
+from ringhold.node.rebalance.steps import AddLearner, Placement, next_steps
+from ringhold.ring.changes import admit, complete_moves, decommission
+from ringhold.ring.node import NodeDescriptor, process_name
+from ringhold.ring.placement import initial_topology
+from ringhold.ring.topology import NodeState, Topology
+
+
+def process(host: str, number: int, zone: str = "") -> NodeDescriptor:
+    return NodeDescriptor(f"{host}{number}", process_name(host, number), "a:1", "a:2", host, zone, 1)
+
+
+def most_on_one_host(voters: tuple[str, ...]) -> int:
+    return max(Counter(node[0] for node in voters).values())
+
+
+def voters_on_the_way(after: Topology, group: int, voters: tuple[str, ...], rng: Random) -> Iterator[tuple[str, ...]]:
+    """The voters after each step of the rebalancer."""
+    while True:
+        placement = Placement(group, rng.choice(voters), 1, True, voters, (), frozenset(voters))
+        steps = next_steps(after, {group: placement}, lambda _: True)
+        if not steps:
+            assert set(voters) == set(after.targets_of(group))
+            return
+        (step,) = steps
+        voters = (*voters, step.node) if isinstance(step, AddLearner) else tuple(n for n in voters if n != step.node)
+        yield voters
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_no_host_has_two_of_three_voters(seed: int) -> None:
+    """In no group, the system group included. Two of four occur only until the next step, which removes one of them."""
+    rng = Random(seed)
+    zone_of = {host: f"z{rng.randrange(1 + seed % 3)}" for host in "abcde"}
+    founders = [process(host, n, zone_of[host]) for host in "abc" for n in range(1, rng.randint(2, 6))]
+    topology = initial_topology("c", "c1", 8, 3, founders)
+    assert {most_on_one_host(topology.targets_of(group)) for group in topology.groups} == {1}
+    for number in range(10, 14):
+        after = admit(topology, [process(host, number, zone_of[host]) for host in rng.sample("abcde", 3)])
+        hosts = sorted({node.host for node in after.nodes if node.state is not NodeState.REMOVED})
+        leaving = rng.choice(hosts) if len(hosts) > 3 else None
+        for node in after.nodes:
+            if node.host == leaving and node.state is not NodeState.REMOVED:
+                after = decommission(after, node.id)
+        for group in topology.groups:
+            for voters in voters_on_the_way(after, group, topology.targets_of(group), rng):
+                assert most_on_one_host(voters) <= len(voters) - 2, voters
+        topology = complete_moves(after, {group: frozenset(after.targets_of(group)) for group in after.groups})
+
+
+def test_another_host_is_used_first() -> None:
+    """So a replica can move within its machine while that has only one voter."""
+    after = initial_topology("c", "c1", 1, 3, [process("a", 2), process("c", 1), process("d", 1)])
+    after = admit(after, [node_record("a1", host="a"), node_record("b1", host="b")])
+    after = decommission(decommission(after, "a1"), "b1")
+    assert set(after.targets[0]) == {"a2", "c1", "d1"}
+    assert {most_on_one_host(each) for each in voters_on_the_way(after, 1, ("b1", "a1", "c1"), Random(0))} == {1}
+
+
+@pytest.mark.parametrize(("hosts", "problems"), [("a", 1), ("ab", 1), ("abc", 0)])
+def test_too_few_hosts_are_reported(hosts: str, problems: int) -> None:
+    """Although there are enough nodes for three replicas."""
+    topology = initial_topology("c", "c1", 8, 3, [process(host, number) for host in hosts for number in (1, 2, 3)])
+    assert [reason for _, reason, _ in missing_hosts(topology)] == ["TOO_FEW_HOSTS"] * problems
