@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from math import inf
-from typing import Any, Generic, TypeAlias, TypeVar
+from typing import Any, Generic, Self, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
 from msgspec import Struct
@@ -207,6 +207,8 @@ class Call(ABC, Generic[Result]):
     _on_error: Callable[[RingholdError, float], Effect[Result]] | None = None
     """What handles the outcome of the request in flight, if not `_handle_response` and `_handle_error`."""
     _shares_calls = True
+    _other_keys: Sequence[bytes] = ()
+    """Those of a transaction, besides its first."""
 
     def __init__(self, context: CallContext, key: bytes | None, timeout_s: float) -> None:
         self._context = context
@@ -214,6 +216,11 @@ class Call(ABC, Generic[Result]):
         self._timeout_s = timeout_s
         self._attempt_timeout_s = context.config.attempt_timeout_s
         self._tried: set[str] = set()
+
+    def with_other_keys(self, keys: Sequence[bytes]) -> Self:
+        """Lets the first attempt of a transaction go to the node that has to forward the least."""
+        self._other_keys = keys
+        return self
 
     def start(self, now: float) -> Effect[Result]:
         """Returns the first effect. The deadline is `now` plus the timeout of the call."""
@@ -230,6 +237,8 @@ class Call(ABC, Generic[Result]):
             and (request := self._first_request(state, now)) is not None
         ):
             self._address, self._kind = state.leader or "", type(request)
+            if self._other_keys:
+                self._address = routing.leader_of_most_steps(state, self._other_keys, now)
             return SendRequest(self._address, request, self._attempt_timeout_s, routing.metadata, self._shares_calls)
         return self._next_step(now)
 

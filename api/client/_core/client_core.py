@@ -143,9 +143,10 @@ class ClientCore:
         if not keys:
             raise InvalidRequest(Reason.TRANSACTION_INVALID, "the transaction has no comparison and no operation")
         parse, timeout_s = partial(wire.transaction_result_of, request), self.call_timeout_s(timeout)
-        return MutationCall(
+        call = MutationCall(
             self._context, keys[0], timeout_s, request, parse, self._request_id(request_id), check_anchor(anchor)
         )
+        return call.with_other_keys(keys[1:])
 
     def ticket(self) -> "Ticket":
         """A ticket for one call of `transaction`. It is in no queue yet."""
@@ -165,7 +166,7 @@ class ClientCore:
             raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
         request = kv_pb2.TransactRequest(then=[kv_pb2.Operation(get=kv_pb2.GetRequest(key=key)) for key in keys])
         parse = partial(wire.transaction_result_of, request)
-        return ReadCall(self._context, keys[0], self.call_timeout_s(timeout), request, parse)
+        return ReadCall(self._context, keys[0], self.call_timeout_s(timeout), request, parse).with_other_keys(keys[1:])
 
     def resolve(self, request: kv_pb2.ResolveRequest, timeout: Duration | None) -> Call[Resolution]:
         return ResolveCall(self._context, request.key, self.call_timeout_s(timeout), request, wire.resolution_of)

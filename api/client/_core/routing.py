@@ -4,7 +4,7 @@ Every node answers for every key, so outdated information costs an extra hop and
 """
 
 import random
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from math import inf
 from typing import TypeAlias
@@ -136,6 +136,22 @@ class Routing:
             return None
         has_trouble = self._backoffs or self._unresponsive or self._without_quorum_until
         return None if has_trouble and self._is_avoided(state.leader, now) else state
+
+    def leader_of_most_steps(self, home: PartitionState, other_keys: Iterable[bytes], now: float) -> str:
+        """The best gateway for a transaction whose first key is in the settled partition `home`.
+
+        The home runs one step, and each other partition two. A node gets a step for all its partitions in one request,
+        so their number does not matter (docs/internals/transactions.md).
+        """
+        chosen = home
+        for key in other_keys:
+            state = self.settled_partition(key, now)
+            if state is home:
+                continue
+            if state is None or state.leader == home.leader:
+                return home.leader or ""
+            chosen = state
+        return chosen.leader or ""
 
     def settled_leaders(self, now: float) -> Sequence[str]:
         """The nodes that lead partitions. Empty unless all are known, and none has failed since its last answer."""

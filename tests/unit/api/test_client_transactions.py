@@ -3,14 +3,19 @@
 from decimal import Decimal
 
 import pytest
-from support.client_core import core_with_topology, error, fail_attempts, header, key_led_by, next_send
+from support.client_core import PARTITIONS, core_with_topology, error, fail_attempts, header, key_led_by, next_send
 
 from ringhold import CompareField, CompareNumber, InvalidRequest, Set, TimedOut
 from ringhold.api.client._core.calls import AttemptFailed, ResponseReceived
 from ringhold.api.client.operations import comparison_of
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.ring.hashing import partition_of
 
 ONE, OTHER = key_led_by("a:1"), key_led_by("b:1")
+
+
+def key_in(partition: int) -> bytes:
+    return next(key for key in (b"k%d" % number for number in range(100)) if partition_of(key, PARTITIONS) == partition)
 
 
 @pytest.mark.parametrize(
@@ -52,6 +57,27 @@ def test_a_consistent_read_is_never_in_doubt():
     sent, ended = fail_attempts(call, call.start(0.0), error("CONNECTION_LOST"))
     assert isinstance(ended.error, TimedOut)
     assert {each.request.request_id for each in sent} == {b""}
+
+
+@pytest.mark.parametrize(
+    ("partitions", "address"),
+    [((0,), "a:1"), ((0, 0), "a:1"), ((0, 1), "b:1"), ((0, 0, 1), "b:1"), ((1, 0), "a:1"), ((0, 1, 2), "a:1")],
+)
+def test_a_transaction_goes_to_the_leader_with_the_most_steps(partitions, address):
+    """The first partition has one step, and each other has two. Node a leads the even ones."""
+    keys = [key_in(partition) for partition in partitions]
+    request = kv_pb2.TransactRequest(then=[{"set": {"key": key}} for key in keys])
+    assert core_with_topology().transact(request, None, None, None).start(0.0).address == address
+    assert core_with_topology().get_together(keys, "linearizable", None).start(0.0).address == address
+
+
+def test_a_transaction_avoids_the_leader_that_has_failed():
+    """The failure counts for the node that was asked, not for the leader of the first key."""
+    core, request = core_with_topology(), kv_pb2.TransactRequest(then=[{"set": {"key": key}} for key in (ONE, OTHER)])
+    call = core.transact(request, None, None, None)
+    assert call.start(0.0).address == "b:1"
+    assert next_send(call, call.handle(AttemptFailed(error("CONNECTION_LOST")), 0.1), 0.1).address == "a:1"
+    assert core.transact(request, None, None, None).start(0.2).address == "a:1"
 
 
 def test_a_transaction_gives_an_anchor_only_to_the_partition_of_its_first_key():
