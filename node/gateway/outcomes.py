@@ -1,5 +1,7 @@
 """Decodes the outcomes of commands, and turns each verdict but APPLIED into its error."""
 
+from typing import NoReturn
+
 from ...api.errors import Overloaded, Reason, error_for
 from ..replication.pending import Applied, Mispredicted, keys_locked
 from ..statemachine.encoding import Outcome, Verdict, decode_outcome
@@ -17,11 +19,16 @@ def read_outcome(applied: Applied) -> Outcome:
 def applied_outcome(applied: Applied, changes: int | None) -> Outcome:
     """Return the outcome, which has this number of changes unless None. Raises the error of any verdict but APPLIED."""
     outcome = read_outcome(applied)
-    if outcome.verdict is Verdict.APPLIED:
-        if len(outcome.results) != changes and changes is not None:
-            error = ValueError(f"it has {len(outcome.results)} results for {changes} changes")
-            raise unreadable("the outcome of the command", error)
-        return outcome
+    if outcome.verdict is not Verdict.APPLIED:
+        raise_verdict(applied, outcome)
+    if len(outcome.results) != changes and changes is not None:
+        error = ValueError(f"it has {len(outcome.results)} results for {changes} changes")
+        raise unreadable("the outcome of the command", error)
+    return outcome
+
+
+def raise_verdict(applied: Applied, outcome: Outcome) -> NoReturn:
+    """Raise the error of another verdict than APPLIED. `outcome` is that of `applied`."""
     details = {"log_time_ms": str(applied.log_time_ms)}
     match outcome.verdict:
         case Verdict.EXPIRED:

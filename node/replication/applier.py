@@ -180,6 +180,7 @@ class Applier:
                 self._put_back(each)
                 continue
             staged.changed_by.clear()
+            staged.is_awaited = bool(committed.pending)
             try:
                 outcomes = state_machine.apply(committed.entry.index, committed.entry.content, staged)
                 if staged.changed_by:

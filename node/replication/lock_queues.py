@@ -5,7 +5,7 @@ fill the log with the verdict LOCKED, and some would never get their turn. See d
 """
 
 import asyncio
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
@@ -18,6 +18,7 @@ from ..statemachine.locks import LockName, Locks, Wanted, wanted_locks
 from ..statemachine.operations import DELETE_RANGE, ParsedCommand
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.staged import StagedBatch
+from ..statemachine.steps import ENDING_KINDS
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import row_key
@@ -56,7 +57,7 @@ class LockQueue:
 
     waiters: list[LockWaiter] = field(default_factory=list)
     weight: int = 0
-    weight_by_user: Counter[bytes | None] = field(default_factory=Counter)
+    weight_by_user: dict[bytes | None, int] = field(default_factory=dict)
     awaited: dict[LockName, bool] = field(default_factory=dict)
     acquiring: Locks = field(default_factory=Locks)
     leaving: set[bytes] = field(default_factory=set)
@@ -64,7 +65,8 @@ class LockQueue:
     def add(self, waiter: LockWaiter) -> None:
         self.waiters.append(waiter)
         self.weight += waiter.weight
-        self.weight_by_user[waiter.command.owner] += waiter.weight
+        user = waiter.command.owner
+        self.weight_by_user[user] = self.weight_by_user.get(user, 0) + waiter.weight
         for name, writes in waiter.wanted.items():
             self.awaited[name] = writes or self.awaited.get(name, False)
 
@@ -73,7 +75,7 @@ class LockQueue:
         if self.weight >= WAITING_KEYS_MAX:
             raise Overloaded(Reason.OVERLOADED, "too many commands wait for locked keys", {"retry_after_ms": "100"})
         user = waiter.command.owner
-        own = self.weight_by_user[user]
+        own = self.weight_by_user.get(user, 0)
         if user and own and exceeds_share(own + waiter.weight, self.weight + waiter.weight, WAITING_KEYS_MAX):
             raise share_used_up(user, "commands that wait for locked keys")
 
@@ -85,6 +87,8 @@ class LockQueue:
 
     def blocks(self, waiter: LockWaiter, held: Locks) -> bool:
         """Whether a command must wait for a lock, or behind a waiter."""
+        if not (waiter.wanted and (held.holders or self.acquiring.holders or self.awaited)):
+            return False
         wanted, attempt = waiter.wanted, waiter.attempt
         # The log has the step that unlocks first. A patch waits until that is applied, because it needs the new value.
         leaving = () if waiter.command.has_patches else self.leaving
@@ -126,7 +130,7 @@ class LockQueues:
         queue, held, wanted = self.by_group.get(group) or LockQueue(), machine.parts.locks, wanted_locks(command)
         if command.operations and command.operations[0][0] == DELETE_RANGE:
             wanted = {key: True} if (key := held.first_key(*command.operations[0][1:])) else {}
-        elif machine.state.expiring_keys and command.step is not None and command.step.HasField("prepare"):
+        elif machine.state.expiring_keys and command.step_kind == "prepare":
             # Shared locks that overlap would keep a record from expiring for as long as they are requested.
             shared = [name for name, writes in wanted.items() if not writes and name in held.holders]
             wanted.update((key, True) for key in shared if self._has_outlived_ttl(group, machine, key))
@@ -136,8 +140,8 @@ class LockQueues:
             if command.step is None:
                 return propose()
             self._start(group, machine, queue, waiter)
-            if queue.waiters and not command.step.HasField("prepare"):
-                if command.step.WhichOneof("kind") in ("finish", "inquire"):
+            if queue.waiters and command.step_kind != "prepare":
+                if command.step_kind in ENDING_KINDS:
                     queue.dismiss(command.step.attempt)
                 self._take_turns(group)
         elif command.step is not None and not command.step.may_wait:
@@ -191,26 +195,31 @@ class LockQueues:
                 raise
         pending = waiter.propose()
         shares.add(command, waiter.size, machine.parts, pending)
-        pending.add_done_callback(partial(pass_on, waiter.outcome))
-        if command.step is None:
-            waiter.outcome.add_done_callback(lambda _: pending.cancel())
-            return
-        name = waiter.attempt if command.step.HasField("decide") else command.request_id
-        if command.step.HasField("prepare"):
+        name = waiter.attempt if command.step_kind == "decide" else command.request_id
+        if command.step_kind == "prepare":
             queue.acquiring.acquire(name, waiter.wanted)
             end = partial(queue.acquiring.release, name)
-        elif command.step.WhichOneof("kind") in ("decide", "finish"):
+        elif command.step_kind in ("decide", "finish"):
             queue.leaving.add(name)
             end = partial(queue.leaving.discard, name)
         else:
+            pending.add_done_callback(partial(pass_on, waiter.outcome))
+            if command.step is None:
+                waiter.outcome.add_done_callback(lambda _: pending.cancel())
             return
         self.by_group[group] = queue
-        pending.add_done_callback(partial(self._end_step, group, end))
+        pending.add_done_callback(partial(self._end_step, group, end, waiter.outcome))
 
-    def _end_step(self, group: int, end: Callable[[], None], _: asyncio.Future[Applied]) -> None:
+    def _end_step(
+        self, group: int, end: Callable[[], None], outcome: asyncio.Future[Applied], pending: asyncio.Future[Applied]
+    ) -> None:
+        pass_on(outcome, pending)
         end()
-        if group in self.by_group:
+        queue = self.by_group.get(group)
+        if queue is not None and queue.waiters:
             self._take_turns(group)
+        elif queue is not None and not (queue.acquiring or queue.leaving):
+            del self.by_group[group]
 
     def _take_turns(self, group: int) -> None:
         """Propose each waiter that nothing blocks any longer, in their order."""

@@ -5,11 +5,13 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
+from msgspec.structs import replace
 from xxhash import xxh3_64_digest
 
 from ...api._internal.indexes.index_derivation import Deriver
 from ...api._internal.slicing import Sliced
 from ...api.errors import Overloaded, Reason, Unavailable
+from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP
 from ..raft.replica import QueuedCommand, Replica
 from ..raft.support import Support
@@ -17,6 +19,7 @@ from ..runtime.clock import Clock
 from ..statemachine import cost
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ..statemachine.derivation import additions_to
+from ..statemachine.encoding import Verdict, encode_outcome
 from ..statemachine.locks import wanted_locks
 from ..statemachine.operations import (
     PREDECESSOR,
@@ -32,6 +35,7 @@ from ..statemachine.operations import (
 )
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.rehearsal import PatchingRehearsal, Rehearsal
+from ..statemachine.steps import ENDING_KINDS
 from ..statemachine.unique_entries import written_content
 from ..storage.checksums import Damaged
 from .disk_admission import DiskAdmission, disk_full_error, must_fit_above_reserve
@@ -58,6 +62,9 @@ idle group changes, by up to six hours after one of release 8549a2d."""
 
 SMALL_COMMAND_BYTES_MAX = 512
 """A smaller command has few and short index entries, so it is not parsed only to learn its cost."""
+
+FORESEEN_BYTES_MAX = 16 * KIB
+"""The leader looks up the unique entries of a command without a pause, so a larger one gets its verdict by the log."""
 
 
 class ProposalLimits(NamedTuple):
@@ -129,11 +136,12 @@ class Proposals:
         if command.step is None and not meets_locks:
             return self._propose_unlocked(group, command, encoded, after)
         parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
-        propose = partial(self._propose_unlocked, group, parsed, encoded, after)
-        if parsed.step is not None and parsed.step.WhichOneof("kind") in ("finish", "inquire"):
+        if parsed.step is not None and parsed.step_kind in ENDING_KINDS:
             self.preparations.dismiss(group, parsed.step.attempt)
         if parsed.step is not None and parsed.is_resolve:  # whatever its anchor, because keys are locked until then
             propose = partial(self._propose_settling, group, parsed, encoded)
+        else:
+            propose = partial(self._propose_unlocked, group, parsed, encoded, after)
         return self.lock_queues.submit(group, parsed, len(encoded), propose, timeout_s)
 
     def may_defer(self, group: int, command: Command | ParsedCommand) -> bool:
@@ -147,8 +155,14 @@ class Proposals:
         return bool(state.has_unique_index or state.prepared_parts or group in self.lock_queues.by_group)
 
     def _propose_settling(self, group: int, command: ParsedCommand, encoded: bytes) -> asyncio.Future[Applied]:
+        self._expect(group, command)
         log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
         return self.propose(group, encoded, log_time_ms, max(1, command.operation_count), is_urgent=True)
+
+    def _expect(self, group: int, step: ParsedCommand) -> None:
+        machine = self._replica_set.state_machines[group]
+        assert isinstance(machine, RecordStateMachine), "the queue of locks has taken a step for the system group"
+        machine.expect(step)
 
     def _propose_unlocked(
         self, group: int, command: Command | ParsedCommand, encoded: bytes, after: Command | ParsedCommand | None
@@ -164,8 +178,7 @@ class Proposals:
         keeps_order = is_predicted
         if not keeps_order and group in self.preparations.by_group and isinstance(command, ParsedCommand):
             # A waiting command would meet the locks of a part that overtakes it, and begin anew.
-            is_part = command.step is not None and command.step.HasField("prepare")
-            keeps_order = is_part and self.preparations.names_any(group, wanted_locks(command))
+            keeps_order = command.step_kind == "prepare" and self.preparations.names_any(group, wanted_locks(command))
         if keeps_order or (machine.state.catalog_stamp and command.operations):
             parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
             steps = self._prepare(group, machine, parsed, encoded, after, is_predicted=is_predicted)
@@ -174,6 +187,8 @@ class Proposals:
             return self.preparations.start(preparation, keeps_order=keeps_order)
         logged = wrap_command(encoded, stamp, ()) if (stamp := machine.state.catalog_stamp) else encoded
         if isinstance(command, ParsedCommand):
+            if command.step is not None:
+                machine.expect(replace(command, catalog_stamp=stamp, logged=logged) if stamp else command)
             return self._propose_logged(group, command, logged, command.operations)
         is_small = len(encoded) <= SMALL_COMMAND_BYTES_MAX
         return self._propose_logged(group, command, logged, () if is_small else parse_operations(command.operations))
@@ -185,6 +200,7 @@ class Proposals:
         logged: bytes,
         operations: Sequence[Operation],
         command_id: CommandId | None = None,
+        needed_claims: bytes | None = None,
     ) -> asyncio.Future[Applied]:
         """Propose a command as it is `logged`. Its cost follows from `operations`, which have their additions."""
         anchor_ms = command.anchor_ms
@@ -200,6 +216,7 @@ class Proposals:
             origin=Origin(command_id, ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX),
             is_urgent=command.step is not None and holds_locks(command),
             stored_bytes=cost_of(logged, operations).stored if operations else 0,
+            needed_claims=needed_claims,
         )
 
     def _after_damage(self, group: int, error: Damaged) -> Exception:
@@ -232,27 +249,30 @@ class Proposals:
         deriver: Deriver | None = None
         additions: list[Addition] = []
         rehearsal: Rehearsal | None = None
+        needed_claims: bytes | None = None
         try:
             if stamp:
                 deriver, declared = machine.indexes.derivation(self._replica_set.engine)
                 additions = yield from additions_to(command.operations, deriver, declared)
             operations: Sequence[Operation] = yield from with_additions(command.operations, additions)
+            size = len(encoded) + sum([len(added) for _, _, added in additions])
             if is_predicted:
-                size = len(encoded) + sum(len(added) for _, _, added in additions)
                 results, followed, rehearsal = yield from self._rehearse(
                     group, machine, command, operations, deriver, size
                 )
                 additions = sorted(additions + results)
                 operations = followed if command.has_patches else operations
+            elif additions and size <= FORESEEN_BYTES_MAX:
+                needed_claims = machine.foresee_claims(command, operations, self._replica_set.engine)
         except Damaged as error:
             raise self._after_damage(group, error) from error
         if after is not None:
             named = Command(after.request_id, after.anchor_ms, owner=after.owner)
             additions.append((command.operation_count, PREDECESSOR, named.encode()))
         logged = wrap_command(encoded, stamp, additions) if additions or stamp else encoded
-        outcome = self._propose_logged(group, command, logged, operations, command_id)
+        outcome = self._propose_logged(group, command, logged, operations, command_id, needed_claims)
         if rehearsal is not None:
-            is_part = command.step is not None and command.step.HasField("prepare")  # it changes no record yet
+            is_part = command.step_kind == "prepare"  # it changes no record yet
             self._predictions.add(command_id, () if is_part else followed, rehearsal)
             self._admission.observe(command_id, self._predictions.complete)
         return outcome
@@ -301,6 +321,7 @@ class Proposals:
         origin: Origin = OF_THE_NODE,
         is_urgent: bool = False,
         stored_bytes: int = 0,
+        needed_claims: bytes | None = None,
     ) -> asyncio.Future[Applied]:
         """Propose a command. The future returns its outcome when the command is committed and applied.
 
@@ -310,6 +331,9 @@ class Proposals:
         `mutations` is the number of mutations in the command. A full disk rejects commands that need space, but not
         those of the system group: they may admit the node that brings space. An urgent command is not rejected for
         slow commits or compactions. `stored_bytes` is its `Cost.stored`, if that is known to exceed its size.
+
+        With `needed_claims` the command is admitted like any other, and then gets the verdict NEEDS_CLAIMS without an
+        entry. That verdict changes and promises nothing, so it does no harm if the log would have given another.
 
         Raises NotLeader, AnchorOutOfRange, Overloaded or Unavailable if the command was not appended and never will be.
         The future raises NotLeader for the same reason, and LeadershipLost if the outcome is unknown.
@@ -334,7 +358,12 @@ class Proposals:
         if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + origin.ahead_ms_max:
             raise AnchorOutOfRange(log_time_ms)
         pending = self._admission.admit(command_id, stored_bytes, now, is_urgent)
-        if group in self.holds.by_group:
+        if needed_claims is not None:
+            verdict = encode_outcome(Verdict.NEEDS_CLAIMS, log_time_ms, effects=needed_claims)
+            # Not at once: callers take a future that is done already for a rejection.
+            complete = partial(self._admission.complete, pending, Applied(verdict, replica.term, log_time_ms))
+            asyncio.get_running_loop().call_soon(complete)
+        elif group in self.holds.by_group:
             self.holds.by_group[group].commands.append(QueuedCommand(command, pending, mutations))
         else:
             replica.propose(command, pending, mutations)

@@ -1,7 +1,6 @@
 """Evaluates the comparisons and the branches of a transaction on the records of one partition."""
 
 from collections.abc import Callable, Sequence
-from itertools import accumulate
 from typing import TypeAlias
 
 from ...api.limits import MIB
@@ -85,12 +84,18 @@ class Branches:
         if command.owner is None:  # replicas below feature level 2 know neither refusal
             return b""
         operations = command.operations
-        if any(
-            size > NAMED_BYTES_MAX for size in accumulate(len(self._row(key, staged)) for _, key, _ in operations[1:])
-        ):
-            return NAMES_TOO_MUCH
-        # A comparison that the leader could not compute neither holds nor fails.
-        return next((rest for kind, _, rest in split_transaction(operations)[0] if kind == REFUSE), b"")
+        sizes: dict[bytes, int] = {}
+        named_bytes = 0
+        for _, key, _ in operations[1:]:
+            if key not in sizes:
+                sizes[key] = len(self._row(key, staged))
+            named_bytes += sizes[key]
+            if named_bytes > NAMED_BYTES_MAX:
+                return NAMES_TOO_MUCH
+        for kind, _, rest in split_transaction(operations)[0]:
+            if kind == REFUSE:  # a comparison that the leader could not compute neither holds nor fails
+                return rest
+        return b""
 
     def compare(self, comparisons: Sequence[Operation], staged: StagedBatch) -> bool:
         """Whether all of them hold. Raises OtherBase."""

@@ -41,7 +41,8 @@ class StateMachine(Protocol):
 
         May return None if `staged.must_pause`. The same entry must then be applied again, with a new batch. Its rows
         and its state are valid in between, also for a snapshot or a restart, and the result is the same wherever it
-        has paused. After a restart, the commands before the pause have empty outcomes.
+        has paused. After a restart, the commands before the pause have empty outcomes. Unless `staged.is_awaited`, any
+        command may have one.
 
         All changes, including the state, go to `staged` and take effect when its batch is written. Raises
         UnknownCommand and Damaged. Then the replica stops serving, and the state machine and everything that it staged

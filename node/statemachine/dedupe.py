@@ -143,16 +143,20 @@ class DedupeTable:
         """Whether all outcomes that were ever stored under this anchor are still there."""
         return anchor_ms >= self._state.log_time_ms - DEDUPE_WINDOW_MS
 
+    def key_of_id(self, request_id: bytes, anchor_ms: int) -> bytes:
+        """The key of the first outcome under an id that a node has chosen."""
+        return dedupe_key(self._group, anchor_ms // MINUTE_MS, request_id)
+
     def stored(self, request_id: bytes, anchor_ms: int, staged: StagedBatch) -> bytes | None:
         """The first outcome under an id that a node has chosen, with any owner. Raises Damaged."""
-        stored = staged.get(dedupe_key(self._group, anchor_ms // MINUTE_MS, request_id))
+        stored = staged.get(self.key_of_id(request_id, anchor_ms))
         return None if stored is None else _split_stored(stored)[1]
 
     def record_unless_stored(
         self, request_id: bytes, anchor_ms: int, outcome: bytes, owner: bytes | None, staged: StagedBatch
     ) -> None:
         """Store the outcome of a step that releases locks, even if the table is full. An old anchor needs none."""
-        key = dedupe_key(self._group, anchor_ms // MINUTE_MS, request_id)
+        key = self.key_of_id(request_id, anchor_ms)
         if self.is_in_window(anchor_ms) and staged.get(key) is None:
             self.record(key, outcome, owner, staged)
 

@@ -5,7 +5,8 @@ record will be (P2).
 """
 
 import re
-from typing import NamedTuple
+
+import msgspec
 
 from ...api._internal.documents.relations import number_relates
 from .encoding import (
@@ -48,6 +49,7 @@ from .patches import HOLDS, UPSERT, VALUE, result_for
 
 NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
+_WITHOUT_EFFECT = (Acts.NEVER, Acts.ON_GROUP)
 
 
 class Refused(Exception):
@@ -58,7 +60,7 @@ class Refused(Exception):
         self.effect = encode_effect(reason, version) if message is None else encode_refusal(reason, message)
 
 
-class PlainOperation(NamedTuple):
+class PlainOperation(msgspec.Struct, frozen=True):
     """What becomes of a record. `kind` is SET or DELETE, or None if the record keeps its content and its version.
     It is INDEX_RECORD, with that operand as the content, if only its derived entries change.
 
@@ -106,7 +108,7 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
     if kind in (CHECK_VALUE, COMPARE_NUMBER, COMPARE_FIELD) and not (row and value_compares(kind, operand, row)):
         raise Refused(CONDITION_NOT_MET, version)
     # No assertion against ON_GROUP: another node can send such an operation in a place where it does not act (P11).
-    assert OPCODES[kind].acts in (Acts.NEVER, Acts.ON_GROUP), f"the kind {kind} has a row of OPCODES, but no effect"
+    assert OPCODES[kind].acts in _WITHOUT_EFFECT, f"the kind {kind} has a row of OPCODES, but no effect"
     return None
 
 
@@ -148,9 +150,9 @@ def incremented(delta: bytes, row: bytes, version: int) -> tuple[bytes, bytes]:
     old_content = row[ROW_HEAD_BYTES:] or NO_INDEXES
     value = value_of(old_content)
     if row:
-        if NUMBER.fullmatch(value) is None or not NUMBER_MIN <= int(value) <= NUMBER_MAX:
+        if NUMBER.fullmatch(value) is None or not NUMBER_MIN <= (old_number := int(value)) <= NUMBER_MAX:
             raise Refused(NOT_A_NUMBER, version)
-        number += int(value)
+        number += old_number
     if not NUMBER_MIN <= number <= NUMBER_MAX:
         raise Refused(NUMBER_OUT_OF_RANGE, version)
     indexes = old_content[: len(old_content) - len(value)]

@@ -22,6 +22,9 @@ TRANSACTIONS_LEVEL = 2
 CHECKED_GRANTS_LEVEL = 3
 """A decision lists the unique entries that its parts gain, and the home rejects it unless each has a grant."""
 
+UNSTORED_REPORTS_LEVEL = 3
+"""A part is stored without its report, so followers do not try its branches."""
+
 BACKUPS_LEVEL = 2
 """Instants, restoring, and the right to make backups."""
 

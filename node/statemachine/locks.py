@@ -26,12 +26,16 @@ Wanted: TypeAlias = Mapping[LockName, bool]
 def wanted_locks(command: ParsedCommand) -> dict[LockName, bool]:
     """What no other attempt may hold when the command is applied. A range has no keys of its own."""
     wanted: dict[LockName, bool] = {}
-    if command.step is not None and command.step.HasField("prepare"):
+    if command.step is not None and command.step_kind == "prepare":
         prepare = command.step.prepare
-        wanted.update((key, False) for key in prepare.read_keys)
-        wanted.update((probe.key, False) for probe in prepare.probes)
-        wanted.update((key, True) for key in prepare.written_keys)
-        wanted.update((ClaimName(claim.entry), True) for claim in prepare.claims)
+        for key in prepare.read_keys[:]:
+            wanted[key] = False
+        for probe in prepare.probes[:]:
+            wanted[probe.key] = False
+        for key in prepare.written_keys[:]:
+            wanted[key] = True
+        for claim in prepare.claims[:]:
+            wanted[ClaimName(claim.entry)] = True
     for kind, key, _ in command.operations:
         if kind not in KEYLESS_KINDS:
             wanted[key] = kind in WRITING_KINDS or wanted.get(key, False)

@@ -16,7 +16,7 @@ A new kind of operation needs a number, a row of `OPCODES` and a function that e
 record in evaluation.py.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, IntEnum, auto
 from struct import Struct, error
@@ -198,7 +198,20 @@ OPCODES: Mapping[int, Opcode] = {
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)
+READING_KINDS = frozenset(
+    kind | mark for kind, opcode in OPCODES.items() if opcode.acts is Acts.NEVER for mark in (0, CONDITIONAL)
+)
 GROUP_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.ON_GROUP)
+
+_BARE_SIZES = {
+    kind: _OPERAND_SIZES.get(opcode.operand)
+    for kind, opcode in OPCODES.items()
+    if not opcode.has_ttl and opcode.operand in (*_OPERAND_SIZES, Operand.BYTES)
+}
+"""The kinds whose rest is valid if it has this size; None for any size."""
+_WITH_CONTENT = frozenset(
+    kind for kind, opcode in OPCODES.items() if opcode.operand in (Operand.CONTENT, Operand.RESTORED)
+)
 
 Operation: TypeAlias = tuple[int, bytes, bytes]
 """(kind, key, the rest): the condition if the kind has CONDITIONAL, the TTL if its opcode has one, and the operand."""
@@ -261,7 +274,8 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     """A command as the state machine applies it. The fingerprint has 8 bytes.
 
     The operations of a wrapped command contain its additions. Those of an `index_command` only name its keys.
-    It is applied only if the request of its `predecessor` has an outcome. One with a `step` keeps its `logged` bytes.
+    It is applied only if the request of its `predecessor` has an outcome. One with a `step` keeps its `logged` bytes,
+    and has the name of the step's kind as `step_kind`.
     """
 
     request_id: bytes
@@ -277,6 +291,7 @@ class ParsedCommand(msgspec.Struct, frozen=True):
     backup_command: BackupCommand | None = None
     step: TransactionStep | None = None
     logged: bytes = b""
+    step_kind: str = ""
 
     @property
     def operation_count(self) -> int:
@@ -329,12 +344,14 @@ def parse_command(encoded: bytes) -> ParsedCommand:
 def _with_step(command: ParsedCommand, encoded_step: bytes, logged: bytes) -> ParsedCommand:
     """Raises UnknownCommand."""
     step, operations = parse_step(encoded_step, command.request_id, is_resolve=command.is_resolve), command.operations
-    if operations and step.HasField("prepare") and not is_transaction(operations):
+    kind = step.WhichOneof("kind")
+    assert kind is not None, "a step without a kind is not valid"
+    if operations and kind == "prepare" and not is_transaction(operations):
         raise UnknownCommand("the operations of a part are no transaction")
     if command.anchor_ms >= ANCHOR_MS_MAX:
         raise UnknownCommand("the anchor of a step is invalid")
-    fingerprint = step.decide.fingerprint or command.fingerprint
-    return msgspec.structs.replace(command, step=step, logged=logged, fingerprint=fingerprint)
+    fingerprint = (kind == "decide" and step.decide.fingerprint) or command.fingerprint
+    return msgspec.structs.replace(command, step=step, step_kind=kind, logged=logged, fingerprint=fingerprint)
 
 
 def _parse_message(encoded: bytes) -> ParsedCommand:
@@ -428,8 +445,8 @@ def parse_operations(encoded: bytes, start: int = 0, may_patch: bool = True) -> 
 
 def is_valid_operation(kind: int, rest: bytes) -> bool:
     """Whether this version knows the kind, and the rest of the operation fits it."""
-    if kind == DELETE:
-        return not rest  # as below, but faster
+    if kind in _BARE_SIZES:  # as below, but faster
+        return _BARE_SIZES[kind] in (None, len(rest))
     try:
         _, ttl_ms, operand = split_operation(kind, rest)
     except ValueError:
@@ -493,10 +510,10 @@ def record_content(kind: int, rest: bytes) -> bytes:
     """The content of a record that a valid operation carries; no bytes if it carries none."""
     if kind == RESTORE:
         return rest[RESTORED_CONTENT_AT:]  # as below, but faster
-    operand = OPCODES[kind & ~CONDITIONAL].operand
-    if operand is Operand.RESTORED:
-        return split_operation(kind, rest)[2][RESTORED_HEAD.size :]
-    return split_operation(kind, rest)[2] if operand is Operand.CONTENT else b""
+    if kind & ~CONDITIONAL not in _WITH_CONTENT:
+        return b""
+    operand = split_operation(kind, rest)[2]
+    return operand[RESTORED_HEAD.size :] if kind & ~CONDITIONAL == RESTORE else operand
 
 
 def needs_space(operations: Sequence[Operation]) -> bool:
@@ -506,7 +523,7 @@ def needs_space(operations: Sequence[Operation]) -> bool:
 
 def is_read_only(operations: Sequence[Operation]) -> bool:
     """Whether the operations change nothing, whatever their comparisons find."""
-    return all(kind != REFUSE and OPCODES[kind & ~CONDITIONAL].acts is Acts.NEVER for kind, _, _ in operations)
+    return READING_KINDS.issuperset([kind for kind, _, _ in operations])
 
 
 def keeps_rows(operations: Sequence[Operation]) -> bool:
@@ -573,7 +590,9 @@ def encode_index_record(key: bytes, version: int, catalog_stamp: int, entries: b
     return encode_operation(INDEX_RECORD, key, content, Condition(ConditionKind.VERSION, version))
 
 
-def encode_transaction(key: bytes, when: Sequence[bytes], then: Sequence[bytes], otherwise: Sequence[bytes]) -> bytes:
+def encode_transaction(
+    key: bytes, when: Collection[bytes], then: Collection[bytes], otherwise: Collection[bytes]
+) -> bytes:
     """All operations of the command of a transaction. `key` is one of its keys."""
     head = encode_operation(TRANSACT, key, BRANCH_SIZES.pack(len(when), len(then)))
     return b"".join((head, *when, *then, *otherwise))

@@ -3,7 +3,7 @@
 What is in memory here is a function of the rows, so a restart or a snapshot computes it again.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
@@ -14,8 +14,8 @@ from ..storage.engine import Reader, Row
 from ..storage.keyspace import PREFIX_BYTES, Kind, kind_range, prefix
 from .contract import UnknownCommand
 from .encoding import NO_INDEXES, decode_indexes
-from .locks import Locks, wanted_locks
-from .operations import REFUSE, ParsedCommand, parse_command, record_content
+from .locks import Locks, Wanted, wanted_locks
+from .operations import Operation, ParsedCommand, parse_command, record_content
 from .staged import StagedBatch
 from .steps import ATTEMPT_BYTES, is_valid_decision
 
@@ -24,9 +24,12 @@ PREPARED_BYTES_MAX = 16 * MIB
 DECISIONS_MAX = 4_096
 """A replica reads all of these at once when it starts."""
 
+KEPT_ROW_BYTES_MAX = 512
+"""A part with a row of at most this size stays parsed in memory. A larger one is read again by its finish (P12)."""
+
 
 class Part(msgspec.Struct, frozen=True, kw_only=True):
-    """A prepared part without its operations. `term` and `log_time_ms` are those of its entry.
+    """A prepared part. `term` and `log_time_ms` are those of its entry. Only a small one has its `command`.
 
     `explicit_names` are the indexes in which it would add explicit entries, each with one of the keys.
     """
@@ -42,6 +45,7 @@ class Part(msgspec.Struct, frozen=True, kw_only=True):
     term: int
     log_time_ms: int
     size: int
+    command: ParsedCommand | None
 
     @property
     def attempt(self) -> bytes:
@@ -59,7 +63,8 @@ class Parts:
         self._part_prefix = prefix(Kind.PREPARED, group)
         self._decision_prefix = prefix(Kind.DECISION, group)
         for key, stored in _rows(reader, Kind.PREPARED, group, state.prepared_parts, PREPARED_PARTS_MAX):
-            self._remember(*decode_part(key[PREFIX_BYTES:], stored), len(stored))
+            row, command = decode_part(key[PREFIX_BYTES:], stored)
+            self._remember(row, command, wanted_locks(command), len(stored))
         for key, stored in _rows(reader, Kind.DECISION, group, state.decisions, DECISIONS_MAX):
             self.decisions[key[PREFIX_BYTES:]] = decode_decision(key[PREFIX_BYTES:], stored)
         if state.prepared_bytes != sum(part.size for part in self.prepared.values()):
@@ -82,16 +87,20 @@ class Parts:
         keys = (part.explicit_names[index] for part in self.prepared.values() if index in part.explicit_names)
         return min(keys, default=None)
 
-    def add(self, row: PreparedPart, command: ParsedCommand, staged: StagedBatch) -> None:
+    def add(self, row: PreparedPart, command: ParsedCommand, wanted: Wanted, staged: StagedBatch) -> None:
+        """`wanted` are the `wanted_locks` of the command."""
         staged.changes[self._part_prefix + command.request_id] = stored = add_checksum(row.SerializeToString())
         self._state.prepared_parts += 1
         self._state.prepared_bytes += len(stored)
-        self._remember(row, command, len(stored))
+        self._remember(row, command, wanted, len(stored))
 
     def read(self, part_id: bytes, staged: StagedBatch) -> tuple[PreparedPart, ParsedCommand]:
         if (stored := staged.get(self._part_prefix + part_id)) is None:
             raise Damaged("a prepared part is missing")
         return decode_part(part_id, stored)
+
+    def command_of(self, part: Part, staged: StagedBatch) -> ParsedCommand:
+        return self.read(part.id, staged)[1] if part.command is None else part.command
 
     def remove(self, part_id: bytes, staged: StagedBatch) -> None:
         staged.changes[self._part_prefix + part_id] = None
@@ -109,10 +118,9 @@ class Parts:
             staged.changes[self._decision_prefix + attempt] = None
             self._state.decisions = len(self.decisions)
 
-    def _remember(self, row: PreparedPart, command: ParsedCommand, size: int) -> None:
+    def _remember(self, row: PreparedPart, command: ParsedCommand, wanted: Wanted, size: int) -> None:
         assert command.step is not None
         prepare = command.step.prepare
-        contents = [(key, record_content(kind, rest)) for kind, key, rest in command.operations if kind != REFUSE]
         self.prepared[command.request_id] = Part(
             id=command.request_id,
             anchor_ms=command.anchor_ms,
@@ -121,17 +129,23 @@ class Parts:
             attempt_anchor_ms=prepare.attempt_anchor_ms,
             gateway=prepare.gateway,
             catalog_stamp=command.catalog_stamp,
-            explicit_names={
-                name: key
-                for key, content in contents
-                if content and not content.startswith(NO_INDEXES)
-                for name, _ in decode_indexes(content)
-            },
+            explicit_names=explicit_names_in(command.operations),
             term=row.term,
             log_time_ms=row.log_time_ms,
             size=size,
+            command=command if size <= KEPT_ROW_BYTES_MAX else None,
         )
-        self.locks.acquire(command.request_id, wanted_locks(command))
+        self.locks.acquire(command.request_id, wanted)
+
+
+def explicit_names_in(operations: Iterable[Operation]) -> dict[str, bytes]:
+    """See `Part`."""
+    names: dict[str, bytes] = {}
+    for kind, key, rest in operations:
+        content = record_content(kind, rest)
+        if content and not content.startswith(NO_INDEXES):
+            names.update((name, key) for name, _ in decode_indexes(content))
+    return names
 
 
 def decode_part(part_id: bytes, stored: bytes) -> tuple[PreparedPart, ParsedCommand]:
@@ -141,7 +155,7 @@ def decode_part(part_id: bytes, stored: bytes) -> tuple[PreparedPart, ParsedComm
         command = parse_command(row.command)
     except UnknownCommand as error:
         raise Damaged(f"the command of a prepared part can't be read: {error}") from error
-    if command.step is None or not command.step.HasField("prepare") or command.request_id != part_id:
+    if command.step_kind != "prepare" or command.request_id != part_id:
         raise Damaged("a prepared part has another command")
     return row, command
 

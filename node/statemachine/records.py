@@ -47,7 +47,7 @@ from .expiry import ExpiryIndex, as_live, expiry_after_write
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
 from .index_rows import IndexRows
 from .instants import Instants
-from .locks import wanted_locks
+from .locks import Wanted, wanted_locks
 from .operations import (
     CHECK,
     DELETE,
@@ -67,7 +67,7 @@ from .operations import (
     is_transaction,
     parse_command,
 )
-from .parts import Parts
+from .parts import KEPT_ROW_BYTES_MAX, Parts
 from .patches import OtherBase
 from .skipped_versions import may_keep_version, note_deleted, raise_revision
 from .staged import StagedBatch
@@ -86,6 +86,9 @@ RANGE_ROWS_PER_SCAN = 16
 
 PREFETCHED_ROW_BYTES_MAX = 64 * KIB
 """Rows that are larger on average are read one by one: a slice needs only a few of them, and a prefetch reads 16."""
+
+PROPOSED_STEPS_MAX = 128
+"""Raising it lets a busier leader parse its steps only once, and keeps more of those that never got into the log."""
 
 
 class RecordStateMachine:
@@ -123,6 +126,8 @@ class RecordStateMachine:
         self._index_prefix = prefix(Kind.INDEX, group)
         self._parsed: dict[int, tuple[LogEntry, list[ParsedCommand]]] = {}
         """The commands of entries that are not applied yet, by index. Another entry may have taken an index since."""
+        self._proposed_steps: dict[bytes, ParsedCommand] = {}
+        """By their bytes. Only a leader has some."""
         self._progress = EntryProgress(0, [])
 
     def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes] | None:
@@ -185,16 +190,41 @@ class RecordStateMachine:
         """See `StateMachine`."""
         self._parsed[index] = entry, parse_commands(entry)
 
+    def expect(self, step: ParsedCommand) -> None:
+        """Keep a small step that this leader proposes, so that it is not parsed again when it is applied."""
+        if len(self._proposed_steps) >= PROPOSED_STEPS_MAX:
+            self._proposed_steps.clear()
+        if len(step.logged) <= KEPT_ROW_BYTES_MAX:
+            self._proposed_steps[step.logged] = step
+
+    def foresee_claims(self, command: ParsedCommand, operations: Sequence[Operation], engine: Reader) -> bytes | None:
+        """The effects of the verdict NEEDS_CLAIMS, if the command would get it now. Raises Damaged.
+
+        `operations` have their derived entries. The engine must have all that was applied.
+        """
+        if not self.state.has_unique_index or command.step is not None or is_transaction(operations):
+            return None
+        rows = StagedBatch(engine, WriteBatch())
+        try:
+            self._unique.check_operations(operations, {}, rows)
+        except NotApplied as reason:
+            is_new = self.dedupe.find_outcome(self.dedupe.key(command, rows), command, rows) is None
+            return reason.effects if is_new else None
+        return None
+
     def _commands(self, index: int, entry: LogEntry) -> list[ParsedCommand]:
         parsed = self._parsed.get(index)
         if parsed is None or parsed[0] is not entry:
-            parsed = self._parsed[index] = entry, parse_commands(entry)
+            proposed = self._proposed_steps
+            commands = [(proposed and proposed.pop(each, None)) or parse_command(each) for each in entry.commands[:]]
+            parsed = self._parsed[index] = entry, commands
         return parsed[1]
 
     def keys_to_prefetch(self, index: int, entry: LogEntry) -> list[bytes]:
         """The keys of deduplication records and rows. See `StateMachine`."""
         commands = self._commands(index, entry)
         keys = [self.dedupe.first_key(command) for command in commands]
+        keys += [self.transactions.tombstone_key(each) for each in commands if each.step_kind == "decide"]
         if self.state.bytes > self.state.keys * PREFETCHED_ROW_BYTES_MAX:
             return keys
         row_prefix = self._row_prefix
@@ -211,7 +241,7 @@ class RecordStateMachine:
             return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
         if command.backup_command is not None:
             return self._run_for_backup(command.backup_command, staged)
-        if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)):
+        if command.step is not None and (answer := self.transactions.answer(command, command.step, staged)) is not None:
             return answer
         key = self.dedupe.key(command, staged)
         known = self.dedupe.find_outcome(key, command, staged)
@@ -225,7 +255,7 @@ class RecordStateMachine:
                 # Its gateway aborts the parts now, so a copy of this command that is still under way must not commit.
                 self.transactions.end(command.step.attempt, command.step.decide.attempt_anchor_ms, staged)
             return encode_outcome(reason.verdict, self.state.log_time_ms, effects=reason.effects)
-        if known is None and outcome is not None and (command.step is None or command.step.HasField("decide")):
+        if known is None and outcome is not None and command.step_kind != "prepare":
             kept = outcome if len(outcome) <= READ_ONLY_KEPT_BYTES_MAX else storable(outcome, command)  # saves a call
             self.dedupe.record(key, kept, command.owner, staged)
         return outcome
@@ -240,13 +270,10 @@ class RecordStateMachine:
         if command.is_resolve:
             return encode_outcome(Verdict.ABORTED, state.log_time_ms)
         if step is not None or self.parts.prepared:
-            self.transactions.check_admissible(command, staged)
-            if step is not None and step.HasField("prepare"):
-                keys = [name for name in wanted_locks(command) if isinstance(name, bytes)]
-                if not self._remove_all_expired(keys, progress, staged):
-                    return None
-                progress.end_command()
-                return self.transactions.prepare(command, step, staged)
+            wanted = wanted_locks(command)
+            self.transactions.check_admissible(command, wanted, staged)
+            if command.step_kind == "prepare":
+                return self._prepare(command, wanted, staged)
         has_begun = progress.version or progress.operations
         if state.has_unique_index and not has_begun and not is_transaction(command.operations):
             self._unique.check_operations(command.operations, grants_of(command), staged)
@@ -256,6 +283,15 @@ class RecordStateMachine:
         if step is not None:
             effects += self.transactions.decide(step, effects, staged)
         return encode_outcome(Verdict.APPLIED, state.log_time_ms, command.fingerprint, version, effects)
+
+    def _prepare(self, command: ParsedCommand, wanted: Wanted, staged: StagedBatch) -> bytes | None:
+        """Remove the expired records under the keys of a part, then lock them. None after a pause."""
+        if self.state.expiring_keys:
+            keys = [name for name in wanted if isinstance(name, bytes)]
+            if not self._remove_all_expired(keys, self._progress, staged):
+                return None
+        self._progress.end_command()
+        return self.transactions.prepare(command, wanted, staged)
 
     def _run_for_backup(self, command: BackupCommand, staged: StagedBatch) -> bytes | None:
         """These commands need no stored outcome, because they can be repeated. None after a pause."""
@@ -298,14 +334,16 @@ class RecordStateMachine:
 
     def _execute_by_kind(self, command: ParsedCommand, progress: EntryProgress, staged: StagedBatch) -> bool:
         """Run a command whose first operation says how. Returns False after a pause. Raises NotApplied."""
-        operations, grants = command.operations, grants_of(command)
-        evaluate: Evaluate = partial(self._evaluate_claimed, grants) if grants else self._evaluate
+        operations = command.operations
         kind, key, rest = operations[0]
         if kind == TRANSACT:
             progress.effects = self._branches.transact(command, staged)
-        elif kind == DELETE_RANGE:
+            return True
+        grants = grants_of(command)
+        evaluate: Evaluate = partial(self._evaluate_claimed, grants) if grants else self._evaluate
+        if kind == DELETE_RANGE:
             return self._delete_range(Bounds(key, rest), staged)
-        elif kind in KEEPING_HISTORY:
+        if kind in KEEPING_HISTORY:
             self.history.keep(kind)
             progress.effects = NO_EFFECT
         elif command.has_patches:
@@ -424,12 +462,15 @@ class RecordStateMachine:
         elif plain.versions:
             effect = self._restore(key, plain, row, Expiries(old_expiry_ms, expiry_ms), staged)
         else:
-            now_ms = self.state.log_time_ms
-            expiries = Expiries(old_ms=as_live(old_expiry_ms, now_ms), new_ms=as_live(expiry_ms, now_ms))
+            expiries = self._live_expiries(old_expiry_ms, expiry_ms) if old_expiry_ms or expiry_ms else NO_EXPIRIES
             effect = self._change_records([(plain.kind, key, plain.content)], staged, expiries)
         if expiry_ms:
             self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
         return bytes([effect[0] | COUNTED]) + plain.number if plain.number else effect
+
+    def _live_expiries(self, old_ms: int, new_ms: int) -> Expiries:
+        now_ms = self.state.log_time_ms
+        return Expiries(old_ms=as_live(old_ms, now_ms), new_ms=as_live(new_ms, now_ms))
 
     def _restore_new(self, operations: Sequence[Operation], staged: StagedBatch) -> bytes:
         """What `_evaluate` does with the usual command of a restore, but faster: new records without a TTL, unwatched.
@@ -540,7 +581,7 @@ class RecordStateMachine:
 
 
 def grants_of(command: ParsedCommand) -> Grants:
-    return {} if command.step is None else {grant.entry: grant for grant in command.step.decide.grants}
+    return {} if command.step is None else {grant.entry: grant for grant in command.step.decide.grants[:]}
 
 
 def depends_on_catalog(command: ParsedCommand) -> bool:
@@ -567,7 +608,7 @@ def version_of(row: bytes) -> int:
 
 def parse_commands(entry: LogEntry) -> list[ParsedCommand]:
     """Parse the commands of an entry. Raises UnknownCommand."""
-    return [parse_command(encoded) for encoded in entry.commands]
+    return [parse_command(encoded) for encoded in entry.commands[:]]
 
 
 def record_bytes(key: bytes, content: bytes) -> int:

@@ -28,6 +28,7 @@ class StagedBatch:
         "changed_by",
         "changes",
         "cost",
+        "is_awaited",
         "may_pause_ranges",
         "pause_at_work",
         "postpone_at_work",
@@ -45,6 +46,8 @@ class StagedBatch:
         """Of the changes. Those that are discarded have taken their time, too."""
         self.changed_by: list[tuple[int, int]] = []
         """The positions of costly commands in the entry that is being applied, each with its `Cost.changed`."""
+        self.is_awaited = True
+        """Whether callers wait for the outcomes of the entry that is being applied. No stored byte depends on it."""
         self.bytes_read = 0
         """The size of all values that were returned."""
         self.changes = batch.changes
@@ -63,7 +66,7 @@ class StagedBatch:
             value = self._cache[key]
         else:
             value = self._reader.get(key)
-            if value and len(value) > CACHED_ROW_BYTES_MAX and not isinstance(self._reader, StagedBatch):
+            if (value is None or len(value) > CACHED_ROW_BYTES_MAX) and not isinstance(self._reader, StagedBatch):
                 self._cache[key] = value  # the engine does not keep it, and a command reads its rows several times
         if value:
             self.bytes_read += len(value)
@@ -75,7 +78,7 @@ class StagedBatch:
     def prefetch(self, keys: Iterable[bytes]) -> None:
         """Load the rows that later calls of `get` will need, in few reads. Stops early if they are large."""
         changes, cache = self.changes, self._cache
-        unknown = [key for key in keys if key not in cache and key not in changes]
+        unknown = [key for key in dict.fromkeys(keys) if key not in cache and key not in changes]
         if len(cache) + len(unknown) > CACHED_KEYS_MAX:
             cache.clear()
         size = 0

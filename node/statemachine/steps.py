@@ -1,6 +1,10 @@
-"""The steps of transactions over partitions, as commands carry them. See docs/internals/transactions.md."""
+"""The steps of transactions over partitions, as commands carry them. See docs/internals/transactions.md.
 
-from collections.abc import Iterable
+Every replica runs this for every step. A repeated field is read as `field[:]`, because a loop over the field itself
+ends with an exception inside of protobuf, which costs more than the rest of a short loop.
+"""
+
+from collections.abc import Sequence
 
 from google.protobuf.message import DecodeError
 
@@ -26,6 +30,8 @@ PART_ID_BYTES = ATTEMPT_BYTES + 2
 COMMITTING = (FATE_THEN, FATE_OTHERWISE)
 SETTLING_KINDS = ("finish", "inquire", "forget")
 """These steps can be repeated at any time, and are never rejected. Their commands are of the kind that resolves."""
+ENDING_KINDS = ("finish", "inquire")
+"""These steps show that their attempt takes no further locks."""
 
 CLAIMS_PER_PART_MAX = 32
 PROBES_PER_PART_MAX = 16
@@ -55,6 +61,7 @@ def parse_step(encoded: bytes, request_id: bytes, *, is_resolve: bool) -> Transa
     except DecodeError as error:
         raise UnknownCommand(f"invalid step of a transaction: {error}") from error
     step.DiscardUnknownFields()
+    attempt = step.attempt
     match kind := step.WhichOneof("kind"):
         case "prepare":
             prepare = step.prepare
@@ -69,17 +76,17 @@ def parse_step(encoded: bytes, request_id: bytes, *, is_resolve: bool) -> Transa
             is_valid = (
                 decide.attempt_anchor_ms < ANCHOR_MS_MAX
                 and len(decide.fingerprint) in (0, 8)
-                and _is_valid_branch(decide.then, step.attempt)
-                and _is_valid_branch(decide.otherwise, step.attempt)
+                and _is_valid_branch(decide.then, attempt)
+                and (not decide.HasField("otherwise") or _is_valid_branch(decide.otherwise, attempt))
             )
         case _:
             is_valid = kind is not None and (kind != "finish" or step.finish in (FATE_ABORT, *COMMITTING))
     if (
         not is_valid
-        or len(step.attempt) != ATTEMPT_BYTES
+        or len(attempt) != ATTEMPT_BYTES
         or len(step.finished) > FORGOTTEN_MAX
         or is_resolve != (kind in SETTLING_KINDS)
-        or not (kind in ("decide", "forget") or _is_part_of(request_id, step.attempt))
+        or not (kind in ("decide", "forget") or _is_part_of(request_id, attempt))
     ):
         raise UnknownCommand("invalid step of a transaction")
     return step
@@ -97,24 +104,30 @@ def is_valid_decision(decision: Decision) -> bool:
 
 def is_valid_report(report: Report) -> bool:
     """Whether the steps that are made of it can be parsed."""
-    branches = (report.then, report.otherwise)
-    return all(not each.refusal or is_refusal(each.refusal) for each in branches) and all(
-        END in each.entry for branch in branches for each in branch.gained
-    )
+    for branch in (report.then, report.otherwise):
+        if branch.refusal and not is_refusal(branch.refusal):
+            return False
+        if branch.gained and not all(END in each.entry for each in branch.gained):
+            return False
+    return True
 
 
 def _is_valid_branch(branch: Branch, attempt: bytes) -> bool:
+    parts = branch.parts
     return (
-        len(branch.parts) <= PARTS_MAX
+        len(parts) <= PARTS_MAX
         and len(branch.gained) <= GAINED_MAX
         and branch.refused_at <= MUTATIONS_PER_COMMAND_MAX
         and (not branch.refusal or is_refusal(branch.refusal))
-        and _are_parts_of(branch.parts, attempt)
+        and _are_parts_of(parts, attempt)
     )
 
 
-def _are_parts_of(parts: Iterable[PartName], attempt: bytes) -> bool:
-    return all(_is_part_of(part.id, attempt) and 0 < part.anchor_ms < ANCHOR_MS_MAX for part in parts)
+def _are_parts_of(parts: Sequence[PartName], attempt: bytes) -> bool:
+    for part in parts[:]:  # noqa: SIM110 - a generator costs more than the usual single part
+        if not (_is_part_of(part.id, attempt) and 0 < part.anchor_ms < ANCHOR_MS_MAX):
+            return False
+    return True
 
 
 def _is_part_of(name: bytes, attempt: bytes) -> bool:

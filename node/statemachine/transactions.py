@@ -30,7 +30,7 @@ from .encoding import (
     encode_details,
     encode_outcome,
 )
-from .locks import wanted_locks
+from .locks import Wanted
 from .operations import Operation, ParsedCommand, split_transaction, without_condition
 from .parts import Parts
 from .patches import OtherBase
@@ -38,6 +38,9 @@ from .staged import StagedBatch
 from .unique_entries import UniqueEntries
 
 _REFUSED_EFFECTS = frozenset(bytes([each]) for each in REFUSED)
+
+NOT_AWAITED = b""
+"""In place of the outcome of a prepare that no caller waits for. No gateway could take it for a report."""
 
 
 class Transactions:
@@ -62,11 +65,11 @@ class Transactions:
 
     def answer(self, command: ParsedCommand, step: TransactionStep, staged: StagedBatch) -> bytes | None:
         """The outcome of a step that settles, or of a repeated prepare. None if it is to be run like any command."""
-        for attempt in step.finished:
+        for attempt in step.finished[:]:
             self._parts.remove_decision(attempt, staged)
-        match step.WhichOneof("kind"):
+        match command.step_kind:
             case "prepare" if command.request_id in self._parts.prepared:
-                return self._prepared(self._parts.read(command.request_id, staged)[0].report)
+                return self._report_again(command.request_id, staged)
             case "finish":
                 return self.finish(command.request_id, command.anchor_ms, step.finish, staged)
             case "inquire":
@@ -75,38 +78,69 @@ class Transactions:
                 return encode_outcome(Verdict.APPLIED, self._state.log_time_ms)
         return None
 
-    def check_admissible(self, command: ParsedCommand, staged: StagedBatch) -> None:
+    def check_admissible(self, command: ParsedCommand, wanted: Wanted, staged: StagedBatch) -> None:
         """Raises NotApplied if a command can't run now. The answer is the same after a pause within the command."""
         step, parts = command.step, self._parts
         if step is not None:
-            is_decision = step.HasField("decide")
+            is_decision = command.step_kind == "decide"
             if is_decision and self.has_ended(step.attempt, step.decide.attempt_anchor_ms, staged):
                 raise NotApplied(Verdict.ATTEMPT_ENDED)
             if not (parts.has_room_for_decision if is_decision else parts.has_room_for_part):
                 raise NotApplied(Verdict.TRANSACTIONS_FULL)
-        if parts.prepared and parts.locks.conflicts(wanted_locks(command), b"" if step is None else step.attempt):
+        if parts.prepared and parts.locks.conflicts(wanted, b"" if step is None else step.attempt):
             raise NotApplied(Verdict.LOCKED)
 
     def has_ended(self, attempt: bytes, anchor_ms: int, staged: StagedBatch) -> bool:
         """Whether an attempt can't be decided: it has a tombstone, or is so old that this may be deleted."""
         return not self._dedupe.is_in_window(anchor_ms) or self._dedupe.stored(attempt, anchor_ms, staged) is not None
 
+    def tombstone_key(self, decide: ParsedCommand) -> bytes:
+        """What `has_ended` reads for a command that decides."""
+        assert decide.step is not None
+        return self._dedupe.key_of_id(decide.step.attempt, decide.step.decide.attempt_anchor_ms)
+
     def end(self, attempt: bytes, anchor_ms: int, staged: StagedBatch) -> None:
         """Store the tombstone of an attempt."""
         tombstone = encode_outcome(Verdict.ABORTED, self._state.log_time_ms)
         self._dedupe.record_unless_stored(attempt, anchor_ms, tombstone, None, staged)
 
-    def prepare(self, command: ParsedCommand, step: TransactionStep, staged: StagedBatch) -> bytes:
+    def prepare(self, command: ParsedCommand, wanted: Wanted, staged: StagedBatch) -> bytes:
         """Lock the keys, whose expired records are removed, and return the report. Raises OtherBase."""
-        report = self._try_branches(command, staged) if command.operations else Report()
-        report.claims.extend(self._unique.claim(each.entry, staged) for each in step.prepare.claims)
-        report.found.extend(each for each in step.prepare.probes if self._unique.has(each.key, each.entry, staged))
         state = self._state
-        row = PreparedPart(
-            command=command.logged, report=report, term=state.applied_term, log_time_ms=state.log_time_ms
-        )
-        self._parts.add(row, command, staged)
-        return self._prepared(report)
+        row = PreparedPart(command=command.logged, term=state.applied_term, log_time_ms=state.log_time_ms)
+        if stores_report(command):
+            report = self._report(command, staged)
+            row.report.CopyFrom(report)
+            outcome = self._prepared(report)
+        elif staged.is_awaited:
+            outcome = self._prepared(self._report(command, staged))
+        else:
+            outcome = NOT_AWAITED
+        self._parts.add(row, command, wanted, staged)
+        return outcome
+
+    def _report_again(self, part_id: bytes, staged: StagedBatch) -> bytes:
+        """The outcome of a repeated prepare. The part has held its locks, so its records and claims are the same."""
+        row, command = self._parts.read(part_id, staged)
+        if stores_report(command):
+            return self._prepared(row.report)
+        if not staged.is_awaited:
+            return NOT_AWAITED
+        if command.catalog_stamp != self._state.catalog_stamp:
+            # Its entries were derived for other indexes than those that are unique now. The gateway begins anew.
+            return encode_outcome(Verdict.ATTEMPT_ENDED, self._state.log_time_ms)
+        return self._prepared(self._report(command, staged))
+
+    def _report(self, command: ParsedCommand, staged: StagedBatch) -> Report:
+        """What a part finds. This changes nothing, so a replica may leave it out. Raises OtherBase."""
+        assert command.step is not None
+        report = self._try_branches(command, staged) if command.operations else Report()
+        for claim in command.step.prepare.claims[:]:
+            report.claims.append(self._unique.claim(claim.entry, staged))
+        for probe in command.step.prepare.probes[:]:
+            if self._unique.has(probe.key, probe.entry, staged):
+                report.found.append(probe)
+        return report
 
     def _prepared(self, report: Report) -> bytes:
         details = encode_details(report.SerializeToString())
@@ -119,14 +153,14 @@ class Transactions:
         when, then, otherwise = split_transaction(command.operations)
         report, before = Report(), self._state.SerializeToString()
         try:
-            report.comparisons_fail = not self._branches.compare(when, StagedBatch(staged, WriteBatch()))
-            for operations, found in (
-                (() if report.comparisons_fail else then, report.then),
-                (otherwise, report.otherwise),
-            ):
-                if operations:
-                    self._state.ParseFromString(before)
-                    self._try_branch(operations, found, staged)
+            if when:
+                report.comparisons_fail = not self._branches.compare(when, StagedBatch(staged, WriteBatch()))
+                self._state.ParseFromString(before)
+            if then and not report.comparisons_fail:
+                self._try_branch(then, report.then, staged)
+            if otherwise:
+                self._state.ParseFromString(before)
+                self._try_branch(otherwise, report.otherwise, staged)
         finally:
             self._state.ParseFromString(before)
         return report
@@ -155,36 +189,48 @@ class Transactions:
         branch = step.decide.otherwise if is_otherwise else step.decide.then
         is_refused = effects[:1] in (THEN, OTHERWISE) and effects[1:].lstrip(NO_EFFECT)[:1] in _REFUSED_EFFECTS
         fate = FATE_OTHERWISE if is_otherwise else FATE_THEN
-        decision = Decision(attempt=step.attempt, fate=fate, log_time_ms=self._state.log_time_ms)
-        committed = set()
-        if not is_refused:
-            committed = {part.id for part in branch.parts}
-            decision.parts.extend(part for part in branch.parts if part.group != self._group)
-            decision.positions = branch.positions
-        if decision.parts:
+        attempt = step.attempt
+        committed = [] if is_refused else branch.parts[:]
+        elsewhere = [part for part in committed if part.group != self._group]
+        decision = Decision(
+            attempt=attempt,
+            fate=fate,
+            parts=elsewhere,
+            positions=b"" if is_refused else branch.positions,
+            log_time_ms=self._state.log_time_ms,
+        )
+        if elsewhere:
             self._parts.add_decision(decision, staged)
-        for part_id in sorted(each for each in self._parts.prepared if each.startswith(step.attempt)):
-            self.finish(part_id, 0, fate if part_id in committed else FATE_ABORT, staged)
+        if own_parts := [each for each in self._parts.prepared if each.startswith(attempt)]:
+            committed_ids = {part.id for part in committed}
+            for part_id in sorted(own_parts):
+                self.finish(part_id, 0, fate if part_id in committed_ids else FATE_ABORT, staged)
         return encode_details(decision.SerializeToString())
 
     def finish(self, part_id: bytes, anchor_ms: int, fate: "Fate", staged: StagedBatch) -> bytes:
         """Apply a part or drop it, and return its outcome. The anchor is needed only if it is not prepared."""
         log_time_ms, part = self._state.log_time_ms, self._parts.prepared.get(part_id)
-        outcome = kept = encode_outcome(Verdict.ABORTED, log_time_ms)
         if part is None:
-            if (stored := self._dedupe.stored(part_id, anchor_ms, staged)) is not None:
-                return stored
-            if fate != FATE_ABORT:
-                return encode_outcome(Verdict.EXPIRED, log_time_ms)
+            return self._finish_unprepared(part_id, anchor_ms, fate, staged)
+        if fate == FATE_ABORT:
+            outcome = kept = encode_outcome(Verdict.ABORTED, log_time_ms)
         else:
-            if fate != FATE_ABORT:
-                _, command = self._parts.read(part_id, staged)
-                outcome = self._commit(command, fate, staged)
-                kept = storable(outcome, command)
-            self._parts.remove(part_id, staged)
-        anchor_ms, owner = (anchor_ms, None) if part is None else (part.anchor_ms, part.owner)
-        self._dedupe.record_unless_stored(part_id, anchor_ms, kept, owner, staged)
+            command = self._parts.command_of(part, staged)
+            outcome = self._commit(command, fate, staged)
+            kept = storable(outcome, command)
+        self._parts.remove(part_id, staged)
+        self._dedupe.record_unless_stored(part_id, part.anchor_ms, kept, part.owner, staged)
         return outcome
+
+    def _finish_unprepared(self, part_id: bytes, anchor_ms: int, fate: "Fate", staged: StagedBatch) -> bytes:
+        """The part is finished already, or its prepare may still arrive and must then lock nothing."""
+        if (stored := self._dedupe.stored(part_id, anchor_ms, staged)) is not None:
+            return stored
+        if fate != FATE_ABORT:
+            return encode_outcome(Verdict.EXPIRED, self._state.log_time_ms)
+        aborted = encode_outcome(Verdict.ABORTED, self._state.log_time_ms)
+        self._dedupe.record_unless_stored(part_id, anchor_ms, aborted, None, staged)
+        return aborted
 
     def finish_committed(self, committed: Iterable[CommittedPart], staged: StagedBatch) -> bool:
         """Finish those of the parts that are prepared. Returns False after a pause."""
@@ -209,7 +255,7 @@ class Transactions:
                     effects += self._branches.run([without_condition(operation)], staged, -inf)
                 except OtherBase:  # only a faulty node commits a branch that was not tried (P11)
                     effects.append(NO_EFFECT)
-        for claim in command.step.prepare.claims:
+        for claim in command.step.prepare.claims[:]:
             self._unique.store_claim(claim, staged)
         branch = THEN if fate == FATE_THEN else OTHERWISE
         return encode_outcome(Verdict.APPLIED, self._state.log_time_ms, bytes(8), version, branch + b"".join(effects))
@@ -222,3 +268,9 @@ class Transactions:
             return encode_outcome(Verdict.APPLIED, self._state.log_time_ms, effects=branch)
         self.end(attempt, anchor_ms, staged)
         return encode_outcome(Verdict.ABORTED, self._state.log_time_ms)
+
+
+def stores_report(prepare: ParsedCommand) -> bool:
+    """Whether all replicas try the part. They must if it has patches: one with another base takes no locks."""
+    assert prepare.step is not None
+    return prepare.has_patches or not prepare.step.prepare.stores_no_report

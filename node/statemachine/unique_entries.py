@@ -130,11 +130,12 @@ class UniqueEntries:
     def store_claim(self, claim: Claim, staged: StagedBatch) -> None:
         """One without keys is deleted."""
         place = self._claim_prefix + claim.entry
-        count = self._state.claims + bool(claim.keys) - (staged.get(place) is not None)
+        keys = claim.keys[:]
+        count = self._state.claims + bool(keys) - (staged.get(place) is not None)
         if count < 0:
             raise Damaged("the group has more claims than its state says")
         self._state.claims = count
-        staged.changes[place] = add_checksum(Claim(keys=claim.keys).SerializeToString()) if claim.keys else None
+        staged.changes[place] = add_checksum(Claim(keys=keys).SerializeToString()) if keys else None
 
 
 def prepare_lookups(index_keys: Collection[bytes], staged: StagedBatch) -> None:
@@ -155,10 +156,11 @@ def refusal_by_grants(
     for entry, key in gained:
         if (grant := grants.get(entry)) is None:
             continue
-        rivals = (rival for rival in grant.keys if rival != key and has_entry(rival, entry))
+        keys = grant.keys[:]
+        rivals = (rival for rival in keys if rival != key and has_entry(rival, entry))
         if other_key := grant.holder or next(rivals, b""):
             return duplicate_refusal(entry, other_key)
-        if key not in grant.keys:
+        if key not in keys:
             return TOO_MANY_CLAIMS
     return b""
 
@@ -180,7 +182,8 @@ def check_parts_granted(branch: Branch, grants: Iterable[Grant]) -> None:
 
 def is_settled(grant: Grant, key: bytes) -> bool:
     """Whether a grant says if the key may gain its entry: it names the key or a holder, or has no room for it."""
-    return key in grant.keys or not 0 < len(grant.keys) < CANDIDATES_MAX
+    keys = grant.keys[:]
+    return key in keys or not 0 < len(keys) < CANDIDATES_MAX
 
 
 def written_content(kind: int, rest: bytes) -> bytes:

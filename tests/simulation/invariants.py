@@ -440,7 +440,7 @@ def watch_effects(checker: InvariantChecker) -> Callable[[Any], Any]:
             is_request = command.backup_command is None and (command.step is None or command.step.HasField("decide"))
             # A command that pauses before its first own change has only removed records, and may yet be turned down.
             has_begun = 0 < self._progress.version <= self.state.revision
-            is_applied = has_begun if outcome is None else outcome[0] == Verdict.APPLIED
+            is_applied = has_begun if outcome is None else outcome.startswith(bytes([Verdict.APPLIED]))
             if self.state.revision > before and is_request and is_applied:
                 checker.request_applied(self._group, command.request_id, self.state.applied_index)
             return outcome

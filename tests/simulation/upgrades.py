@@ -195,7 +195,8 @@ def needed_level(group: int, command: bytes) -> int:
         )
     parsed = parse_command(command)
     if parsed.step is not None:
-        return 3 if parsed.step.decide.then.gained or parsed.step.decide.otherwise.gained else 2
+        decide = parsed.step.decide
+        return 3 if decide.then.gained or decide.otherwise.gained or parsed.step.prepare.stores_no_report else 2
     newest = max((kind & ~CONDITIONAL for kind, _, _ in parsed.operations), default=0)
     has_old_kinds = command[:1] not in LEADER_KINDS and newest <= KEEP_HISTORY  # the last kind of that release
     return OLD_LEVEL if has_old_kinds and parsed.owner is None else 2

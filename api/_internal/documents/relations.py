@@ -75,7 +75,9 @@ def field_relates(field: bytes | None, relation: int, operand: bytes) -> bool:
     return number_relates(field, relation, operand)
 
 
-def _number(text: bytes) -> Decimal | None:
+def _number(text: bytes) -> Decimal | int | None:
+    if text.isdigit() and len(text) < 19 and not text.startswith(b"0"):
+        return int(text)  # as below, but faster
     return exact_number(text.decode()) if len(text) <= NUMBER_CHARACTERS_MAX and text.isascii() else None
 
 

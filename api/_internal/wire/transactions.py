@@ -19,6 +19,9 @@ OPERATOR_SIGNS: Mapping[str, kv_pb2.Operator] = {
 
 def keys_of_transaction(request: kv_pb2.TransactRequest) -> list[bytes]:
     """All keys, those of mutations first. The first one stands for the transaction, in its InDoubt and in Resolve."""
-    operations = sorted((*request.then, *request.otherwise), key=lambda each: each.HasField("get"))
-    keys = [getattr(each, kind).key for each in operations if (kind := each.WhichOneof("kind"))]
-    return [*keys, *(comparison.key for comparison in request.when)]
+    changed: list[bytes] = []
+    read: list[bytes] = []
+    for operation in (*request.then[:], *request.otherwise[:]):
+        if kind := operation.WhichOneof("kind"):
+            (read if kind == "get" else changed).append(getattr(operation, kind).key)
+    return changed + read + [comparison.key for comparison in request.when[:]]

@@ -19,31 +19,28 @@ from .plans import CommitPlan, add_findings, add_gained, add_report, group_of_ke
 
 async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topology) -> Command:
     """Prepare all parts, and return the command that decides. Raises TryAgain and RingholdError."""
-    step = TransactionStep(attempt=parts.attempt, is_read_only=plan.is_read_only)
+    step = step_without_reports(plan, parts)
     decide = step.decide
-    decide.attempt_anchor_ms = parts.anchor_ms
-    decide.fingerprint = plan.fingerprint
-    decide.comparisons_fail = plan.has_lost
-    if plan.shares:
-        decide.then.positions, decide.otherwise.positions = plan.shares[plan.home].positions
 
     reports: dict[int, Report] = {}
+    gains_entries = False
     preparations = record_preparations(plan, topology.partitions)
     for each, (name, report) in zip(preparations, await parts.prepare_all(preparations), strict=True):
         if each.share is None:
             continue
         reports[each.group] = report
+        gains = bool(report.then.gained or report.otherwise.gained)
+        gains_entries |= gains
         if each.group != plan.home:
             add_report(decide, name, each.share, report)
-            if topology.feature_level >= CHECKED_GRANTS_LEVEL:
+            if gains and topology.feature_level >= CHECKED_GRANTS_LEVEL:
                 add_gained(decide, report)
 
     # The home's keys may be waited for only if they come after all locks that the attempt will hold by then.
-    is_home_last = all(each.group < plan.home for each in preparations) and not plan.wanted
+    is_home_last = (not preparations or preparations[-1].group < plan.home) and not plan.wanted
     step.may_wait = plan.may_wait and is_home_last
 
     claiming = Claiming(plan=plan, parts=parts, partitions=topology.partitions)
-    gains_entries = any(report.then.gained or report.otherwise.gained for report in reports.values())
     if plan.wanted:
         decide.grants.extend(await claiming.claim_for_command(decide.then))
     elif gains_entries or plan.prepares_home:
@@ -59,6 +56,20 @@ async def prepare_attempt(plan: CommitPlan, parts: AttemptParts, topology: Topol
         command.request_id = parts.attempt + b"/"
         command.anchor_ms = 0
     return command
+
+
+def step_without_reports(plan: CommitPlan, parts: AttemptParts) -> TransactionStep:
+    """The step that decides, with what is known before any part is prepared."""
+    step = TransactionStep(attempt=parts.attempt, is_read_only=plan.is_read_only)
+    decide = step.decide
+    decide.attempt_anchor_ms = parts.anchor_ms
+    decide.fingerprint = plan.fingerprint
+    decide.comparisons_fail = plan.has_lost
+    if plan.shares:
+        decide.then.positions, otherwise_positions = plan.shares[plan.home].positions
+        if otherwise_positions:  # replicas need not check a branch that is absent
+            decide.otherwise.positions = otherwise_positions
+    return step
 
 
 def bind_home(decide: TransactionStep.Decide, plan: CommitPlan, report: Report) -> None:
@@ -91,16 +102,20 @@ def record_preparations(plan: CommitPlan, partitions: int) -> list[Preparation]:
     number of their group, and then the claims by group and entry (claims.py). A step may wait only for locks that come
     after all that its attempt holds. Any other step gives up at once, and the attempt with it.
     """
-    locks: dict[int, TransactionStep.Prepare] = {group: TransactionStep.Prepare() for group in plan.shares}
+    probed: dict[int, list[bytes]] = {}
     for key in plan.probed_keys:
-        locks.setdefault(group_of_key(key, partitions), TransactionStep.Prepare()).read_keys.append(key)
-    own = locks.setdefault(plan.home, TransactionStep.Prepare())
-    if not plan.shares:
-        own.written_keys.extend(plan.keys)
+        probed.setdefault(group_of_key(key, partitions), []).append(key)
+    groups = sorted({plan.home, *plan.shares, *probed})
     # The home normally takes no locks, because it evaluates and commits in one command. But that command comes last,
     # so an attempt that waits for its locks must take the home's in their turn if any lock comes after them.
-    has_later_locks = bool(plan.wanted or own.read_keys) or max(locks) > plan.home
+    has_later_locks = bool(plan.wanted) or plan.home in probed or groups[-1] > plan.home
     locks_home = plan.prepares_home or (plan.is_ordered and has_later_locks)
     if not (locks_home and plan.keys):
-        del locks[plan.home]
-    return [Preparation(group, locks[group], plan.shares.get(group)) for group in sorted(locks)]
+        groups.remove(plan.home)
+    preparations = []
+    for group in groups:
+        prepare = TransactionStep.Prepare(read_keys=probed.get(group))
+        if group == plan.home and not plan.shares:
+            prepare.written_keys.extend(plan.keys)
+        preparations.append(Preparation(group, prepare, plan.shares.get(group)))
+    return preparations

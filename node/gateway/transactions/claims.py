@@ -86,7 +86,8 @@ class Claiming:
                 branch.parts.append(name)
             elif any(set(claimed[entry]) != set(self._stored[entry]) for entry in entries):
                 corrections.append(preparation_of(name.group, entries, claimed))
-        branch.parts.extend(each.name for each in await self._parts.prepare(corrections, may_wait=False))
+        if corrections:
+            branch.parts.extend(each.name for each in await self._parts.prepare(corrections, may_wait=False))
         return grants
 
     async def _lock(self, wanted: KeysByEntry) -> None:
@@ -103,7 +104,7 @@ class Claiming:
             if len(report.claims) != len(entries):
                 raise unreadable("the report of a partition", ValueError("it lacks a claim"))
             self._locked.append((name, entries))
-            self._stored.update((entry, list(claim.keys)) for entry, claim in zip(entries, report.claims, strict=True))
+            self._stored.update((entry, claim.keys[:]) for entry, claim in zip(entries, report.claims[:], strict=True))
 
     def _other_candidates(self, wanted: KeysByEntry) -> list[tuple[bytes, bytes]]:
         """(entry, key) of the other records that the stored claims name."""
@@ -112,6 +113,8 @@ class Claiming:
     async def _probe(self, candidates: Iterable[tuple[bytes, bytes]]) -> dict[bytes, list[bytes]]:
         """The candidates that have their entries, by entry. Their records stay locked."""
         placed = [(group_of_key(key, self._partitions), (entry, key)) for entry, key in candidates]
+        if not placed:
+            return {}
         preparations = [
             Preparation(
                 group, TransactionStep.Prepare(probes=[UniqueEntry(entry=entry, key=key) for entry, key in some])

@@ -6,7 +6,7 @@ See docs/internals/transactions.md.
 
 import asyncio
 import random
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from typing import Any
 
@@ -23,7 +23,7 @@ from ...runtime.supervisor import Supervisor
 from ...statemachine.encoding import OperationResult, Outcome, Verdict, decode_row
 from ...statemachine.operations import Command
 from ...statemachine.steps import COMMITTING, FORGOTTEN_MAX, is_valid_decision
-from ..outcomes import applied_outcome, read_outcome
+from ..outcomes import raise_verdict, read_outcome
 from ..records import unreadable
 from ..routing.router import Router
 from .attempts import prepare_attempt
@@ -40,6 +40,15 @@ SMALL_COMMAND_CLAIMS_MAX = 4
 LARGE_COMMANDS_MAX = 4
 """Commands with more claims that a node runs at a time (P13). Each has a part in many partitions, so with more of
 them a step can take long enough to lose its locks."""
+
+
+class Decided(msgspec.Struct, frozen=True):
+    """The final verdict of a request, with the command that has got it. `outcome` and `decision` are in `applied`."""
+
+    command: Command
+    applied: Applied
+    outcome: Outcome
+    decision: Decision
 
 
 class Coordinator:
@@ -61,7 +70,7 @@ class Coordinator:
         self._rng = rng
         self._timeout_factor = timeout_factor
         self._running: dict[bytes, AttemptParts] = {}
-        self._keys_in_use: Counter[bytes] = Counter()
+        self._keys_in_use: dict[bytes, int] = {}
         self._large_commands = SharedSlots(LARGE_COMMANDS_MAX)
         self._finished: dict[int, deque[bytes]] = {}
         """By home: the attempts whose decisions the next command there may delete."""
@@ -79,9 +88,12 @@ class Coordinator:
         """Return the outcome of a transaction over partitions, and the log time of its home. Raises as a mutation."""
         while True:
             try:
-                applied, command = await self._decide(plan, deadline)
+                decided = await self._decide(plan, deadline)
+                command, applied = decided.command, decided.applied
+                if decided.outcome.verdict is not Verdict.APPLIED:
+                    raise_verdict(applied, decided.outcome)
                 try:
-                    outcome = await self.with_results(plan.home, applied_outcome(applied, changes=None), deadline)
+                    outcome = await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
                 except PartUnfinished as error:
                     message = f"the transaction is committed, but not applied in all partitions yet: {error}"
                     raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0]) from error
@@ -116,9 +128,9 @@ class Coordinator:
     async def _run_in_home(self, plan: CommitPlan, deadline: float) -> Applied:
         """All results are the home's. The other parts are claims."""
         if len(plan.wanted) <= SMALL_COMMAND_CLAIMS_MAX:
-            applied, _ = await self._decide(plan, deadline)
-            await self.with_results(plan.home, read_outcome(applied), deadline)
-            return applied
+            decided = await self._decide(plan, deadline)
+            await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
+            return decided.applied
         clock = self._router.clock
         try:
             # An attempt that begins too late would take its locks in vain, and leave its outcome in doubt.
@@ -128,20 +140,20 @@ class Coordinator:
             message = "too many batches wait to claim the values of unique indexes; nothing was applied"
             raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
         try:
-            applied, _ = await self._decide(plan, deadline)
+            decided = await self._decide(plan, deadline)
             # The finishes are half of the work, so they belong to the turn.
-            decision = self._decision_in(read_outcome(applied))
-            await self._finish_for_caller(plan.home, decision, min(deadline, self._finish_by()))
+            await self._finish_for_caller(plan.home, decided.decision, min(deadline, self._finish_by()))
         finally:
             self._large_commands.release(plan.command.owner)
-        return applied
+        return decided.applied
 
-    async def _decide(self, plan: CommitPlan, deadline: float) -> tuple[Applied, Command]:
-        """Make attempts until the request has a final verdict. Returns it, with the command that has got it."""
+    async def _decide(self, plan: CommitPlan, deadline: float) -> Decided:
+        """Make attempts until the request has a final verdict."""
         in_use, keys, failures = self._keys_in_use, set(plan.keys), 0
-        if any(key in in_use for key in keys):
+        if not in_use.keys().isdisjoint(keys):
             plan.learn_conflict()
-        in_use.update(keys)
+        for key in keys:
+            in_use[key] = in_use.get(key, 0) + 1
         try:
             while True:
                 if plan.conflicts and await self._has_lost(plan, deadline):
@@ -172,18 +184,27 @@ class Coordinator:
                 raise unreadable("the record", error) from error
         return False
 
-    async def _attempt(self, plan: CommitPlan, deadline: float) -> tuple[Applied, Command]:
+    async def _attempt(self, plan: CommitPlan, deadline: float) -> Decided:
         """Raises TryAgain and RingholdError. However it ends, only parts that the returned outcome lists are left."""
         router, home = self._router, plan.home
         anchor_ms = router.estimated_log_time_ms(home) or max(1, (await router.read(home, (), deadline)).log_time_ms)
-        parts = AttemptParts(plan=plan, anchor_ms=anchor_ms, router=router, rng=self._rng, deadline=deadline)
+        topology = self._topology()
+        parts = AttemptParts(
+            plan=plan,
+            anchor_ms=anchor_ms,
+            router=router,
+            rng=self._rng,
+            deadline=deadline,
+            level=topology.feature_level,
+        )
         self._running[parts.attempt], command = parts, None
         try:
-            command = await prepare_attempt(plan, parts, self._topology())
+            command = await prepare_attempt(plan, parts, topology)
             assert command.step is not None
-            listed = {part.id for part in (*command.step.decide.then.parts, *command.step.decide.otherwise.parts)}
-            assert listed <= {name.id for name in parts.names}, "a decision would commit a part that is not prepared"
-            command.step.finished.extend(self._finished.pop(home, ()))
+            listed = (*command.step.decide.then.parts[:], *command.step.decide.otherwise.parts[:])
+            assert parts.has_all(listed), "a decision would commit a part that is not prepared"
+            if home in self._finished:
+                command.step.finished.extend(self._finished.pop(home))
             applied = await router.propose(home, command, deadline)
         except (asyncio.CancelledError, InDoubt):
             self._take_over(self._end_attempt(home, parts, may_be_decided=command is not None))
@@ -200,36 +221,43 @@ class Coordinator:
         if outcome.verdict is Verdict.APPLIED and plan.is_read_only and not outcome.details:
             outcome = msgspec.structs.replace(outcome, verdict=Verdict.ATTEMPT_ENDED)  # kept without its rows
         decision = self._decision_in(outcome)
-        is_own, committed = decision.attempt == parts.attempt, {part.id for part in decision.parts}
-        left = [name for name in parts.names if name.id not in committed and not (is_own and name.group == home)]
-        self._abort_later(left)
+        if left := parts.names_besides({part.id for part in decision.parts[:]}):
+            is_own = decision.attempt == parts.attempt  # then the home has finished its parts
+            self._abort_later([name for name in left if not (is_own and name.group == home)])
         if outcome.verdict is Verdict.NEEDS_CLAIMS:
             plan.learn_claims(report_in(applied, Verdict.NEEDS_CLAIMS))
         if outcome.verdict in (Verdict.NEEDS_CLAIMS, Verdict.ATTEMPT_ENDED):
             raise given_up()
         self.decided += 1
-        return applied, command
+        return Decided(command, applied, outcome, decision)
 
     async def with_results(self, home: int, outcome: Outcome, deadline: float) -> Outcome | None:
         """Finish the parts that the outcome of a request commits, and add their results to those of the home.
 
         None if a part no longer has its results. Raises PartUnfinished.
         """
-        decision = self._decision_in(outcome)
-        if not any(part.positions for part in decision.parts):
-            if decision.parts:
+        return await self._with_results(home, outcome, self._decision_in(outcome), deadline)
+
+    async def _with_results(self, home: int, outcome: Outcome, decision: Decision, deadline: float) -> Outcome | None:
+        """As `with_results`; `decision` is that in the outcome."""
+        positions_of_parts = [part.positions for part in decision.parts[:]]
+        if not any(positions_of_parts):
+            if positions_of_parts:
                 self._in_background(self._finish(home, decision, self._finish_by()))
             return outcome
         finished = await self._finish_for_caller(home, decision, deadline)
         shares: list[tuple[bytes, Sequence[OperationResult]]] = [(decision.positions, outcome.results)]
-        for part, applied in zip(decision.parts, finished, strict=True):
-            if part.positions and isinstance(applied, RingholdError):
+        for positions, applied in zip(positions_of_parts, finished, strict=True):
+            if not positions:
+                continue
+            if isinstance(applied, RingholdError):
                 raise PartUnfinished(Reason.NO_QUORUM, applied.message, applied.details) from applied
-            if part.positions and isinstance(applied, Applied):
-                shares.append((part.positions, read_outcome(applied).results))
-        if any(len(positions) != len(results) for positions, results in shares):
-            return None
-        placed = {position: result for each in shares for position, result in zip(*each, strict=True)}
+            shares.append((positions, read_outcome(applied).results))
+        placed: dict[int, OperationResult] = {}
+        for positions, results in shares:
+            if len(positions) != len(results):
+                return None
+            placed.update(zip(positions, results, strict=True))
         return msgspec.structs.replace(outcome, results=[placed[position] for position in sorted(placed)])
 
     def _decision_in(self, outcome: Outcome) -> Decision:
@@ -240,15 +268,16 @@ class Coordinator:
             raise unreadable("the decision", ValueError(str(error))) from error
         if decision.parts and not is_valid_decision(decision):
             raise unreadable("the decision", ValueError("it lists parts of no attempt"))
-        if not all(is_partition(part.group, self._topology()) for part in decision.parts):
-            raise unreadable("the decision", ValueError("it names no partition of the cluster"))
+        for part in decision.parts[:]:
+            if not is_partition(part.group, self._topology()):
+                raise unreadable("the decision", ValueError("it names no partition of the cluster"))
         return decision
 
     async def _finish(self, home: int, decision: Decision, deadline: float) -> list[Applied | RingholdError]:
         """Bring a decision to its parts, and return their outcomes."""
         assert not decision.parts or decision.fate in COMMITTING, "a decision never aborts the parts that it lists"
-        finished = await run_all(self._router, finish_commands(decision.parts, decision.fate), deadline)
-        if finished and all(isinstance(each, Applied) for each in finished):
+        finished = await run_all(self._router, finish_commands(decision.parts[:], decision.fate), deadline)
+        if finished and are_applied(finished):
             self._forget(home, decision.attempt)
         return finished
 
@@ -259,7 +288,7 @@ class Coordinator:
         except asyncio.CancelledError:
             self._take_over(self._finish(home, decision, self._finish_by()))
             raise
-        if not all(isinstance(each, Applied) for each in finished):
+        if not are_applied(finished):
             self._take_over(self._finish(home, decision, self._finish_by()))
         return finished
 
@@ -299,6 +328,10 @@ class Coordinator:
 
 class PartUnfinished(Unavailable):
     """A transaction is committed, and one of its partitions has not answered."""
+
+
+def are_applied(outcomes: Iterable[Applied | RingholdError]) -> bool:
+    return {Applied}.issuperset(map(type, outcomes))
 
 
 def is_partition(group: int, topology: Topology) -> bool:

@@ -1,9 +1,10 @@
 """The parts of one attempt of a transaction: it prepares them, and remembers which may hold locks."""
 
 import random
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from typing import NamedTuple
 
+import msgspec
 from google.protobuf.message import DecodeError
 
 from ....api.errors import InDoubt, Reason, RingholdError, error_for
@@ -18,6 +19,7 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import (
 )
 from ...replication.pending import Applied, KeysLocked
 from ...statemachine.encoding import OTHERWISE, THEN, Verdict, effects_in
+from ...statemachine.levels import UNSTORED_REPORTS_LEVEL
 from ...statemachine.operations import Command
 from ...statemachine.steps import ATTEMPT_BYTES, is_valid_report, part_id
 from ..outcomes import read_outcome
@@ -34,7 +36,7 @@ class TryAgain(Exception):
         self.error = error
 
 
-class Preparation(NamedTuple):
+class Preparation(msgspec.Struct, frozen=True):
     """A part to prepare. `prepare` has what it locks besides the keys of its `share`."""
 
     group: int
@@ -48,10 +50,10 @@ class Prepared(NamedTuple):
 
 
 class AttemptParts:
-    """The parts of one attempt. `stepped_at` is when the attempt last made progress."""
+    """The parts of one attempt. `stepped_at` is when it last made progress, and `level` the feature level."""
 
     def __init__(
-        self, *, plan: CommitPlan, anchor_ms: int, router: Router, rng: random.Random, deadline: float
+        self, *, plan: CommitPlan, anchor_ms: int, router: Router, rng: random.Random, deadline: float, level: int
     ) -> None:
         self.attempt = rng.randbytes(ATTEMPT_BYTES)
         self.anchor_ms = anchor_ms
@@ -59,6 +61,7 @@ class AttemptParts:
         self._plan = plan
         self._router = router
         self._deadline = deadline
+        self._stores_no_reports = level >= UNSTORED_REPORTS_LEVEL
         self._count = 0
         self._prepares: dict[bytes, tuple[int, Command]] = {}
         """By the id of the part, with its group: the commands that are under way, or may have been applied."""
@@ -66,7 +69,15 @@ class AttemptParts:
     @property
     def names(self) -> list[PartName]:
         """The parts that hold locks or may come to. A command without an anchor has not reached the router."""
-        return [name_of(group, command) for group, command in self._prepares.values() if command.anchor_ms]
+        return self.names_besides(())
+
+    def names_besides(self, ids: Container[bytes]) -> list[PartName]:
+        """The `names` of the other parts than these."""
+        prepares = self._prepares.items()
+        return [name_of(group, command) for each, (group, command) in prepares if each not in ids and command.anchor_ms]
+
+    def has_all(self, parts: Iterable[PartName]) -> bool:
+        return self._prepares.keys() >= {part.id for part in parts}
 
     async def prepare_all(self, preparations: Sequence[Preparation]) -> list[Prepared]:
         """Prepare parts whose locks come after all that the attempt holds. Raises TryAgain and RingholdError.
@@ -83,15 +94,23 @@ class AttemptParts:
     async def prepare(self, preparations: Sequence[Preparation], *, may_wait: bool) -> list[Prepared]:
         """Prepare parts at the same time. Raises TryAgain, and RingholdError if another attempt would not help."""
         assert not may_wait or len(preparations) == 1, "parts that wait at the same time have no order of locks"
+        if not preparations:
+            return []
         commands = [(each.group, self._command(each, may_wait)) for each in preparations]
         # Noted before they are sent, because the caller may be gone before they are answered.
-        self._prepares.update((command.request_id, (group, command)) for group, command in commands)
+        for group, command in commands:
+            self._prepares[command.request_id] = group, command
         outcomes = await run_all(self._router, commands, self._deadline)
         self.stepped_at = self._router.clock.now()
-        for (_, command), outcome in zip(commands, outcomes, strict=True):
-            if not isinstance(outcome, Applied | InDoubt):
+        errors: list[RingholdError] = []
+        applied: list[tuple[PartName, Applied]] = []
+        for (group, command), outcome in zip(commands, outcomes, strict=True):
+            if isinstance(outcome, Applied):
+                applied.append((name_of(group, command), outcome))
+                continue
+            errors.append(outcome)
+            if not isinstance(outcome, InDoubt):
                 del self._prepares[command.request_id]
-        errors = [each for each in outcomes if isinstance(each, RingholdError)]
         for error in errors:
             if isinstance(error, InDoubt):  # about the part: without a decision, the request has no effect
                 raise TryAgain(error_for(Reason.NO_QUORUM, "a partition did not answer in time; nothing was applied"))
@@ -100,8 +119,7 @@ class AttemptParts:
         if errors:
             self._plan.learn_conflict()
             raise TryAgain(errors[0])
-        applied = [each for each in outcomes if isinstance(each, Applied)]
-        return [Prepared(name_of(*sent), report_in(each)) for sent, each in zip(commands, applied, strict=True)]
+        return [Prepared(name, report_in(each)) for name, each in applied]
 
     def _command(self, preparation: Preparation, may_wait: bool) -> Command:
         plan, share = self._plan, preparation.share
@@ -109,6 +127,7 @@ class AttemptParts:
         prepare = step.prepare
         prepare.CopyFrom(preparation.prepare)
         prepare.home, prepare.attempt_anchor_ms, prepare.gateway = plan.home, self.anchor_ms, self._router.node_id
+        prepare.stores_no_report = self._stores_no_reports
         self._count += 1
         command = Command(part_id(self.attempt, self._count), owner=plan.command.owner, step=step)
         if share is None:

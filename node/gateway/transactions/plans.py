@@ -16,12 +16,12 @@ from ...statemachine.operations import (
     CHECK,
     CONDITIONAL,
     PATCH_KINDS,
+    READING_KINDS,
     Command,
     Condition,
     ConditionKind,
     Operation,
     encode_transaction,
-    is_read_only,
     is_transaction,
     key_of,
     parse_operations,
@@ -101,7 +101,7 @@ class CommitPlan:
         """Take note of the verdict NEEDS_CLAIMS."""
         self.prepares_home = bool(self.shares)
         self.wanted = {}
-        for each in report.then.gained:
+        for each in report.then.gained[:]:
             self.wanted.setdefault(each.entry, []).append(each.key)
 
 
@@ -109,20 +109,22 @@ def plan_transaction(
     request: Command, keys: Sequence[bytes], lists: Sequence[Sequence[bytes]], partitions: int
 ) -> CommitPlan:
     """`request` is the whole transaction as one command, and `lists` are its encoded comparisons and branches."""
-    divided: dict[int, tuple[list[int], list[int], list[int]]] = {}
+    divided: dict[int, tuple[dict[int, bytes], ...]] = {}  # by group, list and position
+    kinds = set()
     for number, operations in enumerate(lists):
         for position, operation in enumerate(operations):
-            divided.setdefault(group_of_key(key_of(operation), partitions), ([], [], []))[number].append(position)
+            divided.setdefault(group_of_key(key_of(operation), partitions), ({}, {}, {}))[number][position] = operation
+            kinds.add(operation[0])
     home, shares = group_of_key(keys[0], partitions), {}
-    for group, positions in divided.items():
-        when, then, otherwise = ([lists[number][each] for each in chosen] for number, chosen in enumerate(positions))
-        own = [*when, *then, *otherwise]
-        encoded = encode_transaction(keys[0] if group == home else key_of(own[0]), when, then, otherwise)
-        has_patches = any(operation[0] in PATCH_KINDS for operation in own)
-        shares[group] = PartitionShare(encoded, len(own), has_patches, (bytes(positions[1]), bytes(positions[2])))
+    for group, (when, then, otherwise) in divided.items():
+        own = [*when.values(), *then.values(), *otherwise.values()]
+        key = keys[0] if group == home else key_of(own[0])
+        encoded = encode_transaction(key, when.values(), then.values(), otherwise.values())
+        has_patches = request.has_patches and any(operation[0] in PATCH_KINDS for operation in own)
+        shares[group] = PartitionShare(encoded, len(own), has_patches, (bytes(then.keys()), bytes(otherwise.keys())))
     assert home in shares, "the first key belongs to an operation"
-    share, parsed = shares[home], parse_operations(request.operations)
-    only_reads = is_read_only(parsed)
+    share, only_reads = shares[home], kinds <= READING_KINDS
+    may_compare_versions = CHECK | CONDITIONAL in kinds and not only_reads
     return CommitPlan(
         home=home,
         command=msgspec.structs.replace(
@@ -132,7 +134,7 @@ def plan_transaction(
         shares=shares,
         fingerprint=xxh3_64_digest(request.operations),
         is_read_only=only_reads,
-        conditions=() if only_reads else optimistic_conditions(parsed),
+        conditions=optimistic_conditions(parse_operations(request.operations)) if may_compare_versions else (),
     )
 
 
@@ -176,20 +178,27 @@ def group_of_key(key: bytes, partitions: int) -> int:
 def add_report(decide: TransactionStep.Decide, part: PartName, share: PartitionShare, report: Report) -> None:
     """Add what a part in another partition than the home has found."""
     add_findings(decide, share, report)
-    for branch, found, positions in zip(branches_of(decide), branches_in(report), share.positions, strict=True):
-        if positions:
-            branch.parts.add(group=part.group, id=part.id, anchor_ms=part.anchor_ms, positions=positions)
-        branch.read_bytes += min(found.read_bytes, READ_BYTES_MAX)
-        if branch.read_bytes > READ_BYTES_MAX and positions:
-            refuse(branch, positions[-1], encode_effect(READS_TOO_LARGE, 0))
+    then_positions, otherwise_positions = share.positions
+    if then_positions:
+        add_part(decide.then, part, then_positions, report.then)
+    if otherwise_positions:
+        add_part(decide.otherwise, part, otherwise_positions, report.otherwise)
+
+
+def add_part(branch: Branch, part: PartName, positions: bytes, found: Report.OfBranch) -> None:
+    branch.parts.add(group=part.group, id=part.id, anchor_ms=part.anchor_ms, positions=positions)
+    branch.read_bytes += min(found.read_bytes, READ_BYTES_MAX)
+    if branch.read_bytes > READ_BYTES_MAX:
+        refuse(branch, positions[-1], encode_effect(READS_TOO_LARGE, 0))
 
 
 def add_findings(decide: TransactionStep.Decide, share: PartitionShare, report: Report) -> None:
     """Add whether the comparisons of a part fail, and which branches it refuses."""
     decide.comparisons_fail |= report.comparisons_fail
-    for branch, found, positions in zip(branches_of(decide), branches_in(report), share.positions, strict=True):
-        if found.refusal:
-            refuse(branch, position_in(positions, found.refused_at), found.refusal)
+    if report.then.refusal:
+        refuse(decide.then, position_in(share.positions[0], report.then.refused_at), report.then.refusal)
+    if report.otherwise.refusal:
+        refuse(decide.otherwise, position_in(share.positions[1], report.otherwise.refused_at), report.otherwise.refusal)
 
 
 def add_gained(decide: TransactionStep.Decide, report: Report) -> None:

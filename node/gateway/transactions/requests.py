@@ -29,7 +29,7 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
     check_transaction_size(request, limits)
     limits.check_request_id(request.request_id)
     when = []
-    for each in request.when:
+    for each in request.when[:]:
         limits.check_key(each.key)
         if each.HasField("value"):
             limits.check_value(each.value)
@@ -38,7 +38,8 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
             when.append(relation_operation(each.key, each.relation))
         else:
             when.append(encode_operation(CHECK, each.key, condition=condition_of(each.condition)))
-    return when, [step_of(each, limits) for each in request.then], [step_of(each, limits) for each in request.otherwise]
+    then = [step_of(each, limits) for each in request.then[:]]
+    return when, then, [step_of(each, limits) for each in request.otherwise[:]]
 
 
 def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:
@@ -103,7 +104,7 @@ def transact_response(
     if outcome.succeeded is None or len(results) != len(executed):
         raise unreadable("the outcome of the transaction", ValueError("it has the results of other operations"))
     response = kv_pb2.TransactResponse(succeeded=outcome.succeeded, header=header)
-    for operation, result in zip(executed, results, strict=True):
+    for operation, result in zip(executed[:], results, strict=True):
         if (kind := operation.WhichOneof("kind") or "") != "get":
             fill_result(response.results.add(), MUTATIONS[type(getattr(operation, kind))], result, header, user)
         elif result.row is None:

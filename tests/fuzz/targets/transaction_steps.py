@@ -68,7 +68,8 @@ def step_command(choices: Choices, now_ms: int) -> Command:
         lists = ([operation(choices) for _ in range(choices.pick(sizes))] for sizes in ((0, 0, 1), (1, 2), (0, 1)))
         command.operations = operations.encode_transaction(KEYS[0], *lists)
     if kind < 3:
-        step.prepare.home, step.prepare.attempt_anchor_ms = choices.byte() % 10, anchor_ms
+        step.prepare.home, step.prepare.attempt_anchor_ms = (number := choices.byte()) % 10, anchor_ms
+        step.prepare.stores_no_report = number % 3 > 0
         for entry in ENTRIES[: choices.pick((0, 0, 1, 2))]:
             step.prepare.claims.add(entry=entry, keys=KEYS[: choices.byte() % 3])
             step.prepare.probes.add(entry=entry, key=choices.pick(KEYS))
@@ -132,9 +133,12 @@ def restarted(engine: MemoryEngine) -> RecordStateMachine:
     return RecordStateMachine(group=GROUP, state=load_state(engine, GROUP), reader=engine)
 
 
-def apply(machine: RecordStateMachine, engine: MemoryEngine, entry: LogEntry, *, pauses: bool) -> list[bytes] | None:
+def apply(
+    machine: RecordStateMachine, engine: MemoryEngine, entry: LogEntry, *, pauses: bool, is_awaited: bool = True
+) -> list[bytes] | None:
     staged, index = StagedBatch(engine, batch := WriteBatch()), machine.state.applied_index + 1
     staged.prefetch(machine.keys_to_prefetch(index, entry))
+    staged.is_awaited = is_awaited
     if pauses:
         staged.pause_at_work = 2_000 if machine.state.applied_index % 2 else 500
         staged.postpone_at_work = staged.pause_at_work
@@ -144,20 +148,24 @@ def apply(machine: RecordStateMachine, engine: MemoryEngine, entry: LogEntry, *,
 
 
 def check(data: bytes) -> None:
-    """A replica that pauses and restarts at every chance has the same bytes as one that never does.
+    """A replica that pauses and restarts at every chance has the same bytes as a leader and a follower that never do.
 
     Their outcomes can be read, and a scrub agrees with their parts, decisions and claims.
     """
     choices, steady, restless = Choices(data), MemoryEngine(), MemoryEngine()
-    machine = restarted(steady)
+    following = MemoryEngine()
+    machine, follower = restarted(steady), restarted(following)
     while choices.has_more:
         entry = log_entry(choices, machine.state)
         expected = apply(machine, steady, entry, pauses=False)
         while (outcomes := apply(restarted(restless), restless, entry, pauses=True)) is None:
             pass
-        for outcome, other in zip(expected, outcomes, strict=True):
+        unawaited = apply(follower, following, entry, pauses=False, is_awaited=False)
+        for outcome, *others in zip(expected, outcomes, unawaited, strict=True):
             decode_outcome(outcome)
-            assert other in (b"", outcome)
-    assert steady.scan(b"\x02", b"\xff", limit=10_000) == restless.scan(b"\x02", b"\xff", limit=10_000)
+            assert {*others} <= {b"", outcome}
+    for other in (restless, following):
+        assert steady.scan(b"\x02", b"\xff", limit=10_000) == other.scan(b"\x02", b"\xff", limit=10_000)
+    assert follower.state == machine.state
     if machine.state.applied_index:  # the derived entries are not those of the values, as a faulty leader's may be
         assert [each for each in damage_in(steady, GROUP) if not each.startswith("the record of")] == []

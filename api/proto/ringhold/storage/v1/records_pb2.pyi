@@ -127,7 +127,7 @@ class GroupState(_message.Message):
 class TransactionStep(_message.Message):
     __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")
     class Prepare(_message.Message):
-        __slots__ = ("home", "attempt_anchor_ms", "gateway", "written_keys", "read_keys", "claims", "probes")
+        __slots__ = ("home", "attempt_anchor_ms", "gateway", "written_keys", "read_keys", "claims", "probes", "stores_no_report")
         HOME_FIELD_NUMBER: _ClassVar[int]
         ATTEMPT_ANCHOR_MS_FIELD_NUMBER: _ClassVar[int]
         GATEWAY_FIELD_NUMBER: _ClassVar[int]
@@ -135,6 +135,7 @@ class TransactionStep(_message.Message):
         READ_KEYS_FIELD_NUMBER: _ClassVar[int]
         CLAIMS_FIELD_NUMBER: _ClassVar[int]
         PROBES_FIELD_NUMBER: _ClassVar[int]
+        STORES_NO_REPORT_FIELD_NUMBER: _ClassVar[int]
         home: int
         attempt_anchor_ms: int
         gateway: str
@@ -142,7 +143,8 @@ class TransactionStep(_message.Message):
         read_keys: _containers.RepeatedScalarFieldContainer[bytes]
         claims: _containers.RepeatedCompositeFieldContainer[Claim]
         probes: _containers.RepeatedCompositeFieldContainer[UniqueEntry]
-        def __init__(self, home: _Optional[int] = ..., attempt_anchor_ms: _Optional[int] = ..., gateway: _Optional[str] = ..., written_keys: _Optional[_Iterable[bytes]] = ..., read_keys: _Optional[_Iterable[bytes]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., probes: _Optional[_Iterable[_Union[UniqueEntry, _Mapping]]] = ...) -> None: ...
+        stores_no_report: bool
+        def __init__(self, home: _Optional[int] = ..., attempt_anchor_ms: _Optional[int] = ..., gateway: _Optional[str] = ..., written_keys: _Optional[_Iterable[bytes]] = ..., read_keys: _Optional[_Iterable[bytes]] = ..., claims: _Optional[_Iterable[_Union[Claim, _Mapping]]] = ..., probes: _Optional[_Iterable[_Union[UniqueEntry, _Mapping]]] = ..., stores_no_report: bool = ...) -> None: ...
     class Decide(_message.Message):
         __slots__ = ("attempt_anchor_ms", "fingerprint", "comparisons_fail", "then", "otherwise", "grants")
         ATTEMPT_ANCHOR_MS_FIELD_NUMBER: _ClassVar[int]
