@@ -33,8 +33,8 @@ LOCKED_S_MAX = 3.0
 """The other two nodes have a quorum of each partition, and the crashed one stays away until all keys are free."""
 
 CLIENT = "client"
-SHAPES = ("through the home", "through a third node", "sign-up")
-"""The first two append to a list in each of two partitions. The last takes a claim that names another record."""
+SHAPES = ("through the home", "through the participant", "through a third node", "sign-up")
+"""The first three append to a list in each of two partitions. The last takes a claim that names another record."""
 
 
 class Crash(NamedTuple):
@@ -110,7 +110,8 @@ class CrashRun:
             self.parties["gateway"] = next(each for each in leaders.values() if each not in self.parties.values())
         lister, keys = cluster.lister, [*lists_in(home, 1), *lists_in(group, 1)]
         await lister.append(keys)
-        lister._network = FirstThrough(self.parties.get("gateway", leaders[home]))
+        gateway = self.parties.get("gateway", leaders[home if self.shape == "through the home" else group])
+        lister._network = FirstThrough(gateway)
 
         async def read_and_write() -> None:
             for key in keys:

@@ -101,6 +101,7 @@ TransactionScript: TypeAlias = Callable[[StoppedCluster], Awaitable[None]]
 
 async def gateway_stops_before_the_finish(cluster: StoppedCluster) -> None:
     """It decides another transaction in that home. A read waits until the part has been asked about."""
+    await cluster.lister.append([SECOND_HOME, SECOND_OTHER])  # from now on the client chooses the same gateway
     async with cluster.stopped(cluster.lister.append([HOME, OTHER]), "finish", times=1):
         await cluster.lister.append([SECOND_HOME, SECOND_OTHER])
         await cluster.get_both()
