@@ -27,7 +27,7 @@ from ringhold.node.gateway.queries import coverage
 from ringhold.node.gateway.queries.coverage import PageQuestion
 from ringhold.node.gateway.routing import ordered_commands
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
-from ringhold.node.gateway.routing.retries import Attempts
+from ringhold.node.gateway.routing.retries import Attempts, RetryPolicy
 from ringhold.node.gateway.routing.router import Router
 from ringhold.node.gateway.transactions import attempts
 from ringhold.node.gateway.transactions.claims import Claiming
@@ -269,6 +269,7 @@ REPLICA_TICK = method(Replica.tick)
 REPLICA_TICK_LEADER = method(Replica._tick_leader)
 REPLICA_TRANSFER_LEADERSHIP = method(Replica.transfer_leadership)
 REPLICA_TRUNCATE = method(Replica._truncate)
+RETRY_POLICY_PAUSE = method(RetryPolicy.pause)
 ROUTER_OUTCOME = method(Router._outcome)
 ROUTER_PROPOSE = method(Router.propose)
 ROUTER_PROPOSE_MANY = method(Router.propose_many)

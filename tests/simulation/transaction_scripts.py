@@ -16,8 +16,10 @@ from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.errors import DuplicateValue, Reason
 from ringhold.node.statemachine.operations import Command
 
+from . import seams
 from .index_ledger import group_of
 from .loop import wait_until
+from .patches import patched
 from .sign_ups import ADDRESSES
 from .simulator import RunResult, Simulator
 from .transaction_ledger import USERS, TransactionLedger
@@ -227,9 +229,15 @@ async def batch_waits_for_a_lock(cluster: StoppedCluster) -> None:
         client.require(versions == sorted(versions), f"a batch has the versions {versions[-2:]} for one key")
 
     locking = cluster.banker._transact(request_of([Set(home, "{}"), Set(locked, "{}")]))
-    async with cluster.stopped(locking, "decide", "inquire") as meanwhile:
-        await meanwhile(write())
-        await asyncio.sleep(config.bulk_attempt_timeout_s)
+    with patched(seams.RETRY_POLICY_PAUSE, giving_up_early):
+        async with cluster.stopped(locking, "decide", "inquire") as meanwhile:
+            await meanwhile(write())
+            await asyncio.sleep(config.bulk_attempt_timeout_s)
+
+
+def giving_up_early(pause: Any) -> Any:
+    """A gateway gives up if its random pause would pass the deadline. Here it always has a moment left then."""
+    return lambda policy, failures, deadline: pause(policy, failures, deadline - MOMENT_S)
 
 
 async def patch_follows_a_duplicate(cluster: StoppedCluster) -> None:
