@@ -47,7 +47,7 @@ from .._core.model_patches import Amount, ModelPatch
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model
-from .._core.value_codecs import Codec, Model
+from .._core.value_codecs import Codec, Model, decoded_results
 from .._transport.channels import now_s
 from ..operations import (
     Delete,
@@ -74,7 +74,6 @@ from .deprecated import add_to_collection
 from .iterators import AsyncResults
 from .migrations import AsyncPageMigration
 from .run import Result
-from .view import decoded_results
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, 
 from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.keys import prefix_end
-from ...errors import ChangeRefused, InvalidRequest, Reason, RingholdError, format_key
+from ...errors import ChangeRefused, Reason, RingholdError, format_key
 from .._core.declared_indexes import DeclaredIndex
-from .._core.value_codecs import Codec, CodecName, Decoded, Model, codec_of
+from .._core.value_codecs import Codec, CodecName, Decoded, Model, codec_of, decoded_results
 from .._core.wire import delete_range_request
 from ..operations import (
     AnyOf,
@@ -501,19 +501,6 @@ class AsyncViewTransaction(Generic[Decoded]):
             error.add_note(f"the transaction has been executed, with succeeded={done.succeeded}")
             raise
         return TransactionResult(done.succeeded, tuple(results))
-
-
-def decoded_results(
-    results: Iterable[Record | int | RingholdError], decode: Callable[[Record], Record[Decoded]]
-) -> list[Record[Decoded] | int | RingholdError]:
-    """The results of a batch. A record that can't be decoded gives an error in its place."""
-    decoded: list[Record[Decoded] | int | RingholdError] = []
-    for result in results:
-        try:
-            decoded.append(decode(result) if isinstance(result, Record) else result)
-        except ValueError as error:
-            decoded.append(InvalidRequest(Reason.ARGUMENT_INVALID, f"the codec can't decode the value: {error}"))
-    return decoded
 
 
 def whole_operation(view: AsyncView[Any], operation: Any) -> Any:

@@ -48,7 +48,7 @@ from .._core.model_patches import Amount, ModelPatch
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model
-from .._core.value_codecs import Codec, Model
+from .._core.value_codecs import Codec, Model, decoded_results
 from .._transport.channels import now_s
 from ..operations import (
     Delete,
@@ -75,7 +75,6 @@ from .deprecated import add_to_collection
 from .iterators import Results
 from .migrations import PageMigration
 from .run import Result
-from .view import decoded_results
 from .watch import Watch
 
 if TYPE_CHECKING:

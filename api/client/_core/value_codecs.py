@@ -4,7 +4,7 @@ There is none for pickle: reading a pickle runs code, so every writer of a key c
 """
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from types import ModuleType
 from typing import Any, Generic, Literal, TypeAlias, TypeVar
@@ -13,7 +13,8 @@ import msgspec
 
 from ..._internal.arguments import check_str, to_bytes
 from ..._internal.documents.json_values import encode_json
-from ...errors import InvalidRequest, Reason
+from ...errors import InvalidRequest, Reason, RingholdError
+from ..results import Record
 
 Decoded = TypeVar("Decoded")
 Model = TypeVar("Model")
@@ -67,3 +68,16 @@ def codec_of(codec: Codec[Any] | CodecName) -> Codec[Any]:
             Reason.ARGUMENT_INVALID, f"a codec is one of {', '.join(CODECS)}, or a Codec; not {name!r}"
         )
     return CODECS[name]
+
+
+def decoded_results(
+    results: Iterable[Record | int | RingholdError], decode: Callable[[Record], Record[Decoded]]
+) -> list[Record[Decoded] | int | RingholdError]:
+    """The results of a batch. A record that can't be decoded gives an error in its place."""
+    decoded: list[Record[Decoded] | int | RingholdError] = []
+    for result in results:
+        try:
+            decoded.append(decode(result) if isinstance(result, Record) else result)
+        except ValueError as error:
+            decoded.append(InvalidRequest(Reason.ARGUMENT_INVALID, f"the codec can't decode the value: {error}"))
+    return decoded
