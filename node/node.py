@@ -239,6 +239,7 @@ class RunningNode:
             "read": leader.read,
             "propose": leader.propose,
             "query": in_task(leader.query),
+            "lookup": in_task(self.gateway.local_claims.serve),
             "history": in_task(leader.history),
             "catalog": in_task(self.indexes.catalogs.serve),
             "attempts": at_once(self.gateway.coordinator.serve_attempts),

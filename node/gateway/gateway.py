@@ -38,6 +38,7 @@ from .batches import BatchInProgress, check_batch
 from .delete_matches import MatchDeletes
 from .delete_range import RangeDeletes
 from .gathering import GatheringRoom
+from .leader.local_claims import LocalClaims
 from .leader.local_history import LocalHistory
 from .leader.local_query import LocalQueries
 from .leader.service import LeaderService
@@ -47,8 +48,10 @@ from .queries.counts import Counts
 from .queries.coverage import Coverage
 from .queries.index_query import index_page
 from .queries.plans import Planner
+from .queries.routes import RouteCounts
 from .queries.scan import scan_page
 from .queries.shares import offers_shares
+from .queries.unique_lookup import UniqueLookups
 from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
 from .routing.retries import RetryConfig, RetryPolicy
 from .routing.router import Router
@@ -144,6 +147,15 @@ class Gateway:
         self._planner = Planner(self._coverage)
         self._match_deletes = MatchDeletes(coverage=self._coverage, planner=self._planner, rng=rng)
         self._counts = Counts(self._coverage)
+        self.local_claims = LocalClaims(
+            router=router,
+            local_queries=self.local_queries,
+            replica_set=host.replica_set,
+            engine=host.engine,
+            topology=host.topology,
+        )
+        self.routes = RouteCounts()
+        self._lookups = UniqueLookups(coverage=self._coverage, local_claims=self.local_claims, routes=self.routes)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
 
@@ -258,7 +270,8 @@ class Gateway:
             answer = partial(self._counts.matches, request, topology, deadline)
         else:
             answer = partial(index_page, self._coverage, request, topology, deadline, user)
-        response = await self._planner.run(request, topology, deadline, answer, user)
+        routed = partial(self._lookups.answer, request, topology, deadline, user, answer)
+        response = await self._planner.run(request, topology, deadline, routed, user)
         response.offers_shares = is_offered
         return response
 
@@ -272,6 +285,7 @@ class Gateway:
             response = await self._counts.records(request, topology, deadline)
         else:
             response = await scan_page(self._coverage, request, topology, deadline)
+        self.routes.add(request)
         response.offers_shares = is_offered
         return response
 

@@ -15,7 +15,7 @@ from ..gateway.submitter import Submitter
 from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
 from ..statemachine.catalog import BUILDING, DROPPING, NAME_TAKEN, definition_of, entry_of, has_failed, rules_of
-from ..statemachine.levels import REBUILDS_LEVEL
+from ..statemachine.levels import LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ..statemachine.stored_names import public_name, stored_name
 from .builder import IndexBuilder
 from .catalogs import Catalogs
@@ -68,6 +68,7 @@ class IndexService:
                         continue  # they may be those of the same index, which another caller has just created
                     raise name_taken(name, keys, user)
                 entry = entry_of(wanted, catalog.version + 1)
+                self._vouch_for_claims(entry)
                 if await coordinator.replace(catalog, [*catalog.entries, entry], deadline):
                     self._context.log("index_created", index=name)
                     may_retry = False
@@ -83,6 +84,12 @@ class IndexService:
                 return pb2.CreateIndexResponse(index=index)
             if await self._build_again(entry, catalog, copies, deadline):
                 return pb2.CreateIndexResponse(index=await self._wait_for_build(entry, user, deadline))
+
+    def _vouch_for_claims(self, entry: CatalogEntry) -> None:
+        """Let lookups rely on the claims of a new index, unless a node of 0.2.0 may commit an entry without one."""
+        topology = self._context.topology_store.topology
+        if entry.is_unique and topology.feature_level >= LOOKUPS_LEVEL:
+            entry.claims_cluster_id = topology.cluster_id
 
     async def _build_again(
         self, entry: CatalogEntry, catalog: Catalog, copies: Sequence[GroupCatalog], deadline: float
@@ -164,6 +171,7 @@ class IndexService:
             if successor is not None:
                 successor.is_dropped = True
             entry = new_successor(current, wanted, catalog.version + 1)
+            self._vouch_for_claims(entry)
             if await self.coordinator.replace(catalog, [*catalog.entries, entry], deadline):
                 self._context.log("index_rebuild_begun", index=entry.name)
                 begun = entry

@@ -34,6 +34,9 @@ FAILED_INDEXES_LEVEL = 3
 REBUILDS_LEVEL = 3
 """The catalog may have the successor of an index beside it."""
 
+LOOKUPS_LEVEL = 3
+"""The catalog says which unique indexes have all their claims, and leaders answer lookups through them."""
+
 DIVIDED_RANGES_LEVEL = 3
 """A range delete may pause between its records."""
 

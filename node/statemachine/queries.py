@@ -235,14 +235,14 @@ def query_in_slices(
             matches = truncate_to_bytes(matches, spec.bytes_max)
             break
     if spec.fields and spec.with_records:
-        matches = yield from _projected(matches, spec.fields)
+        matches = yield from projected(matches, spec.fields)
     has_more = len(matches) < len(found)
     return NodeMatches(matches, has_more, examined, b"" if has_more else read_until)
 
 
-def _projected(matches: Sequence[Match], fields: Sequence[str]) -> Generator[None, None, list[Match]]:
+def projected(matches: Sequence[Match], fields: Sequence[str]) -> Generator[None, None, list[Match]]:
     chosen, work = chosen_by(fields), 0
-    projected: list[Match] = []
+    cut: list[Match] = []
     for pair, row in matches:
         steps = project_row(row, chosen)
         work += BYTES_PER_SLICE // PAIRS_PER_SLICE
@@ -252,8 +252,8 @@ def _projected(matches: Sequence[Match], fields: Sequence[str]) -> Generator[Non
                     work = 0
                     yield
         except StopIteration as end:
-            projected.append((pair, end.value))
-    return projected
+            cut.append((pair, end.value))
+    return cut
 
 
 def _read_ahead(
@@ -515,7 +515,7 @@ def _matching(
             size += len(row)
             if (
                 (time is None or time.as_read(pair.partition(END)[2] if spec.index else pair, row) is not None)
-                and _meets(group, row, spec.where)
+                and meets(group, row, spec.where)
                 and (not spec.once or _is_first(key, row, spec.where[-1]))
             ):
                 live.append(key)
@@ -524,7 +524,7 @@ def _matching(
     return keys[:start], live, size
 
 
-def _meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
+def meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
     try:
         entries = split_indexes(row[ROW_HEAD_BYTES:])
     except ValueError as error:

@@ -130,6 +130,11 @@ class RecordStateMachine:
         """By their bytes. Only a leader has some."""
         self._progress = EntryProgress(0, [])
 
+    @property
+    def claims_stored(self) -> int:
+        """See `UniqueEntries.claims_stored`."""
+        return self._unique.claims_stored
+
     def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes] | None:
         """Return an encoded outcome (encoding.py) for each command; None after a pause. See `StateMachine`."""
         commands, state = self._commands(index, entry), self.state

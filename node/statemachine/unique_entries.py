@@ -63,6 +63,8 @@ class UniqueEntries:
         self._state = state
         self._index_prefix = prefix(Kind.INDEX, group)
         self._claim_prefix = prefix(Kind.CLAIM, group)
+        self.claims_stored = 0
+        """Grows with each change of a claim, so that a reader can tell that there was none. It is not stored."""
         self._cached_names: tuple[int, tuple[bytes, ...]] = (0, ())
 
     def names(self, staged: StagedBatch) -> tuple[bytes, ...]:
@@ -135,6 +137,7 @@ class UniqueEntries:
         if count < 0:
             raise Damaged("the group has more claims than its state says")
         self._state.claims = count
+        self.claims_stored += 1
         staged.changes[place] = add_checksum(Claim(keys=keys).SerializeToString()) if keys else None
 
 

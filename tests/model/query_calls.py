@@ -13,6 +13,7 @@ from .reference import TEXT, Definition, Model, Refused, Stored, rank, shown
 from .worlds import DEFINITIONS, EXPLICIT_INDEXES, INDEX_VALUES, KEYS, PREFIXES, Palette, World
 
 WATCH_DELAY_S = 0.3
+LOOKUPS_MAX = 3
 
 
 @dataclass(frozen=True, repr=False)
@@ -261,6 +262,8 @@ class CountMatches(QuietQuery):
 
 @dataclass(frozen=True, repr=False)
 class CountByValue(QuietQuery):
+    """It then looks up the first values one by one, which in a unique index goes through their claims (P19)."""
+
     weight = 0.5
 
     selection: Selection
@@ -270,10 +273,23 @@ class CountByValue(QuietQuery):
         return cls(Selection.draw(palette)._replace(leading=()))
 
     async def send(self, session: Session) -> Any:
-        return [(rank(value), count) for value, count in await self.selection.ask(session.client.count_by_value)]
+        client = session.client
+        counts = [(rank(value), count) for value, count in await self.selection.ask(client.count_by_value)]
+        looked_up = []
+        async for match in client.find(self.selection.index, limit=LOOKUPS_MAX, with_records=False):
+            value = match.decoded_index_value
+            leading = tuple(Selector("is", (each,)) for each in (value if isinstance(value, tuple) else (value,)))
+            found = self.selection._replace(leading=leading).ask(client.find)
+            looked_up.append([(each.key, each.record) async for each in found])
+        return counts, looked_up
 
     def expect(self, model: Model, world: World) -> Any:
-        return tuple(Counter(entry[0] for entry, _ in self.selection.matches(model)).items())
+        matches = self.selection.matches(model)
+        looked_up = tuple(
+            tuple((key, model.get(key)) for entry, key in matches if entry == value)
+            for value, _ in model.index(self.selection.index)[:LOOKUPS_MAX]
+        )
+        return tuple(Counter(entry[0] for entry, _ in matches).items()), looked_up
 
 
 @dataclass(frozen=True, repr=False)

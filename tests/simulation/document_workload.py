@@ -45,6 +45,7 @@ from ringhold.node.statemachine.stored_names import public_name
 from .backup_workload import Backup
 from .impatience import GIVE_UP_CHANCE, patience_s
 from .index_checker import (
+    UNIQUE_NAMES,
     Expected,
     IndexQuery,
     Selection,
@@ -82,7 +83,7 @@ DEFINITIONS = tuple(
         ("address.zip", "items.sku", "n", "items.code:was=sku:default=0"),
     )
 )
-UNIQUE_DEFINITIONS = {name: Definition(USER_PREFIX, (name,), unique=True) for name in ("email", "phones")}
+UNIQUE_DEFINITIONS = {name: Definition(USER_PREFIX, (name,), unique=True) for name in UNIQUE_NAMES}
 """By the name of the index. A user has one address, and an array of phones."""
 
 TEXTS = ("", "a", "a\0", "b", "ü")
@@ -181,6 +182,7 @@ class DocumentClient(WorkloadClient):
             (self._write_one, 30, "documents"),
             (self._retry, 10, "documents"),
             (self._find, 16, "documents"),
+            (self._look_up, 12, "unique_indexes"),
             (self._count_by_value, 4, "plain_indexes"),
             (self._write_batch, 24, "batches"),
             (self._transact, 40, "transactions"),
@@ -544,6 +546,14 @@ class DocumentClient(WorkloadClient):
     async def _find(self) -> None:
         consistency = "stale" if self._rng.random() < 0.15 else "linearizable"
         await self.find(self._random_query(), self._rng.choice([4, 12, 200]), consistency)
+
+    async def _look_up(self) -> None:
+        """One value of a unique index, which goes through its claim (P19)."""
+        rng = self._rng
+        phone = str(rng.randrange(3 * len(self._keys)))
+        first = Selection("email", (self._address(),)) if rng.random() < 0.7 else Selection("phones", (phone,))
+        where = [Selection(rng.choice([*NAMES, "plain"]), (rng.choice(TEXTS),))] if rng.random() < 0.2 else []
+        await self.find(IndexQuery((first, *where)), rng.choice([1, 200]))
 
     async def find(self, query: IndexQuery, page_size: int, consistency: str = "linearizable") -> None:
         """All pages must be right under one meaning of the names."""

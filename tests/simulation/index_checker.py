@@ -4,10 +4,11 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise, product
+from math import inf
 from typing import NamedTuple
 
 from ringhold import Match
-from ringhold.node.statemachine.catalog import DROPPED, NAME_TAKEN, READY, load_catalog
+from ringhold.node.statemachine.catalog import DROPPED, DROPPING, NAME_TAKEN, READY, load_catalog
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage.engine import Engine
 
@@ -28,6 +29,7 @@ from .index_ledger import (
 from .index_model import Fields
 from .stored_state import check_group, derived_entries, stored_records
 
+UNIQUE_NAMES = ("email", "phones")
 KEYS_OF_GROUP = {group: [key for key in KEYS if group_of(key) == group] for group in GROUPS}
 
 
@@ -89,6 +91,11 @@ class IndexQuery:
         first, *others = (each.entries(meanings[each.name], key, state) for each in self.selections)
         return first if all(others) else {}
 
+    @property
+    def is_lookup(self) -> bool:
+        """Whether it may go through a claim."""
+        return self.selections[0].name in UNIQUE_NAMES and len(self.selections[0].texts) == 1
+
     def is_before(self, left: Pair, right: Pair) -> bool:
         return left > right if self.descending else left < right
 
@@ -96,9 +103,25 @@ class IndexQuery:
 def agreed_meanings(ledger: Ledger, query: IndexQuery, moment: float) -> list[Meanings]:
     """The ways to read the names of a query that every partition has allowed at some time since a moment."""
     names = [each.name for each in query.selections]
-    common = (set.intersection(*(ledger.meanings_since(group, name, moment) for group in GROUPS)) for name in names)
-    usable = (sorted(each for each in some if each == EXPLICIT or each.state == READY) for some in common)
+    allowed = lookup_meanings if query.is_lookup else common_meanings
+    usable = (
+        sorted(each for each in allowed(ledger, name, moment) if each == EXPLICIT or each.state == READY)
+        for name in names
+    )
     return [dict(zip(names, meanings, strict=True)) for meanings in product(*usable)]
+
+
+def common_meanings(ledger: Ledger, name: str, moment: float) -> set[Meaning]:
+    return set.intersection(*(ledger.meanings_since(group, name, moment) for group in GROUPS))
+
+
+def lookup_meanings(ledger: Ledger, name: str, moment: float) -> set[Meaning]:
+    """A lookup asks too few partitions to notice a drop or a creation that is under way. It is before it, or after."""
+    present = set.union(*(ledger.meanings_since(group, name, moment) for group in GROUPS))
+    allowed = common_meanings(ledger, name, moment)
+    if EXPLICIT in present or any(each.state == DROPPING for each in present):
+        allowed |= {EXPLICIT, *(present & common_meanings(ledger, name, -inf))}
+    return allowed
 
 
 def is_steady(ledger: Ledger, query: IndexQuery, moment: float) -> bool:
@@ -130,11 +153,13 @@ def expected_matches(ledger: Ledger, query: IndexQuery, meanings: Meanings, mome
     for key in KEYS:
         states = ledger.records_since(key, moment)
         entries = [query.entries(meanings, key, state) for state in states]
+        # Through a claim, a lookup may see that a transaction has taken the value from a record that it has locked.
+        may_leave = any(each.may_expire for each in states) or (query.is_lookup and ledger.is_write_locked(key))
         for state, some in zip(states, entries, strict=True):
             for value, fields in some.items():
                 expected.possible[value, key] = fields[0]
                 expected.records.add(((value, key), state.value, state.version))
-                if all(value in each for each in entries) and not any(each.may_expire for each in states):
+                if all(value in each for each in entries) and not may_leave:
                     expected.certain[value, key] = fields[0]
     return expected
 

@@ -139,6 +139,8 @@ class Ledger:
         self._changes: list[Change] = []
         self._prepared_under: dict[bytes, Meanings] = {}
         """The catalog when each part was prepared. Its records keep the entries that were derived then."""
+        self._locks: dict[int, Any] = {}
+        """Those of the replica of each group that has applied most."""
         self._committing: bytes | None = None
         self._expiring: list[tuple[bytes, int]] = []
 
@@ -161,6 +163,10 @@ class Ledger:
     def records_since(self, key: bytes, moment: float) -> list[RecordState]:
         """The states that a key has had from a moment until now."""
         return since_index(self._records[key], self._visible_index(group_of(key), moment))
+
+    def is_write_locked(self, key: bytes) -> bool:
+        locks = self._locks.get(group_of(key))
+        return locks is not None and bool(locks.writers([key]))
 
     def catalogs_since(self, group: int, moment: float) -> list[Meanings]:
         return since_index(self._catalogs[group], self._visible_index(group, moment))
@@ -248,6 +254,7 @@ class Ledger:
         group, index = machine._group, machine.state.applied_index
         if index > self._last_indexes[group]:
             self._last_indexes[group] = index
+            self._locks[group] = machine.parts.locks
             self._log_time_offsets_s[group] = machine.state.log_time_ms / 1000 - asyncio.get_running_loop().time()
         if command.request_id in machine.parts.prepared:
             self._prepared_under.setdefault(command.request_id, self.catalog_at(group, index))

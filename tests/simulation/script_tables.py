@@ -55,6 +55,8 @@ TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, s
         transaction_scripts.backup_begins_before_the_finish,
         "a backup has the balances",
     ),
+    "claim_not_read_again": (transaction_scripts.address_moves_during_a_lookup, "a lookup finds"),
+    "lookup_passes_a_locked_claim": (transaction_scripts.lookup_comes_before_the_finish, "a lookup finds"),
     "claim_not_locked": (transaction_scripts.two_users_want_one_address, "both have the email"),
     "void_claim_taken_without_a_check": (transaction_scripts.two_users_want_one_address, "both have the email"),
     "build_ignores_older_parts": (transaction_scripts.index_is_created_before_the_finish, "has no entry in the index"),

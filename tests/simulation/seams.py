@@ -20,7 +20,8 @@ from ringhold.node.backups.leader import BackupLeader
 from ringhold.node.datadir import verification
 from ringhold.node.gateway import delete_matches
 from ringhold.node.gateway.delete_range import RangeDeletes
-from ringhold.node.gateway.leader import local_query
+from ringhold.node.gateway.leader import local_claims, local_query
+from ringhold.node.gateway.leader.local_claims import LocalClaims
 from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.leader.passes import Passes
 from ringhold.node.gateway.queries import coverage
@@ -173,6 +174,9 @@ KEYSPACE_BOUNDS_AFTER = used_by(keyspace, keyspace.bounds_after)
 LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)
 LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfers)
 LINKS_HOLD_DOWN_S_MAX = constant(links, "HOLD_DOWN_S_MAX")
+LOCAL_CLAIMS_CLAIM_NAME = used_by(local_claims, local_claims.ClaimName)
+LOCAL_CLAIMS_READ_CLAIM = method(LocalClaims._read_claim)
+LOCAL_CLAIMS_READ_RECORDS = method(LocalClaims._read_records)
 LOCAL_QUERIES_QUERY = method(LocalQueries.query)
 LOCAL_QUERY_CHECK_ASSUMED = used_by(local_query, check_assumed)
 LOCKS_ACQUIRE = method(Locks.acquire)
@@ -201,7 +205,7 @@ POSITIONS_ACCEPT = method(Positions.accept)
 POSITIONS_CACHED_BYTES_MAX = constant(positions, "CACHED_BYTES_MAX")
 PROPOSALS_PROPOSE = method(Proposals.propose)
 PROPOSALS_PROPOSE_REQUEST = method(Proposals.propose_request)
-QUERIES_MEETS = used_by(queries, queries._meets)
+QUERIES_MEETS = used_by(queries, queries.meets)
 RAFT_STORAGE_LOAD_HARD_STATE = used_by(raft_storage, raft_storage.load_hard_state)
 RAFT_STORAGE_SCAN_ENTRIES = used_by(raft_storage, raft_storage.scan_entries)
 RANGE_DELETES_DECODE = method(RangeDeletes._decode)

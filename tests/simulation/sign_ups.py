@@ -5,6 +5,8 @@ from collections.abc import Awaitable, Mapping, Sequence
 from typing import Any, TypeAlias
 
 from ringhold import Set
+from ringhold.api.client._core.pages import Pages
+from ringhold.api.client._core.wire import query_request
 from ringhold.api.errors import DuplicateValue, Reason
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 
@@ -33,6 +35,11 @@ class Registrar(TransactionClient):
     ) -> None:
         fields = {"email": address, "phone": key.decode()}
         await self._write(self._mutate_key(Set(key, json.dumps(fields)), Reason.DUPLICATE_VALUE), [(key, fields)])
+
+    async def look_up(self, address: str, holder: bytes) -> None:
+        pages = Pages(query=query_request("email", address, None, None, None), page_size=10)
+        found = [match.key for match in await self._call(self._core.page(pages, self._settings.timeout_s))]
+        self.require(found == [holder], f"a lookup finds {found}, although {holder!r} has {address}")
 
     async def read_users(self) -> dict[bytes, Any]:
         """Those that exist."""

@@ -224,7 +224,33 @@ def cancelled_caller_leaves_locks() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def claim_not_read_again() -> Iterator[None]:
+    """A lookup answers that no record has a value because those that the claim named at first lack it."""
+    first: list[Any] = [None, None]
+
+    def make(original: Any) -> Any:
+        async def read_claim(claims: Any, group: int, lookup: Any) -> Any:
+            if first[0] is not lookup:
+                first[:] = lookup, await original(claims, group, lookup)
+            return first[1]
+
+        return read_claim
+
+    with patched(seams.LOCAL_CLAIMS_READ_CLAIM, make):
+        yield
+
+
+@contextmanager
+def lookup_passes_a_locked_claim() -> Iterator[None]:
+    """A lookup believes a claim whose attempt may have given the value to another record already."""
+    with patched(seams.LOCAL_CLAIMS_CLAIM_NAME, lambda _: lambda entry: None):
+        yield
+
+
 TRANSACTION_BUGS = (
+    claim_not_read_again,
+    lookup_passes_a_locked_claim,
     decision_forgotten_too_early,
     read_passes_a_lock,
     write_passes_a_lock,

@@ -10,11 +10,13 @@ from math import inf
 from typing import Any, TypeAlias
 
 from ringhold import Increment, Patch, Set
+from ringhold.api._internal.wire.claims import key_of_claim
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.errors import DuplicateValue, Reason
 from ringhold.node.statemachine.operations import Command
+from ringhold.node.storage.keyspace import escape
 
 from . import seams
 from .index_ledger import group_of
@@ -188,6 +190,39 @@ async def two_users_want_one_address(cluster: StoppedCluster) -> None:
     first, second = apart(USERS)
     async with cluster.stopped(sign_up(first), "decide") as meanwhile:
         await meanwhile(sign_up(second))
+
+
+async def address_moves_during_a_lookup(cluster: StoppedCluster) -> None:
+    """A transaction hands it over after the claim was read. Its partition has a holder at every moment (P19)."""
+    registrar = cluster.registrar
+    first, second = [key for key in USERS if group_of(key) == group_of(USERS[0])][:2]
+    is_read, is_moved = asyncio.Event(), asyncio.Event()
+
+    def read_later(original: Any) -> Any:
+        async def read_records(*arguments: Any) -> Any:
+            is_read.set()
+            await is_moved.wait()
+            return await original(*arguments)
+
+        return read_records
+
+    async def hand_over() -> None:
+        await is_read.wait()
+        await registrar._transact(request_of([Set(first, "{}"), Set(second, json.dumps({"email": ADDRESSES[0]}))]))
+        is_moved.set()
+
+    await registrar.sign_up(first, ADDRESSES[0])
+    await cluster.wait_until_none_left("prepared_parts")
+    with patched(seams.LOCAL_CLAIMS_READ_RECORDS, read_later):
+        await asyncio.gather(registrar.look_up(ADDRESSES[0], second), hand_over())
+
+
+async def lookup_comes_before_the_finish(cluster: StoppedCluster) -> None:
+    """The record has its address, and the claim in another partition does not name it yet (P19)."""
+    entry = escape(b"email") + escape(ADDRESSES[0].encode())
+    user = next(key for key in USERS if group_of(key) != group_of(key_of_claim(entry)))
+    async with cluster.stopped(cluster.registrar.sign_up(user, ADDRESSES[0]), "finish"):
+        await cluster.registrar.look_up(ADDRESSES[0], user)
 
 
 async def index_is_created_before_the_finish(cluster: StoppedCluster) -> None:

@@ -175,6 +175,8 @@ class CallContext:
     retry_budget: RetryBudget = field(default_factory=RetryBudget)
     share_offer: ShareOffer = field(default_factory=ShareOffer)
     queued_keys: QueuedKeys = field(default_factory=QueuedKeys)
+    claimed_indexes: dict[str, tuple[bytes, int]] = field(default_factory=dict)
+    """For each unique index that is looked up through claims: the start of its entries, and its number of fields."""
     without_turns_until: dict[str, float] = field(default_factory=dict)
     """By the address of a node that does not know the service Turns: when to ask it again."""
 

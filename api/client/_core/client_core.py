@@ -203,16 +203,15 @@ class ClientCore:
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
         # A program that makes no query starts faster without these.
-        from ..._internal.wire.hash_tags import tagged_key
         from ..._internal.wire.stored_rows import STORED_FORMAT
         from .page_calls import PageCall
-        from .page_routes import DirectedPageCall
+        from .page_routes import DirectedPageCall, directing_key
 
         request.stored_format = STORED_FORMAT
         if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment"):
             return self.bulk_read(request, timeout, accept)
         timeout_s = self.call_timeout_s(timeout)
-        if (key := tagged_key(request)) is not None:
+        if (key := directing_key(self._context, request)) is not None:
             return DirectedPageCall(self._context, key, timeout_s, request, accept)
         return PageCall(context=self._context, request=request, timeout_s=timeout_s, accept=accept)
 

@@ -28,6 +28,7 @@ from .calls import (
     SendAll,
     SendRequest,
 )
+from .page_routes import observe_claims
 from .stored_pages import matches_in
 from .wire import PageRequest, PageResponse
 
@@ -86,6 +87,7 @@ class PageCall(ReadCall[Result]):
             routing.observe_moved_leader()
         elif (merged := merge_shares(self._query, shares)) is not None:
             routing.observe_epoch(merged[0].topology_epoch)
+            observe_claims(self._context, self._query, shares[0])
             return Finish(self._accept(*merged))
         return self._next_step(now)
 
@@ -100,6 +102,7 @@ class PageCall(ReadCall[Result]):
 
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
         self._context.share_offer.is_made = response.offers_shares and self._context.config.ask_leaders
+        observe_claims(self._context, self._query, response)
         return super()._handle_response(response, now)
 
 

@@ -96,6 +96,8 @@ class Coverage:
         self, groups: Sequence[int], spec: QuerySpec, request: PageRequest, deadline: float
     ) -> GatheredPage:
         """Query the groups as requested. Raises Overloaded; without `allow_partial` Incomplete, DataLoss."""
+        if len(groups) == 1 and (own := await self._read_own(groups[0], spec, request)) is not None:
+            return own
         async with self._room.enter() as gathering:
             question = PageQuestion(coverage=self, spec=spec, request=request, groups=len(groups), gathering=gathering)
             page = question.page
@@ -105,6 +107,22 @@ class Coverage:
             if spec.limit > MATCHES_PER_SLICE:
                 await next_slice()  # for the merge: the answers to many queries arrive in one frame
         return page
+
+    async def _read_own(self, group: int, spec: QuerySpec, request: PageRequest) -> GatheredPage | None:
+        """The page of one group that this node leads, without a task. None if it must be asked for in rounds.
+
+        It needs no room, because its answer does not wait for others.
+        """
+        router = self.router
+        if is_stale(request.consistency) or not router.groups.has_read_lease(group):
+            return None
+        began_at = router.clock.now()
+        own = await self.local_queries.query([group], spec)
+        if own.refused:
+            return None
+        sources = [(router.node_id, 1, router.clock.now() - began_at)]
+        counts = {group: own.counts[0]} if own.counts else {}
+        return GatheredPage(is_stale=False, answers=[own.answer], counts=counts, sources=sources)
 
 
 class PageQuestion(Question):

@@ -47,11 +47,15 @@ NO_RIGHTS = Permissions("", {Right.READ: ()})
 
 
 class KnownIndex(NamedTuple):
-    """A declared index. Page tokens are bound to `token_id`, which a rebuild with the same fields does not change."""
+    """A declared index. Page tokens are bound to `token_id`, which a rebuild with the same fields does not change.
+
+    It has all its claims in the cluster with `claims_cluster_id`.
+    """
 
     id: int
     token_id: int
     definition: IndexDefinition
+    claims_cluster_id: str
 
 
 class Plan(NamedTuple):
@@ -249,7 +253,7 @@ def shape_key(request: kv_pb2.GetByIndexRequest, topology: Topology) -> tuple[by
 
 
 def known_index(entry: CatalogEntry) -> KnownIndex:
-    return KnownIndex(entry.id, entry.token_id or entry.id, definition_of(entry))
+    return KnownIndex(entry.id, entry.token_id or entry.id, definition_of(entry), entry.claims_cluster_id)
 
 
 def definition_in(declared: Mapping[str, KnownIndex], name: str) -> IndexDefinition | None:

@@ -7,6 +7,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, islice
 from typing import TypeAlias, TypeVar
 
+from ....api._internal.wire.claims import key_of_claim
 from ....api.proto.ringhold.storage.v1.records_pb2 import Branch, Claim, Grant, PartName, TransactionStep, UniqueEntry
 from ....ring.hashing import partition_of
 from ....ring.topology import group_of_partition
@@ -23,8 +24,7 @@ KeysByEntry: TypeAlias = Mapping[bytes, Sequence[bytes]]
 
 
 def group_of_claim(entry: bytes, partitions: int) -> int:
-    """Claims are stored there, so this must never change. As hexadecimal text, a value has no hash tag."""
-    return group_of_partition(partition_of(entry.hex().encode(), partitions))
+    return group_of_partition(partition_of(key_of_claim(entry), partitions))
 
 
 class Claiming:

@@ -7,7 +7,7 @@ from fuzz.targets.index_commands import catalog
 from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CatalogRequest, ClaimsRequest, Request
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CatalogRequest, ClaimsRequest, LookupRequest, Request
 from ringhold.api.proto.ringhold.v1.indexes_pb2 import (
     CancelRebuildRequest,
     CreateIndexRequest,
@@ -62,6 +62,8 @@ async def check(data: bytes) -> None:
                         await rebuild_or_cancel(node, choices, name, deadline)
                     case _ if name == "b":
                         node.claim_audit.lookup.serve(Request(claims=choices.message(ClaimsRequest)))
+                        lookup = Request(lookup=choices.message(LookupRequest), timeout_ms=100)
+                        await node.gateway.local_claims.serve(lookup)
                     case _:
                         request = choices.message(CatalogRequest)
                         await node.indexes.catalogs.serve(Request(catalog=request, timeout_ms=100))

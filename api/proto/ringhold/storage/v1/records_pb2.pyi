@@ -382,7 +382,7 @@ class Catalog(_message.Message):
     def __init__(self, version: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[CatalogEntry, _Mapping]]] = ...) -> None: ...
 
 class CatalogEntry(_message.Message):
-    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped", "is_unique", "has_failed", "rules", "is_successor", "token_id")
+    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped", "is_unique", "has_failed", "rules", "is_successor", "token_id", "claims_cluster_id")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -394,6 +394,7 @@ class CatalogEntry(_message.Message):
     RULES_FIELD_NUMBER: _ClassVar[int]
     IS_SUCCESSOR_FIELD_NUMBER: _ClassVar[int]
     TOKEN_ID_FIELD_NUMBER: _ClassVar[int]
+    CLAIMS_CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     prefix: bytes
@@ -405,7 +406,8 @@ class CatalogEntry(_message.Message):
     rules: int
     is_successor: bool
     token_id: int
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ..., is_unique: bool = ..., has_failed: bool = ..., rules: _Optional[int] = ..., is_successor: bool = ..., token_id: _Optional[int] = ...) -> None: ...
+    claims_cluster_id: str
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ..., is_unique: bool = ..., has_failed: bool = ..., rules: _Optional[int] = ..., is_successor: bool = ..., token_id: _Optional[int] = ..., claims_cluster_id: _Optional[str] = ...) -> None: ...
 
 class GroupCatalog(_message.Message):
     __slots__ = ("catalog", "indexes")

@@ -1,0 +1,173 @@
+"""Finds the record that has a value in a unique index, as the leader of the value's claim (P19).
+
+The gateway has made sure that the index was ready in all partitions. From then on a record has an entry only if its
+claim names it (P16). Whatever is in doubt gets no answer here, and the gateway asks all partitions. See
+docs/internals/pages.md.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+from ....api.errors import RingholdError
+from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupReply, Reply, Request
+from ....api.proto.ringhold.storage.v1.records_pb2 import Claim
+from ....ring.topology import Topology
+from ...replication.pending import WAIT_SHARE
+from ...replication.replicas import ReplicaSet
+from ...statemachine.assumed_indexes import CATALOGS_CACHED_MAX, declared_in, serving_in
+from ...statemachine.catalog import READY, decode_catalog
+from ...statemachine.encoding import ROW_HEAD_BYTES, split_indexes
+from ...statemachine.locks import ClaimName
+from ...statemachine.queries import FILTERS_MAX
+from ...statemachine.records import RecordStateMachine
+from ...statemachine.steps import CANDIDATES_MAX
+from ...storage.checksums import Damaged, decode_message, verify_checksum
+from ...storage.engine import Engine
+from ...storage.keyspace import Kind, catalog_key, prefix
+from ..records import unreadable
+from ..routing.router import Router
+from ..transactions.claims import group_of_claim
+from ..transactions.plans import group_of_key
+from .local_query import LocalQueries
+
+ROUNDS_MAX = 3
+"""How often the records of a claim are read, if it has changed each time."""
+
+NOT_DECLARED = 0
+UNSETTLED = -1
+"""In place of the id of an index."""
+
+
+class Lookup(NamedTuple):
+    """The `entry` to find, and the id that the gateway has assumed for each name in its query, or NOT_DECLARED.
+
+    If there are `key_prefixes`, other records are not read, so that they neither fail nor delay the lookup.
+    """
+
+    entry: bytes
+    index_ids: Mapping[str, int]
+    key_prefixes: tuple[bytes, ...] = ()
+
+
+class Holder(NamedTuple):
+    """The record that has an entry. Key and row are empty if there is none. `partitions` is how many were read."""
+
+    key: bytes
+    row: bytes
+    partitions: int
+
+
+class ClaimReading(NamedTuple):
+    """The keys of a claim at one moment. Two readings are equal only if the claim has not changed in between."""
+
+    keys: Sequence[bytes]
+    term: int
+    claims_stored: int
+
+
+class LocalClaims:
+    """Serves lookups for the claims in the partitions that this node leads."""
+
+    def __init__(
+        self,
+        *,
+        router: Router,
+        local_queries: LocalQueries,
+        replica_set: ReplicaSet,
+        engine: Engine,
+        topology: Callable[[], Topology],
+    ) -> None:
+        self._router = router
+        self._groups = router.groups
+        self._local_queries = local_queries
+        self._replica_set = replica_set
+        self._engine = engine
+        self._topology = topology
+
+    async def serve(self, request: Request) -> Reply:
+        """Answer another node. Raises as `find`."""
+        sent = request.lookup
+        if not 0 < len(sent.index_ids) <= 1 + FILTERS_MAX:
+            raise RingholdError("UNKNOWN_REQUEST", "the lookup has no index, or too many")
+        lookup = Lookup(sent.entry, dict(sent.index_ids), tuple(sent.key_prefixes))
+        group = group_of_claim(sent.entry, self._topology().partitions)
+        deadline = self._router.clock.now() + WAIT_SHARE * request.timeout_ms / 1000
+        holder = await self.find(group, lookup, deadline)
+        if holder is None:
+            return Reply(lookup=LookupReply())
+        return Reply(lookup=LookupReply(key=holder.key, row=holder.row, partitions=holder.partitions))
+
+    async def find(self, group: int, lookup: Lookup, deadline: float) -> Holder | None:
+        """The holder at one moment within the call; None if in doubt. Raises NotLeader, and as `Router.read`."""
+        before = await self._read_claim(group, lookup)
+        for _ in range(ROUNDS_MAX):
+            if before is None:
+                return None
+            if not before.keys:
+                return Holder(b"", b"", 1)
+            holder = await self._read_records(group, before.keys, lookup.entry, deadline)
+            # A record that has the entry is its only holder, if the name still stands for the same index. If none has
+            # it, the value may have moved to a record that the claim did not name yet.
+            after = await self._read_claim(group, lookup)
+            if after is not None and (holder.key or after == before):
+                return holder
+            before = after
+        return None
+
+    async def _read_claim(self, group: int, lookup: Lookup) -> ClaimReading | None:
+        """None if the claim is locked or damaged, or an index is not as assumed. Raises NotLeader."""
+        groups = self._groups
+        if not groups.has_read_lease(group) and not await self._local_queries.readable([group]):
+            raise self._replica_set.not_leader(group)
+        machine = groups.state_machine(group)
+        assert isinstance(machine, RecordStateMachine), "claims are stored in partitions"
+        # The attempt that holds the lock may be decided, and a record that is not named yet may have the entry.
+        if machine.state.prepared_parts and ClaimName(lookup.entry) in machine.parts.locks.holders:
+            return None
+        try:
+            settled = settled_ids(self._engine.get(catalog_key(group)))
+            stored = self._engine.get(prefix(Kind.CLAIM, group) + lookup.entry)
+            keys = [] if stored is None else list(decode_message(Claim, stored).keys)
+        except (Damaged, ValueError) as error:
+            self._replica_set.rebuild_from_peers(group, f"a row that a lookup met is damaged: {error}")
+            return None
+        for name, index_id in lookup.index_ids.items():
+            if settled.get(name, NOT_DECLARED) != index_id:
+                return None
+        if len(keys) > 2 * CANDIDATES_MAX:
+            return None  # no attempt stores so many
+        if lookup.key_prefixes:
+            keys = [key for key in keys if key.startswith(lookup.key_prefixes)]
+        return ClaimReading(keys, groups.term(group), machine.claims_stored)
+
+    async def _read_records(self, claim_group: int, keys: Sequence[bytes], entry: bytes, deadline: float) -> Holder:
+        """Each read waits for the lock of its record, whose part may be finished later than that of the claim."""
+        partitions = self._topology().partitions
+        read = {claim_group}
+        for key in keys:
+            group = group_of_key(key, partitions)
+            read.add(group)
+            row = (await self._router.read(group, (key,), deadline)).rows[0]
+            try:
+                if row is not None and entry in split_indexes(row[ROW_HEAD_BYTES:]):
+                    return Holder(key, row, len(read))
+            except ValueError as error:
+                raise unreadable("the record", error) from error
+        return Holder(b"", b"", len(read))
+
+
+@lru_cache(maxsize=CATALOGS_CACHED_MAX)
+def settled_ids(stored_catalog: bytes | None) -> Mapping[str, int]:
+    """The id of the index that each declared name stands for, or UNSETTLED. Raises Damaged and ValueError.
+
+    Once a successor is ready here, other partitions may have switched to it, and claim nothing for the old index.
+    """
+    if stored_catalog is None:
+        return {}
+    catalog = decode_catalog(verify_checksum(stored_catalog))
+    ids = {name: each.entry.id if each.state == READY else UNSETTLED for name, each in serving_in(catalog).items()}
+    for each in declared_in(catalog).values():
+        if each.entry.is_successor and each.state == READY:
+            ids[each.entry.name] = UNSETTLED
+    return ids

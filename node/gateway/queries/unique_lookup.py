@@ -1,0 +1,203 @@
+"""Answers the query for one whole value of a unique index through the value's claim, not by all partitions (P19).
+
+The leader of the claim finds the record (leader/local_claims.py). This module decides whether a query may go there, and
+makes of the record the page that all partitions would have given. See docs/internals/pages.md.
+"""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.indexes.index_definitions import DEFINITIONS_MAX
+from ....api._internal.wire.claims import whole_values
+from ....api._internal.wire.merge import Match, Page
+from ....api.errors import RingholdError
+from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupRequest, Request
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.topology import Topology
+from ...peers.exchange import RequestLost
+from ...replication.pending import NotLeader
+from ...runtime.event_loop import next_slice
+from ...statemachine.queries import RowsDamaged, meets, projected
+from ...storage.keyspace import END, escape
+from ..leader.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
+from ..transactions.claims import group_of_claim
+from .coverage import Coverage
+from .index_query import explain_plan, fill_matches, page_limit
+from .plans import Plan, probe_of
+from .routes import RouteCounts
+from .shares import fill_stored
+
+COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
+"""With more, most are those of dropped indexes, and all are forgotten."""
+
+
+class UniqueLookups:
+    """The lookups of one gateway."""
+
+    def __init__(self, *, coverage: Coverage, local_claims: LocalClaims, routes: RouteCounts) -> None:
+        self._routes = routes
+        self._coverage = coverage
+        self._router = coverage.router
+        self._local_claims = local_claims
+        self._complete_ids: set[int] = set()
+        """The indexes that all partitions have had ready. Only a drop ends that, which the claim's leader checks."""
+
+    async def answer(
+        self,
+        request: kv_pb2.GetByIndexRequest,
+        topology: Topology,
+        deadline: float,
+        user: Permissions | None,
+        ask_partitions: Callable[[Plan], Awaitable[kv_pb2.GetByIndexResponse]],
+        plan: Plan,
+    ) -> kv_pb2.GetByIndexResponse:
+        """The response to any query: by its claim if possible, otherwise that of `ask_partitions`. Raises as that."""
+        known = plan.declared.get(request.index)
+        has_claims = known is not None and known.claims_cluster_id == topology.cluster_id
+        fields = len(plan.definition.fields) if plan.definition else 1
+        response = None
+        if has_claims and not request.shares and not plan.spec.ranges and whole_values(request, fields) is not None:
+            response = await self._look_up(request, topology, deadline, user, plan)
+        if response is None:
+            response = await ask_partitions(plan)
+            self._routes.add(request)
+        else:
+            self._routes.add_lookup()
+        if has_claims and request.stored_format:
+            response.claims.name = plan.spec.index
+            response.claims.fields = fields
+        return response
+
+    async def _look_up(
+        self,
+        request: kv_pb2.GetByIndexRequest,
+        topology: Topology,
+        deadline: float,
+        user: Permissions | None,
+        plan: Plan,
+    ) -> kv_pb2.GetByIndexResponse | None:
+        """None if all partitions must be asked. They also give the error, if there is one."""
+        sees_all = user is None or user.allows(Right.READ)
+        prefixes = () if user is None or sees_all else tuple(user.prefixes[Right.READ])
+        if not sees_all and not prefixes:
+            return None
+        if not request.count_only:
+            page_limit(request.limit, self._coverage.limits)
+        if not self._complete_ids.issuperset([each.id for each in plan.declared.values()]):
+            await self._confirm_complete(request, plan, deadline)
+        spec = plan.spec
+        value = stored_value(plan)
+        lookup = Lookup(escape(spec.index.encode()) + value, assumed_ids(request, plan), prefixes)
+        group = group_of_claim(lookup.entry, topology.partitions)
+        began_at = self._router.clock.now()
+        holder = await self._find(group, lookup, began_at, deadline)
+        if holder is None:
+            return None
+        try:
+            is_match = holder.key and (not spec.where or meets(group, holder.row, spec.where))
+        except RowsDamaged:  # a row that another node has sent
+            return None
+        response = await page_of(request, plan, [(value + holder.key, holder.row)] if is_match else [], group)
+        response.topology_epoch = topology.epoch
+        if sees_all and holder.key:
+            response.examined = 1
+        if request.explain and not request.count_only:
+            explained = response.explanation
+            explain_plan(explained, plan, 0)
+            explained.route = explained.ROUTE_CLAIM
+            explained.partitions = holder.partitions
+            if sees_all:
+                self._explain_work(response, topology, group, began_at)
+        return response
+
+    def _explain_work(self, response: kv_pb2.GetByIndexResponse, topology: Topology, group: int, began: float) -> None:
+        """The leader of the claim has done all of it."""
+        explained = response.explanation
+        explained.gather_ms = 1000 * (self._router.clock.now() - began)
+        leader = self._router.pick_target(group)
+        node = topology.node(leader)
+        explained.nodes.add(
+            node=node.name if node else leader,
+            partitions=explained.partitions,
+            examined=response.examined,
+            matches=len(response.matches) + len(response.stored.pairs),
+            elapsed_ms=explained.gather_ms,
+        )
+
+    async def _confirm_complete(self, request: kv_pb2.GetByIndexRequest, plan: Plan, deadline: float) -> None:
+        """Raises as `Coverage.gather` unless each partition has the indexes of the query ready.
+
+        The partition of a claim may have finished its build while another has not yet claimed the value.
+        """
+        names = [request.index, *(each.index for each in request.where)]
+        await self._coverage.gather(plan.groups, probe_of(names, plan.declared), request, deadline)
+        if len(self._complete_ids) > COMPLETE_IDS_MAX:
+            self._complete_ids.clear()
+        self._complete_ids.update(each.id for each in plan.declared.values())
+
+    async def _find(self, group: int, lookup: Lookup, now: float, deadline: float) -> Holder | None:
+        """None if in doubt, and after any error. It gets the time of one attempt, and leaves at least half the time."""
+        router = self._router
+        until = now + min(router.retry_policy.timeout_s(deadline), (deadline - now) / 2)
+        try:
+            if router.groups.has_read_lease(group):
+                return await self._local_claims.find(group, lookup, until)
+            local = partial(self._local_claims.find, group, lookup, until)
+            return await router.call_leader(group, until, local, partial(self._find_at, group, lookup))
+        except (NotLeader, RingholdError):
+            return None
+
+    async def _find_at(self, group: int, lookup: Lookup, leader: str, timeout_s: float) -> Holder | None:
+        sent = LookupRequest(entry=lookup.entry, index_ids=lookup.index_ids, key_prefixes=lookup.key_prefixes)
+        reply = await self._router.request(leader, group, Request(lookup=sent), timeout_s)
+        if not reply.HasField("lookup") or bool(reply.lookup.key) != bool(reply.lookup.row):
+            raise RequestLost("the reply has no valid result of a lookup")
+        found = reply.lookup
+        return Holder(found.key, found.row, found.partitions) if found.partitions else None
+
+
+def assumed_ids(request: kv_pb2.GetByIndexRequest, plan: Plan) -> dict[str, int]:
+    ids = {name: each.id for name, each in plan.declared.items()}
+    for condition in request.where:
+        ids.setdefault(condition.index, NOT_DECLARED)
+    return ids
+
+
+def is_compound(plan: Plan) -> bool:
+    return plan.definition is not None and len(plan.definition.fields) > 1
+
+
+def stored_value(plan: Plan) -> bytes:
+    """The one value of a query as a pair begins with it. The range of a compound one is that of a prefix."""
+    start = plan.spec.bounds.start
+    return start + END if is_compound(plan) else start
+
+
+async def page_of(
+    request: kv_pb2.GetByIndexRequest, plan: Plan, matches: list[Match], group: int
+) -> kv_pb2.GetByIndexResponse:
+    """The last page of a query or a count that has these matches."""
+    response = kv_pb2.GetByIndexResponse()
+    if request.count_only:
+        response.count = len(matches)
+        return response
+    response.is_compound = is_compound(plan)
+    if plan.spec.fields and request.with_records:
+        matches = await cut_to_fields(matches, plan)
+    if request.stored_format:
+        fill_stored(response.stored, matches, with_records=request.with_records)
+    else:
+        await fill_matches(response, Page(matches, False, None), [group], with_records=request.with_records)
+    return response
+
+
+async def cut_to_fields(matches: list[Match], plan: Plan) -> list[Match]:
+    steps = projected(matches, plan.spec.fields)
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            cut: list[Match] = end.value
+            return cut
+        await next_slice()
