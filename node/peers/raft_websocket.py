@@ -96,7 +96,7 @@ class AcceptedWebSocket(web.WebSocketResponse):
 class RaftWebSocket:
     """One end of a WebSocket, as an `AcceptedStream`."""
 
-    def __init__(self, socket: ClientWebSocketResponse | web.WebSocketResponse, peer: str, kind: str = "") -> None:
+    def __init__(self, *, socket: ClientWebSocketResponse | web.WebSocketResponse, peer: str, kind: str) -> None:
         self.kind = kind
         """The `KIND_PARAMETER`; empty without one."""
         self._socket = socket
@@ -165,7 +165,7 @@ async def connect(
     except (ClientError, TimeoutError) as error:
         raise WebSocketFailed(str(error) or f"no answer within {timeout_s:.1f} s") from error
     async with socket:
-        yield RaftWebSocket(socket, address, kind)
+        yield RaftWebSocket(socket=socket, peer=address, kind=kind)
 
 
 def raft_route(serve: Callable[[RaftWebSocket], Awaitable[None]]) -> web.RouteDef:
@@ -175,7 +175,8 @@ def raft_route(serve: Callable[[RaftWebSocket], Awaitable[None]]) -> web.RouteDe
         socket = AcceptedWebSocket(heartbeat=PING_S, timeout=CLOSE_S_MAX, max_msg_size=FRAME_BYTES_MAX, compress=False)
         await socket.prepare(request)
         try:
-            await serve(RaftWebSocket(socket, request.remote or "", request.query.get(KIND_PARAMETER, "")))
+            kind = request.query.get(KIND_PARAMETER, "")
+            await serve(RaftWebSocket(socket=socket, peer=request.remote or "", kind=kind))
         finally:
             await socket.close()
         return socket
