@@ -219,7 +219,7 @@ def test_the_directory_of_the_last_release_grows(tmp_path: Path) -> None:
             wait_until(lambda: "processes_waiting" in a.output, "the second process is held back")
             assert (pids_of(a, 2), a.http_status("/health/caught-up")) == ([], 503)
             tls = ("--tls-ca-file", str(a.certificates / "ca.crt"))
-            upgraded = run_ringhold("cluster", "upgrade", "--yes", "--endpoints", a.grpc, *tls)
+            upgraded = run_ringhold("cluster", "upgrade", "--endpoints", a.grpc, *tls)
             assert upgraded.returncode == 0, upgraded.stderr
             wait_for_members(client, ["a", "a~2"])
             assert client.get("key").value == b"value"
