@@ -7,7 +7,7 @@ import os
 import random
 import sys
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING, Any, cast
 
 from google.protobuf.message import Message
@@ -72,6 +72,14 @@ def find_tracer() -> "CallTracer | None":
 
         logging.getLogger("ringhold").info("calls are not traced: %s", error)
         return None
+
+
+@cache
+def _page_call_maker() -> Callable[[CallContext, wire.PageRequest, float, Callable[..., Any]], Call[Any]]:
+    """A program that makes no query starts faster without this module, and an import in each query is slow."""
+    from .page_calls import page_call
+
+    return page_call
 
 
 class ClientCore:
@@ -202,18 +210,7 @@ class ClientCore:
         return self._page_call(request, timeout, lambda response, _matches=(): response)
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
-        # A program that makes no query starts faster without these.
-        from ..._internal.wire.stored_rows import STORED_FORMAT
-        from .page_calls import PageCall
-        from .page_routes import DirectedPageCall, directing_key
-
-        request.stored_format = STORED_FORMAT
-        if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment"):
-            return self.bulk_read(request, timeout, accept)
-        timeout_s = self.call_timeout_s(timeout)
-        if (key := directing_key(self._context, request)) is not None:
-            return DirectedPageCall(self._context, key, timeout_s, request, accept)
-        return PageCall(context=self._context, request=request, timeout_s=timeout_s, accept=accept)
+        return _page_call_maker()(self._context, request, self.call_timeout_s(timeout), accept)
 
     def watch_stream(self, watches: WatchMultiplexer) -> Call[None]:
         return WatchStreamCall(self._context, watches)

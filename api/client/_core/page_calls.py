@@ -18,6 +18,7 @@ from ...proto.ringhold.v1 import kv_pb2
 from .calls import (
     AllEnded,
     AttemptFailed,
+    Call,
     CallContext,
     Effect,
     Event,
@@ -25,10 +26,11 @@ from .calls import (
     ReadCall,
     ResponseReceived,
     Result,
+    SegmentCall,
     SendAll,
     SendRequest,
 )
-from .page_routes import observe_claims
+from .page_routes import DirectedPageCall, directing_key, observe_claims
 from .stored_pages import matches_in
 from .wire import PageRequest, PageResponse
 
@@ -40,6 +42,19 @@ PAUSE_S = 5.0
 
 MergedPage: TypeAlias = tuple[PageResponse, Sequence[Match]]
 """A response as a gateway would have sent it, and beside it the matches."""
+
+
+def page_call(
+    context: CallContext, request: PageRequest, timeout_s: float, accept: Callable[..., Result]
+) -> Call[Result]:
+    """The call that fetches a page from as few nodes as it needs."""
+    request.stored_format = STORED_FORMAT
+    if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment"):
+        attempt_timeout_s = context.config.bulk_attempt_timeout_s
+        return SegmentCall(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
+    if (key := directing_key(context, request)) is not None:
+        return DirectedPageCall(context, key, timeout_s, request, accept)
+    return PageCall(context=context, request=request, timeout_s=timeout_s, accept=accept)
 
 
 class PageCall(ReadCall[Result]):

@@ -179,7 +179,7 @@ def query_request(
     fields = () if value is None else value if isinstance(value, tuple) else (value,)
     if prefix is not None or has_range or value is None:
         fields = (*fields, Between(start, end) if prefix is None else StartsWith(prefix))
-    select_values(query, fields[0] if len(fields) == 1 and not isinstance(fields[0], tuple) else fields, "value")
+    select_values(query, fields, "value")
     if hash_tag is not None:
         query.hash_tag = to_bytes("hash_tag", hash_tag)
         if not query.hash_tag:
@@ -230,13 +230,14 @@ class WatchedValue(bytes):
 
 def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: IndexSelection, name: str) -> None:
     """Sets the match of a query or a further condition, in a form of earlier releases if it has one."""
-    if type(wanted) is str or type(wanted) is bytes:  # the most frequent query; subclasses have rules below
-        query.equals = to_bytes(name, wanted)
-        return
     fields = wanted if isinstance(wanted, tuple) else (wanted,)
     if not fields:
         raise InvalidRequest(Reason.QUERY_INVALID, f"{name} is an empty tuple")
-    if isinstance(first := fields[0], WatchedValue):
+    first = fields[0]
+    if len(fields) == 1 and (type(first) is str or type(first) is bytes):  # most queries; subclasses have rules below
+        query.equals = to_bytes(name, first)
+        return
+    if isinstance(first, WatchedValue):
         query.infer_types = first.watch.infer_types
         query.floats.extend(first.watch.floats)
     for field in fields:
