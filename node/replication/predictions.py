@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 from xxhash import xxh3_64_intdigest
 
-from ...api._internal.slicing import finished
+from ...api._internal.slicing import Sliced
 from ...api.limits import MIB
 from ..runtime.clock import Clock
 from ..statemachine.encoding import Verdict, split_expiry
@@ -28,8 +28,8 @@ FOLLOWED_KEYS_MAX = 16_384
 
 PENDING_OPERATIONS_MAX = 2_048
 PENDING_BYTES_MAX = 16 * MIB
-"""A group takes no patches while its followed commands have so many operations, or have read so much. One callback may
-rehearse them all: after a failure, or if they come in one request (P8)."""
+"""A group takes no patches while its followed commands have so many operations, or have read so much. After a failure,
+the next patch waits until they are all rehearsed again."""
 
 
 @dataclass(slots=True)
@@ -90,7 +90,7 @@ class Predictions:
         row, expiry_ms = split_expiry(b"" if stored is None else verify_checksum(stored))
         return b"" if 0 < expiry_ms <= log_time_ms and key not in locks.holders else row
 
-    def renew(self, group: int, read: Callable[[bytes], bytes], revision: int) -> None:
+    def renew(self, group: int, read: Callable[[bytes], bytes], revision: int) -> Sliced[None]:
         """Rehearse the pending commands again if one has failed, and with it those that built on it. Raises Damaged.
 
         Otherwise their retries would build on them, too, and fail forever. `read` is `row` for the group.
@@ -99,11 +99,13 @@ class Predictions:
         if prediction is None or not prediction.is_outdated:
             return
         prediction.rows.clear()
-        for command_id, (operations, _) in prediction.commands.items():
+        prediction.is_outdated = False  # now, because a command that fails during a pause sets it again
+        for command_id, (operations, _) in list(prediction.commands.items()):
             rehearsal = Rehearsal(read=read, revision=revision)
-            finished(rehearsal.run(operations))
-            prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
-        prediction.is_outdated = False
+            if command_id in prediction.commands:
+                yield from rehearsal.run(operations)
+            if command_id in prediction.commands:  # else it has ended during a pause, and nothing would remove its rows
+                prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
 
     def add(self, command_id: CommandId, operations: Sequence[Operation], rehearsal: Rehearsal) -> None:
         """Count a command that was just proposed, with the rows that it is expected to leave."""

@@ -293,7 +293,7 @@ class Proposals:
         predictions, revision = self._predictions, machine.state.revision
         log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
         read = partial(predictions.row, group, log_time_ms, machine.parts.locks)
-        predictions.renew(group, read, revision)
+        yield from predictions.renew(group, read, revision)
         if not command.has_patches:
             followed = predictions.followed_among(group, operations)
             rehearsal = Rehearsal(read=read, revision=revision, step=command.step)

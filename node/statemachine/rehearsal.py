@@ -118,8 +118,10 @@ class Rehearsal:
         return self._change(operation, row)
 
     def _work_of(self, operation: Operation, row: bytes) -> int:
-        """Only the check of a unique index parses entries."""
-        return ROW_WORK + (parsing_work(row) + parsing_work(operation[2]) if self._grants else len(row))
+        """Only the check of a unique index parses entries, and a patch, which keeps the explicit ones."""
+        if self._grants:
+            return ROW_WORK + parsing_work(row) + parsing_work(operation[2])
+        return ROW_WORK + (parsing_work(row) if operation[0] in PATCH_KINDS else len(row))
 
     def _row(self, key: bytes) -> bytes:
         row = self.changes[key] if key in self.changes else self._read(key)
@@ -195,7 +197,7 @@ class PatchingRehearsal(Rehearsal):
             return (yield from super()._step(position, operation))
         if self._room >= 0:
             row = self._row(operation[1])
-            yield PATCH_WORK + self._work_of(operation, row) + parsing_work(row)  # its explicit entries are kept
+            yield PATCH_WORK + self._work_of(operation, row)
             try:
                 return self._change(operation, row)  # its condition, or the lack of a record, may refuse it
             except OtherBase:

@@ -1,0 +1,35 @@
+"""A leader rehearses its pending commands again after one has failed."""
+
+from functools import partial
+
+from support.virtual_time import virtual_time
+
+from ringhold.api._internal.slicing import finished
+from ringhold.node.replication.pending import LeadershipLost
+from ringhold.node.replication.predictions import Predictions
+from ringhold.node.runtime.clock import LoopClock
+from ringhold.node.statemachine.encoding import decode_row
+from ringhold.node.statemachine.locks import Locks
+from ringhold.node.statemachine.operations import encode_set, parse_operations
+from ringhold.node.statemachine.rehearsal import Rehearsal
+from ringhold.node.storage.memory import MemoryEngine
+
+GROUP = 1
+
+
+@virtual_time
+async def test_a_command_that_ends_during_a_pause_leaves_no_expected_row():
+    """Nothing would remove that row, so every later patch of its key would be computed from it."""
+    predictions, keys = Predictions(engine=MemoryEngine(), clock=LoopClock()), [b"a", b"b", b"c", b"d"]
+    read = partial(predictions.row, GROUP, 0, Locks())
+    for key in keys:
+        operations, rehearsal = parse_operations(encode_set(key, b"1")), Rehearsal(read=read, revision=0)
+        finished(rehearsal.run(operations))
+        predictions.add((GROUP, key), operations, rehearsal)
+    predictions.complete((GROUP, b"a"), LeadershipLost())
+    steps = predictions.renew(GROUP, read, 0)
+    next(steps)
+    for key in b"b", b"c":
+        predictions.complete((GROUP, key), LeadershipLost())
+    assert len(list(steps)) == 1
+    assert [row and decode_row(row).value for row in map(read, keys)] == [b"", b"", b"", b"1"]
