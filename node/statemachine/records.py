@@ -604,9 +604,9 @@ def must_run_anyway(command: ParsedCommand, known: bytes) -> bool:
 
 
 def version_of(row: bytes) -> int:
-    """Raises Damaged if the head of the row can't be read. Its index entries may be thousands, and are not parsed."""
+    """Raises Damaged if the row can't be read."""
     try:
-        return decode_row(row[:ROW_HEAD_BYTES] + NO_INDEXES).version
+        return decode_row(row).version
     except ValueError as error:
         raise Damaged(f"a row can't be read: {error}") from error
 
