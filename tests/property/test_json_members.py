@@ -1,7 +1,6 @@
 """An object with many members is decoded in pieces, with the result of decoding it at once."""
 
 import json
-from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -39,7 +38,9 @@ def outcome_of(decode, text):
 def test_pieces_give_the_same_members_in_the_same_order(text, position, inserted, piece_bytes):
     """And they refuse the same broken texts."""
     text = (text[:position] + inserted + text[position:]).encode()
-    with patch.multiple(json_texts, MEMBERS_AT_ONCE_MAX=0, PIECE_BYTES=piece_bytes):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(json_texts, "MEMBERS_AT_ONCE_MAX", 0)
+        patch.setattr(json_texts, "PIECE_BYTES", piece_bytes)
         assert outcome_of(lambda text: finished(members_of(text)), text) == outcome_of(decode_at_once, text)
 
 
