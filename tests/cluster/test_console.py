@@ -218,6 +218,7 @@ def test_queries_and_changes_of_access(served: Served) -> None:
         served.client.set(f"q{number}", "v", indexes={"n": number, "parity": str(number % 2)})
     found = browser.get("query", index="n", type="number", where="parity=0", explain="on", **{"from": "1"}).text
     assert (re.findall(r"\bq\d\b", found), "Entries examined" in found) == (["q2"], True)
+    assert "Route all partitions" in found
     assert browser.post("access", action="put_role", name="q", rights="read,watch:q query").status == 303
     assert browser.post("access", action="put_user", name="quinn", roles="q").status == 303
     (token,) = re.findall(r"rh_\S+", browser.post("access", action="put_token", name="quinn", expires_in="1h").text)

@@ -1,6 +1,7 @@
 """Unique indexes in the clients, the commands, REST, imports and restores, on a real node."""
 
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import count
@@ -209,3 +210,29 @@ def test_a_backup_taken_during_swaps_is_unique_in_another_cluster(client, tmp_pa
             other.delete(key)
             other.set(key + "/heir", value(e))
             assert [each.key.decode() for each in other.find("u", e)] == [key + "/heir"]
+
+
+async def test_each_front_looks_up_a_value_through_its_claim_and_says_so(client, run, shared_one):
+    """Both clients, REST and the command line. The metric counts the pages (P19)."""
+
+    def fetched(path):
+        with urlopen(f"http://{shared_one.http}/{path}") as answer:
+            return answer.read().decode()
+
+    def lookups():
+        return float(re.search(r'ringhold_queries_total\{route="claim"\} (\S+)', fetched("metrics"))[1])
+
+    declare(client)
+    client.set("u/{t}1", value("x"))
+    wait_until(lambda: client.explain_query("u", "x").route == "CLAIM", "the claim is unlocked")
+    before = lookups()
+    assert [match.record.value for match in client.find("u", "x")] == [value("x").encode()]
+    assert (client.count_matches("u", "x"), client.count_matches("u", "y")) == (1, 0)
+    async with AsyncClient(shared_one.grpc, timeout=60) as other:
+        assert (await other.explain_query("u", "x")).route == "CLAIM"
+    page = json.loads(fetched("v1/index/u?eq=x&explain=true"))
+    assert (page["explanation"]["route"], [match["key"] for match in page["matches"]]) == ("CLAIM", ["u/{t}1"])
+    assert b"route\tclaim\n" in run("find", "u", "x", "--explain", "-o", "plain").out
+    assert client.explain_query("u", "x", hash_tag="t").route == "ONE_PARTITION"
+    assert client.explain_query("u", prefix="x").route == "ALL_PARTITIONS"
+    assert lookups() - before == 6

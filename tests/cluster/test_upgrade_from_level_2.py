@@ -173,6 +173,7 @@ def test_what_the_earlier_release_has_left_is_usable_and_its_duplicate_is_report
         assert [each.key for each in client.scan(prefix="doc/", page_token=tokens["page"])] == [
             b"doc/{a}/%d" % n for n in (1, 2, 3)
         ]
+        assert client.count_matches("by_email", "ann") == 2  # although the claim names only one of them (P19)
 
         scrubbed = ringhold(node, "scrub", "-o", "json")
         (report,) = json.loads(scrubbed.stdout)["nodes"]

@@ -107,39 +107,46 @@ class LocalClaims:
             if not before.keys:
                 return Holder(b"", b"", 1)
             holder = await self._read_records(group, before.keys, lookup.entry, deadline)
-            # A record that has the entry is its only holder, if the name still stands for the same index. If none has
-            # it, the value may have moved to a record that the claim did not name yet.
+            if holder.key:  # it is the only one, if the name still stands for the same index
+                return holder if await self._has_indexes(group, lookup) else None
+            # The value may have moved to a record that the claim did not name yet.
             after = await self._read_claim(group, lookup)
-            if after is not None and (holder.key or after == before):
+            if after == before:
                 return holder
             before = after
         return None
 
+    async def _has_indexes(self, group: int, lookup: Lookup) -> bool:
+        """Whether the indexes are as assumed. If so, rows may be read until the next await. Raises NotLeader."""
+        if not self._groups.has_read_lease(group) and not await self._local_queries.readable([group]):
+            raise self._replica_set.not_leader(group)
+        try:
+            settled = settled_ids(self._engine.get(catalog_key(group)))
+        except (Damaged, ValueError) as error:
+            self._replica_set.rebuild_from_peers(group, f"the catalog of indexes can't be read: {error}")
+            return False
+        return all(settled.get(name, NOT_DECLARED) == index_id for name, index_id in lookup.index_ids.items())
+
     async def _read_claim(self, group: int, lookup: Lookup) -> ClaimReading | None:
         """None if the claim is locked or damaged, or an index is not as assumed. Raises NotLeader."""
-        groups = self._groups
-        if not groups.has_read_lease(group) and not await self._local_queries.readable([group]):
-            raise self._replica_set.not_leader(group)
-        machine = groups.state_machine(group)
+        if not await self._has_indexes(group, lookup):
+            return None
+        machine = self._groups.state_machine(group)
         assert isinstance(machine, RecordStateMachine), "claims are stored in partitions"
         # The attempt that holds the lock may be decided, and a record that is not named yet may have the entry.
         if machine.state.prepared_parts and ClaimName(lookup.entry) in machine.parts.locks.holders:
             return None
+        stored = self._engine.get(prefix(Kind.CLAIM, group) + lookup.entry)
         try:
-            settled = settled_ids(self._engine.get(catalog_key(group)))
-            stored = self._engine.get(prefix(Kind.CLAIM, group) + lookup.entry)
-            keys = [] if stored is None else list(decode_message(Claim, stored).keys)
-        except (Damaged, ValueError) as error:
-            self._replica_set.rebuild_from_peers(group, f"a row that a lookup met is damaged: {error}")
+            keys = [] if stored is None else decode_message(Claim, stored).keys[:]
+        except Damaged as error:
+            self._replica_set.rebuild_from_peers(group, f"a claim is damaged: {error}")
             return None
-        for name, index_id in lookup.index_ids.items():
-            if settled.get(name, NOT_DECLARED) != index_id:
-                return None
-        if len(keys) > 2 * CANDIDATES_MAX:
-            return None  # no attempt stores so many
+        if len(keys) > 2 * CANDIDATES_MAX:  # no attempt stores so many, and each would be read without a pause (P8)
+            return None
         if lookup.key_prefixes:
             keys = [key for key in keys if key.startswith(lookup.key_prefixes)]
-        return ClaimReading(keys, groups.term(group), machine.claims_stored)
+        return ClaimReading(keys, self._groups.term(group), machine.claims_stored)
 
     async def _read_records(self, claim_group: int, keys: Sequence[bytes], entry: bytes, deadline: float) -> Holder:
         """Each read waits for the lock of its record, whose part may be finished later than that of the claim."""

@@ -46,6 +46,9 @@ QUERIES_AT_ONCE_MAX = 32
 MATCHES_PER_SLICE = 128
 """A count, or a query for no more matches than this, begins without waiting for its turn."""
 
+MATCHES_OF_ONE_GROUP_PER_SLICE = 256
+"""The same for one group, which needs one seek and no merge. A query with a hash tag asks it for a whole page."""
+
 CONFIRM_S_MAX = 0.5
 """If no majority confirms the leader within this time, the group is refused."""
 
@@ -173,7 +176,8 @@ class LocalQueries:
             self.refused += 1
             raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node", {"retry_after_ms": "100"})
         self._backlog += 1
-        needs_turn = spec.limit > MATCHES_PER_SLICE and not spec.count_only
+        matches_max = MATCHES_PER_SLICE if len(groups) > 1 else MATCHES_OF_ONE_GROUP_PER_SLICE
+        needs_turn = spec.limit > matches_max and not spec.count_only
         may_share = not needs_turn
         slots = self._query_slots
         try:

@@ -96,8 +96,8 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
     if definition is None and request.HasField("equals"):  # the most frequent query, without the detour
         limits.check_index_value(request.equals)
         return [keyspace.equals_bounds(request.equals)]
-    if definition is not None and _is_one_value(request, definition):
-        meanings = _meanings(request.equals, definition.fields[0], request.infer_types, limits)
+    if definition is not None and (only := _only_value(request, definition)) is not None:
+        meanings = _meanings(only, definition.fields[0], request.infer_types, limits)
         return sorted([keyspace.equals_bounds(value or b"") for value in meanings])
     given = fields_of(request, definition)
     choices, ranges = _choices(request, given, definition, limits)
@@ -110,10 +110,18 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
     return [keyspace.range_bounds(*each) for each in ranges]
 
 
-def _is_one_value(request: Selecting, definition: IndexDefinition) -> bool:
-    """Whether a plain value is wanted of an index with one field. Then there are no choices to combine."""
-    is_plain = request.HasField("equals") and not request.equals.startswith(COMPOUND) and not request.floats
-    return is_plain and len(definition.fields) == 1
+def _only_value(request: Selecting, definition: IndexDefinition) -> bytes | None:
+    """The value, if one plain value is wanted of an index with one field. Then there are no choices to combine."""
+    if len(definition.fields) > 1 or request.floats:
+        return None
+    if request.HasField("equals"):
+        value = request.equals
+    else:  # a hash tag moves the value into `select`
+        fields = request.select.fields
+        if len(fields) != 1 or len(values := fields[0].any_of.values) != 1 or not values[0].HasField("value"):
+            return None
+        value = values[0].value
+    return None if value.startswith(COMPOUND) else value
 
 
 def equal_values(request: Selecting, definition: IndexDefinition, limits: Limits) -> list[bytes]:

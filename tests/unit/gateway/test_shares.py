@@ -215,3 +215,20 @@ async def test_no_shares_are_asked_for_at_level_1_or_from_too_many_leaders(monke
         assert (await client.first_page(), client.shares) == (client.expected, [0])
         monkeypatch.undo()
         assert (await client.first_page(), client.shares) == (client.expected, [0])
+
+
+@virtual_time
+async def test_a_hash_tag_goes_straight_to_its_leader():
+    """Of a query, a scan and a count. That node asks no other."""
+    async with small_cluster() as cluster:
+        client = await filled_client(cluster)
+        keys = [b"{%d}key" % number for number in range(8)]
+        await cluster.store(*(set_request(key, "", {"i": 1}) for key in keys))
+        cluster.requests.clear()
+        for number, key in enumerate(keys):
+            query = Pages(query=query_request("i", 1, None, None, None, None, str(number)), page_size=200)
+            scan = Pages(query=scan_request(key[:3], None, None), page_size=200)
+            assert [each.key for pages in (query, scan) for each in await client.page(pages)] == [key, key]
+            count = kv_pb2.ScanRequest(prefix=key[:3], count_only=True)
+            assert ((await client.run(client.core.count(count, None))).count, client.shares) == (1, [0, 0])
+        assert not cluster.requests
