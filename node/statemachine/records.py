@@ -220,8 +220,10 @@ class RecordStateMachine:
     def _commands(self, index: int, entry: LogEntry) -> list[ParsedCommand]:
         parsed = self._parsed.get(index)
         if parsed is None or parsed[0] is not entry:
-            proposed = self._proposed_steps
-            commands = [(proposed and proposed.pop(each, None)) or parse_command(each) for each in entry.commands[:]]
+            if proposed := self._proposed_steps:
+                commands = [proposed.pop(each, None) or parse_command(each) for each in entry.commands[:]]
+            else:  # saves hashing large commands
+                commands = parse_commands(entry)
             parsed = self._parsed[index] = entry, commands
         return parsed[1]
 
