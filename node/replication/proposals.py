@@ -76,10 +76,14 @@ class ProposalLimits(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """Of a client's command: what its repetitions are known by, and how far its anchor may be ahead of the log time."""
+    """Of a client's command: what its repetitions are known by, and how far its anchor may be ahead of the log time.
+
+    `needed_claims` are the effects of its verdict NEEDS_CLAIMS, if the leader foresees that.
+    """
 
     command_id: CommandId | None = None
     ahead_ms_max: int = ANCHOR_AHEAD_MS_MAX
+    needed_claims: bytes | None = None
 
 
 OF_THE_NODE = Origin()
@@ -208,15 +212,15 @@ class Proposals:
             # Never too old for this leader's clock: the next leader's may be behind, and might still accept the
             # original request. Only the log time of the entry that resolves it is binding for all later leaders.
             anchor_ms = max(anchor_ms, replica.log_time_ms(self._clock.now()))
+        ahead_ms_max = ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX
         return self.propose(
             group,
             logged,
             anchor_ms,
             max(1, command.operation_count),
-            origin=Origin(command_id, ANCHOR_AHEAD_MS_MAX if command.owner is None else OWNED_ANCHOR_AHEAD_MS_MAX),
+            origin=Origin(command_id, ahead_ms_max, needed_claims),
             is_urgent=command.step is not None and holds_locks(command),
             stored_bytes=cost_of(logged, operations).stored if operations else 0,
-            needed_claims=needed_claims,
         )
 
     def _after_damage(self, group: int, error: Damaged) -> Exception:
@@ -321,7 +325,6 @@ class Proposals:
         origin: Origin = OF_THE_NODE,
         is_urgent: bool = False,
         stored_bytes: int = 0,
-        needed_claims: bytes | None = None,
     ) -> asyncio.Future[Applied]:
         """Propose a command. The future returns its outcome when the command is committed and applied.
 
@@ -332,8 +335,8 @@ class Proposals:
         those of the system group: they may admit the node that brings space. An urgent command is not rejected for
         slow commits or compactions. `stored_bytes` is its `Cost.stored`, if that is known to exceed its size.
 
-        With `needed_claims` the command is admitted like any other, and then gets the verdict NEEDS_CLAIMS without an
-        entry. That verdict changes and promises nothing, so it does no harm if the log would have given another.
+        A command with `origin.needed_claims` is admitted like any other, and then gets its verdict without an entry.
+        NEEDS_CLAIMS changes and promises nothing, so it does no harm if the log would have given another verdict.
 
         Raises NotLeader, AnchorOutOfRange, Overloaded or Unavailable if the command was not appended and never will be.
         The future raises NotLeader for the same reason, and LeadershipLost if the outcome is unknown.
@@ -358,8 +361,8 @@ class Proposals:
         if not log_time_ms - DEDUPE_WINDOW_MS < anchor_ms <= log_time_ms + origin.ahead_ms_max:
             raise AnchorOutOfRange(log_time_ms)
         pending = self._admission.admit(command_id, stored_bytes, now, is_urgent)
-        if needed_claims is not None:
-            verdict = encode_outcome(Verdict.NEEDS_CLAIMS, log_time_ms, effects=needed_claims)
+        if origin.needed_claims is not None:
+            verdict = encode_outcome(Verdict.NEEDS_CLAIMS, log_time_ms, effects=origin.needed_claims)
             # Not at once: callers take a future that is done already for a rejection.
             complete = partial(self._admission.complete, pending, Applied(verdict, replica.term, log_time_ms))
             asyncio.get_running_loop().call_soon(complete)
