@@ -122,15 +122,17 @@ class AsyncConnections:
     async def send_all(self, sends: Sequence[SendRequest]) -> list[Event]:
         """Sends the requests side by side, and returns the event of each. Those on direct connections need no task."""
         answers: list[asyncio.Future[Event]] = []
+        events: list[Event] = []
         try:
             for send in sends:
                 answers.append(asyncio.ensure_future(self.send(send)))  # noqa: PERF401 - the next may raise
-            return [await answer for answer in answers]
-        except BaseException:
-            for answer in answers:
+            while len(events) < len(answers):
+                events.append(await answers[len(events)])
+            return events
+        finally:
+            for answer in answers[len(events) :]:  # the call was cancelled, or has failed
                 if not answer.cancel() and not answer.cancelled():
                     answer.exception()  # or asyncio would log it, although the caller gets an error
-            raise
 
     def start(self, call: Call[Result]) -> Effect[Result]:
         """Returns the first effect of `call`."""

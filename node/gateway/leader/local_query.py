@@ -192,8 +192,9 @@ class LocalQueries:
                 failure = None
                 if may_share:
                     wanted = select, tuple(groups)
-                    joined = await self._passes.join(wanted)
+                    joined = self._passes.join(wanted)
                     try:
+                        await self._passes.wait_for(joined)
                         if joined.view is not None and (viewed := joined.checked[wanted]) is not None:
                             return await self._query(joined.view, viewed, spec, until)
                     except (ViewClosed, RowsDamaged) as error:

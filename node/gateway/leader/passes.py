@@ -43,21 +43,20 @@ class Passes(Generic[Wanted, Checked]):
         """Whether such a query waits for the next pass."""
         return wanted in self._next.checked
 
-    async def join(self, wanted: Wanted) -> Pass[Wanted, Checked]:
-        """Return a pass that has begun after this call. The caller must `leave` it."""
+    def join(self, wanted: Wanted) -> Pass[Wanted, Checked]:
+        """Return the pass that begins next. The caller must `wait_for` it, and `leave` it whatever happens."""
         joined = self._next
         assert joined.view is None, "a query joins a pass that has begun"
         joined.queries += 1
         joined.checked[wanted] = None
-        try:
-            await asyncio.sleep(0)
-            if joined is self._next:
-                self._next = Pass()
-                self._begin(joined)
-        except BaseException:
-            joined.leave()
-            raise
         return joined
+
+    async def wait_for(self, joined: Pass[Wanted, Checked]) -> None:
+        """Let the other queries of this iteration join, and return when the pass has begun."""
+        await asyncio.sleep(0)
+        if joined is self._next:
+            self._next = Pass()
+            self._begin(joined)
 
     def _begin(self, joined: Pass[Wanted, Checked]) -> None:
         """There is no await between the checks and the view. If this raises, the other queries read alone."""
