@@ -36,15 +36,16 @@ the next patch waits until they are all rehearsed again."""
 class GroupPrediction:
     """`commands` are the followed operations of pending commands, in the order of the log, with the bytes read.
 
-    `rows` has each row that they change, with the last command that does. `is_outdated`: a command has failed,
-    so `rows` must be computed again.
+    `rows` has each row that they change, with the last command that does. `failed` counts the commands that
+    have failed, and `rows` takes account of `renewed_after` of them. If that is fewer, it must be computed again.
     """
 
     commands: dict[CommandId, tuple[Sequence[Operation], int]] = field(default_factory=dict)
     operation_count: int = 0
     bytes_read: int = 0
     rows: dict[bytes, tuple[bytes, CommandId]] = field(default_factory=dict)
-    is_outdated: bool = False
+    failed: int = 0
+    renewed_after: int = 0
 
 
 class Predictions:
@@ -96,16 +97,17 @@ class Predictions:
         Otherwise their retries would build on them, too, and fail forever. `read` is `row` for the group.
         """
         prediction = self._groups.get(group)
-        if prediction is None or not prediction.is_outdated:
+        if prediction is None or prediction.renewed_after == prediction.failed:
             return
         prediction.rows.clear()
-        prediction.is_outdated = False  # now, because a command that fails during a pause sets it again
+        failed = prediction.failed  # during a pause another command may fail, or the caller may be dropped
         for command_id, (operations, _) in list(prediction.commands.items()):
             rehearsal = Rehearsal(read=read, revision=revision)
             if command_id in prediction.commands:
                 yield from rehearsal.run(operations)
             if command_id in prediction.commands:  # else it has ended during a pause, and nothing would remove its rows
                 prediction.rows.update((key, (row, command_id)) for key, row in rehearsal.changes.items())
+        prediction.renewed_after = failed
 
     def add(self, command_id: CommandId, operations: Sequence[Operation], rehearsal: Rehearsal) -> None:
         """Count a command that was just proposed, with the rows that it is expected to leave."""
@@ -126,7 +128,7 @@ class Predictions:
             if key in prediction.rows and prediction.rows[key][1] == command_id:
                 del prediction.rows[key]
         if isinstance(outcome, Exception) or outcome.outcome[0] != Verdict.APPLIED:
-            prediction.is_outdated = True
+            prediction.failed += 1
             self.follow(group, operations)
         if not prediction.commands:
             del self._groups[group]
