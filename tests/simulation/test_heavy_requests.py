@@ -11,7 +11,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 from ringhold.api._internal.indexes import field_values, index_derivation
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import HistoryRequest
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import HistoryRequest, Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.gateway import batches
@@ -23,6 +23,7 @@ from ringhold.node.statemachine import rehearsal
 from ringhold.node.statemachine.cost import PATCH_WORK, SLICE_WORK_MAX
 from ringhold.node.statemachine.encoding import StoredRecord
 from ringhold.node.statemachine.history import HISTORY_BYTES_MAX, NO_EXPIRIES, History
+from ringhold.node.statemachine.operations import Command, encode_set
 from ringhold.node.statemachine.projection import chosen_by, project_row
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
@@ -170,6 +171,24 @@ async def test_a_leader_checks_the_commands_of_a_forwarded_batch_in_slices(monke
     assert distinct_keys == 480 or versions == sorted(versions)
     assert sum(checked.sums) == 5
     assert max(checked.sums) <= 2
+
+
+@virtual_time
+async def test_a_leader_stops_checking_when_the_sender_no_longer_waits(monkeypatch):
+    """Under overload such requests would take the turns of their own retries, and stay in memory meanwhile."""
+
+    async def slow_turn():
+        await pass_time(1)
+
+    checked = counting_calls(monkeypatch, service, "parse_proposed")
+    monkeypatch.setattr(service, "next_slice", slow_turn)
+    command = Command(b"r", 1, encode_set(b"k", bytes(service.CHECKING_WORK_MAX // 2))).encode()
+    request = Request(timeout_ms=1_500, propose={"groups": [1] * 8, "commands": [command] * 8})
+    replies = []
+    async with cluster(1) as made:
+        await made.node(0).gateway.leader.propose(request, replies.append)
+    assert [reply.WhichOneof("body") for reply in replies] == ["failure"]
+    assert checked.sums == [2, 2]
 
 
 @virtual_time

@@ -135,12 +135,16 @@ class LeaderService:
     ) -> None:
         """Only the checks pause (P8). If the leadership changed between two proposals, their order would be lost."""
         groups, commands = sent.propose.groups, sent.propose.commands
+        loop = asyncio.get_running_loop()
         await next_slice()
         for position in range(len(checked), len(groups)):
+            if loop.time() >= deadline:  # its sender has given up, and a retry may be waiting for this turn
+                break
             checked.append(self._check(groups[position], commands[position]))
             if self._checking_work >= CHECKING_WORK_MAX:  # after the check, so that new requests can't starve this one
                 await next_slice()
-        if (timeout_s := deadline - asyncio.get_running_loop().time()) > 0:
+        if (timeout_s := deadline - loop.time()) > 0:
+            assert len(checked) == len(groups), "a command would get no outcome"
             self._propose_checked(sent, checked, respond, timeout_s)
         else:
             respond(Reply(failure=to_failure(RequestLost("the commands were not checked in time"))))
