@@ -5,15 +5,17 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from support.small_cluster import REPLY_LOST, SmallCluster, small_cluster
+from support.small_cluster import PARTITIONS, REPLY_LOST, REQUEST_LOST, SmallCluster, small_cluster
 from support.transacting import declare, lose, settled, states, transact, transfer, value
-from support.virtual_time import eventually, virtual_time
+from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.errors import DuplicateValue, RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.gateway.transactions.plans import group_of_key
 from ringhold.node.statemachine.parts import KEPT_ROW_BYTES_MAX
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.transactions import Transactions
+from ringhold.ring.topology import partition_of_group
 
 
 def count_calls(monkeypatch: pytest.MonkeyPatch, owner: type, name: str) -> list[Any]:
@@ -115,3 +117,25 @@ async def test_a_write_that_needs_a_claim_is_not_logged_in_vain(monkeypatch) -> 
         decided = gateway.coordinator.decided
         assert (await gateway.mutate(request, cluster.deadline)).version == first.version
         assert gateway.coordinator.decided == decided
+
+
+@virtual_time
+async def test_the_next_leader_reports_a_locked_record_whose_ttl_has_passed() -> None:
+    """It has only taken the locks of the part. Its report must describe the record that the finish will change."""
+    async with small_cluster(replication_factor=3) as cluster:
+        one, other = await accounts(cluster)
+        await cluster.store(kv_pb2.SetRequest(key=other, value=b"10", ttl_ms=20))
+        lose(cluster, "prepare", REPLY_LOST, times=1)
+        request = transfer(one, other) | {"when": [{"key": other, "value": b"10"}]}
+        request["then"].append({"get": {"key": other}})
+        running = asyncio.create_task(transact(cluster, **request))
+        group = group_of_key(other, PARTITIONS)
+        await eventually(lambda: cluster.nodes["a"].groups.state_machine(group).state.prepared_parts)
+        await pass_time(0.02)
+        neighbour = cluster.key_in(partition_of_group(group), 1)
+        await cluster.store(kv_pb2.SetRequest(key=neighbour))  # log time passes only with entries
+        cluster.hang("c", REQUEST_LOST)
+        response = await running
+        assert response.succeeded
+        assert (response.results[2].get.value, response.results[2].get.ttl_ms) == (b"11", 1)
+        assert cluster.nodes["a"].gateway.coordinator.repeated == 0
