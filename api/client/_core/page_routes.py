@@ -53,7 +53,7 @@ class DirectedPageCall(ReadCall[Result]):
     _shares_calls = False
 
     def __init__(
-        self, context: CallContext, key: bytes, timeout_s: float, request: PageRequest, accept: Callable[..., Result]
+        self, *, context: CallContext, key: bytes, timeout_s: float, request: PageRequest, accept: Callable[..., Result]
     ) -> None:
         attempt_timeout_s = context.config.bulk_attempt_timeout_s
         super().__init__(context, key, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
