@@ -53,7 +53,7 @@ def page_call(
         attempt_timeout_s = context.config.bulk_attempt_timeout_s
         return SegmentCall(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
     if (key := directing_key(context, request)) is not None:
-        return DirectedPageCall(context, key, timeout_s, request, accept)
+        return DirectedPageCall(context=context, key=key, timeout_s=timeout_s, request=request, accept=accept)
     return PageCall(context=context, request=request, timeout_s=timeout_s, accept=accept)
 
 
