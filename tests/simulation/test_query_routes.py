@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import closing
 from itertools import count, product
 from random import Random
 
@@ -22,11 +23,14 @@ from ringhold.api.client._core.page_routes import directing_key, observe_claims
 from ringhold.api.client._core.wire import options_request, with_fields
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.gateway.leader.local_claims import LocalClaims
+from ringhold.node.gateway.queries.coverage import Coverage
 from ringhold.node.gateway.queries.unique_lookup import UniqueLookups
 from ringhold.node.gateway.transactions.claims import group_of_claim
 from ringhold.node.indexes import builder, service
 from ringhold.node.indexes.catalogs import Catalogs
 from ringhold.node.indexes.claim_collector import ClaimCollector
+from ringhold.node.statemachine.assumed_indexes import declared_in
+from ringhold.node.statemachine.catalog import load_catalog
 from ringhold.node.storage.keyspace import escape
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP
 
@@ -163,6 +167,22 @@ async def test_a_client_finds_the_partition_of_a_claim():
         assert [await directed_to("i", "a"), await directed_to("pair", 1)] == [None, None]
 
 
+@virtual_time
+async def test_no_route_takes_the_stored_name_of_a_rebuilt_index_in_a_condition():
+    """The record has an entry under that name, which no query may see."""
+    async with cluster(1) as made:
+        await declare(node := made.node(0), "plain", ["a"], unique=False)
+        await built(node)
+        await store(node, {b"k": "x"})
+        await node.indexes.rebuild(indexes_pb2.RebuildIndexRequest(name="plain"), soon(node))
+        await pass_time(5)
+        assert await look_up(node, "x") == ("CLAIM", [b"k"])
+        with closing(node.groups.view()) as view:
+            (stored,) = declared_in(load_catalog(view, claim_group("x"))).keys() - {"i"}
+        reason, _ = await outcome_of(node, options_request("i", "x", {"where": {stored: "x"}}), None)
+        assert reason == "INDEX_NOT_READY"
+
+
 async def hand_over(node, source, target, text):
     sets = [(source, None), (target, text)]
     then = [{"set": {"key": key, "value": json.dumps({"a": a}).encode()}} for key, a in sets]
@@ -211,6 +231,46 @@ async def test_a_lookup_fails_while_another_partition_builds_the_index(monkeypat
             with pytest.raises(RingholdError, match="is BUILDING"):
                 await look_up(node, "x")
         may_claim.set()
+        await settled(node)
+        assert await look_up(node, "x") == ("CLAIM", [key])
+
+
+@pytest.mark.long
+@virtual_time
+async def test_an_index_is_not_complete_if_its_partitions_were_ready_in_different_builds(monkeypatch):
+    """One answers that it is ready. The build fails and begins again, and only then do the others answer."""
+    async with cluster(1) as made:
+        early = group_of(key := key_outside(claim_group("x")))
+        late = group_of(twin := key_outside(claim_group("x"), early))
+        await store(node := made.node(0), {twin: "twin", b"{%b}2" % twin: "twin"})
+        held, claim_entries, gather = {late}, builder.claim_entries, Coverage.gather
+
+        async def claim_unless_held(step, group, *others):
+            if step.records and group in held:
+                raise RingholdError("OVERLOADED", "not yet")
+            await claim_entries(step, group, *others)
+
+        async def gather_across_builds(coverage, groups, spec, request, _deadline):
+            monkeypatch.setattr(Coverage, "gather", gather)
+            await gather(coverage, [early], spec, request, soon(node))
+            held.clear()
+            await settled(node)
+            await store(node, {twin: None, key: "x"})  # a failed index claims nothing
+            held.add(early)
+            await create(node)
+            await pass_time(3)
+            return await gather(coverage, [each for each in groups if each != early], spec, request, soon(node))
+
+        monkeypatch.setattr(builder, "claim_entries", claim_unless_held)
+        await create(node)
+        await pass_time(3)
+        with pytest.raises(RingholdError, match="is BUILDING"):
+            await look_up(node, "x")  # it teaches the gateway the definition
+        monkeypatch.setattr(Coverage, "gather", gather_across_builds)
+        for _ in range(2):
+            with pytest.raises(RingholdError, match="is BUILDING"):
+                await look_up(node, "x")
+        held.clear()
         await settled(node)
         assert await look_up(node, "x") == ("CLAIM", [key])
 

@@ -51,11 +51,15 @@ class Lookup(NamedTuple):
 
 
 class Holder(NamedTuple):
-    """The record that has an entry. Key and row are empty if there is none. `partitions` is how many were read."""
+    """The record that has an entry. Key and row are empty if there is none. `partitions` is how many were read.
+
+    `catalog_version` is that of the claim's partition, as it was read last.
+    """
 
     key: bytes
     row: bytes
     partitions: int
+    catalog_version: int = 0
 
 
 class ClaimReading(NamedTuple):
@@ -64,6 +68,7 @@ class ClaimReading(NamedTuple):
     keys: Sequence[bytes]
     term: int
     claims_stored: int
+    catalog_version: int
 
 
 class LocalClaims:
@@ -96,7 +101,8 @@ class LocalClaims:
         holder = await self.find(group, lookup, deadline)
         if holder is None:
             return Reply(lookup=LookupReply())
-        return Reply(lookup=LookupReply(key=holder.key, row=holder.row, partitions=holder.partitions))
+        key, row, partitions, version = holder
+        return Reply(lookup=LookupReply(key=key, row=row, partitions=partitions, catalog_version=version))
 
     async def find(self, group: int, lookup: Lookup, deadline: float) -> Holder | None:
         """The holder at one moment within the call; None if in doubt. Raises NotLeader, and as `Router.read`."""
@@ -105,31 +111,36 @@ class LocalClaims:
             if before is None:
                 return None
             if not before.keys:
-                return Holder(b"", b"", 1)
-            holder = await self._read_records(group, before.keys, lookup.entry, deadline)
-            if holder.key:  # it is the only one, if the name still stands for the same index
-                return holder if await self._has_indexes(group, lookup) else None
+                return Holder(b"", b"", 1, before.catalog_version)
+            key, row, partitions, _ = await self._read_records(group, before.keys, lookup.entry, deadline)
+            if key:  # it is the only one, if the name still stands for the same index
+                version = await self._agreeing_version(group, lookup)
+                return None if version is None else Holder(key, row, partitions, version)
             # The value may have moved to a record that the claim did not name yet.
             after = await self._read_claim(group, lookup)
             if after == before:
-                return holder
+                return Holder(b"", b"", partitions, before.catalog_version)
             before = after
         return None
 
-    async def _has_indexes(self, group: int, lookup: Lookup) -> bool:
-        """Whether the indexes are as assumed. If so, rows may be read until the next await. Raises NotLeader."""
+    async def _agreeing_version(self, group: int, lookup: Lookup) -> int | None:
+        """The version of the catalog, if the indexes are as assumed. Then rows may be read until the next await.
+
+        Raises NotLeader.
+        """
         if not self._groups.has_read_lease(group) and not await self._local_queries.readable([group]):
             raise self._replica_set.not_leader(group)
         try:
-            settled = settled_ids(self._engine.get(catalog_key(group)))
+            version, settled = settled_ids(self._engine.get(catalog_key(group)))
         except (Damaged, ValueError) as error:
             self._replica_set.rebuild_from_peers(group, f"the catalog of indexes can't be read: {error}")
-            return False
-        return all(settled.get(name, NOT_DECLARED) == index_id for name, index_id in lookup.index_ids.items())
+            return None
+        agrees = all(settled.get(name, NOT_DECLARED) == index_id for name, index_id in lookup.index_ids.items())
+        return version if agrees else None
 
     async def _read_claim(self, group: int, lookup: Lookup) -> ClaimReading | None:
         """None if the claim is locked or damaged, or an index is not as assumed. Raises NotLeader."""
-        if not await self._has_indexes(group, lookup):
+        if (version := await self._agreeing_version(group, lookup)) is None:
             return None
         machine = self._groups.state_machine(group)
         assert isinstance(machine, RecordStateMachine), "claims are stored in partitions"
@@ -146,7 +157,7 @@ class LocalClaims:
             return None
         if lookup.key_prefixes:
             keys = [key for key in keys if key.startswith(lookup.key_prefixes)]
-        return ClaimReading(keys, self._groups.term(group), machine.claims_stored)
+        return ClaimReading(keys, self._groups.term(group), machine.claims_stored, version)
 
     async def _read_records(self, claim_group: int, keys: Sequence[bytes], entry: bytes, deadline: float) -> Holder:
         """Each read waits for the lock of its record, whose part may be finished later than that of the claim."""
@@ -165,16 +176,18 @@ class LocalClaims:
 
 
 @lru_cache(maxsize=CATALOGS_CACHED_MAX)
-def settled_ids(stored_catalog: bytes | None) -> Mapping[str, int]:
-    """The id of the index that each declared name stands for, or UNSETTLED. Raises Damaged and ValueError.
+def settled_ids(stored_catalog: bytes | None) -> tuple[int, Mapping[str, int]]:
+    """The version of a catalog, and the id of the index that each declared name stands for, or UNSETTLED.
 
     Once a successor is ready here, other partitions may have switched to it, and claim nothing for the old index.
+    Raises Damaged and ValueError.
     """
     if stored_catalog is None:
-        return {}
+        return 0, {}
     catalog = decode_catalog(verify_checksum(stored_catalog))
     ids = {name: each.entry.id if each.state == READY else UNSETTLED for name, each in serving_in(catalog).items()}
-    for each in declared_in(catalog).values():
+    for stored, each in declared_in(catalog).items():
+        ids.setdefault(stored, UNSETTLED)  # a query that uses a stored name must fail, as in `check_assumed`
         if each.entry.is_successor and each.state == READY:
             ids[each.entry.name] = UNSETTLED
-    return ids
+    return catalog.catalog.version, ids

@@ -221,6 +221,8 @@ def query_spec(request: QueryRequest) -> QuerySpec:
     """Raises RingholdError for a query that no gateway sends."""
     if not 0 < request.limit <= MATCHES_MAX or not 0 < request.bytes_max <= BYTES_MAX:
         raise RingholdError("UNKNOWN_REQUEST", "the query has an invalid limit")
+    if len(set(groups := request.groups[:])) < len(groups):
+        raise RingholdError("UNKNOWN_REQUEST", "the query names a group twice")
     if not request.once <= len(request.where) <= FILTERS_MAX + request.once or (
         request.all_indexes and (request.index or not request.count_only)
     ):

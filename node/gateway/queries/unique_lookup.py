@@ -41,7 +41,7 @@ class UniqueLookups:
         self._router = coverage.router
         self._local_claims = local_claims
         self._complete_ids: set[int] = set()
-        """The indexes that all partitions have had ready. Only a drop ends that, which the claim's leader checks."""
+        """The indexes that were ready everywhere at once. Only a drop ends that, which the claim's leader checks."""
 
     async def answer(
         self,
@@ -84,14 +84,15 @@ class UniqueLookups:
             return None
         if not request.count_only:
             page_limit(request.limit, self._coverage.limits)
-        if not self._complete_ids.issuperset([each.id for each in plan.declared.values()]):
-            await self._confirm_complete(request, plan, deadline)
         spec = plan.spec
         value = stored_value(plan)
         lookup = Lookup(escape(spec.index.encode()) + value, assumed_ids(request, plan), prefixes)
         group = group_of_claim(lookup.entry, topology.partitions)
         began_at = self._router.clock.now()
-        holder = await self._find(group, lookup, began_at, deadline)
+        if self._complete_ids.issuperset([each.id for each in plan.declared.values()]):
+            holder = await self._find(group, lookup, began_at, deadline)
+        else:
+            holder = await self._find_first(group, lookup, request, plan, deadline)
         if holder is None:
             return None
         try:
@@ -125,16 +126,29 @@ class UniqueLookups:
             elapsed_ms=explained.gather_ms,
         )
 
-    async def _confirm_complete(self, request: kv_pb2.GetByIndexRequest, plan: Plan, deadline: float) -> None:
-        """Raises as `Coverage.gather` unless each partition has the indexes of the query ready.
+    async def _find_first(
+        self, group: int, lookup: Lookup, request: kv_pb2.GetByIndexRequest, plan: Plan, deadline: float
+    ) -> Holder | None:
+        """As `_find`, but raises as `Coverage.gather` unless each partition has the indexes of the query ready.
 
         The partition of a claim may have finished its build while another has not yet claimed the value.
+
+        Partitions answer at different moments, between which a build could fail and begin again, also where it was
+        ready. It begins again only when all partitions have the catalog that tells of the failure. So their answers
+        hold together if the partition of the claim has kept its catalog from before the first until after the last.
         """
+        now = self._router.clock.now
+        if (before := await self._find(group, lookup, now(), deadline)) is None:
+            return None
         names = [request.index, *(each.index for each in request.where)]
         await self._coverage.gather(plan.groups, probe_of(names, plan.declared), request, deadline)
+        holder = await self._find(group, lookup, now(), deadline)
+        if holder is None or holder.catalog_version != before.catalog_version:
+            return None
         if len(self._complete_ids) > COMPLETE_IDS_MAX:
             self._complete_ids.clear()
         self._complete_ids.update(each.id for each in plan.declared.values())
+        return holder
 
     async def _find(self, group: int, lookup: Lookup, now: float, deadline: float) -> Holder | None:
         """None if in doubt, and after any error. It gets the time of one attempt, and leaves at least half the time."""
@@ -154,7 +168,7 @@ class UniqueLookups:
         if not reply.HasField("lookup") or bool(reply.lookup.key) != bool(reply.lookup.row):
             raise RequestLost("the reply has no valid result of a lookup")
         found = reply.lookup
-        return Holder(found.key, found.row, found.partitions) if found.partitions else None
+        return Holder(found.key, found.row, found.partitions, found.catalog_version) if found.partitions else None
 
 
 def assumed_ids(request: kv_pb2.GetByIndexRequest, plan: Plan) -> dict[str, int]:

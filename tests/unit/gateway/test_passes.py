@@ -9,8 +9,10 @@ from support.small_cluster import small_cluster
 from support.virtual_time import eventually, virtual_time
 
 from ringhold.api.errors import InvalidRequest, RingholdError, Unsupported
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader import local_query
+from ringhold.node.gateway.leader.service import query_spec
 from ringhold.node.gateway.queries import plans
 from ringhold.node.statemachine import queries
 from ringhold.node.storage.engine import ViewClosed
@@ -169,3 +171,10 @@ async def test_a_shape_is_checked_once_for_each_feature_level(monkeypatch):
         cluster.topology = replace(cluster.topology, feature_level=1)
         with pytest.raises(Unsupported):
             await node.share(b"v0", shares=0, where=where)
+
+
+def test_the_query_of_a_node_names_each_group_once():
+    """The first scan of a query would find the matches of a repeated group twice."""
+    assert query_spec(QueryRequest(groups=[1, 2], limit=1, bytes_max=1)).limit == 1
+    with pytest.raises(RingholdError, match="a group twice"):
+        query_spec(QueryRequest(groups=[1, 2, 1], limit=1, bytes_max=1))

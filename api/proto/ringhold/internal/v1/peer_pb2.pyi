@@ -618,14 +618,16 @@ class LookupRequest(_message.Message):
     def __init__(self, entry: _Optional[bytes] = ..., index_ids: _Optional[_Mapping[str, int]] = ..., key_prefixes: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class LookupReply(_message.Message):
-    __slots__ = ("key", "row", "partitions")
+    __slots__ = ("key", "row", "partitions", "catalog_version")
     KEY_FIELD_NUMBER: _ClassVar[int]
     ROW_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    CATALOG_VERSION_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     row: bytes
     partitions: int
-    def __init__(self, key: _Optional[bytes] = ..., row: _Optional[bytes] = ..., partitions: _Optional[int] = ...) -> None: ...
+    catalog_version: int
+    def __init__(self, key: _Optional[bytes] = ..., row: _Optional[bytes] = ..., partitions: _Optional[int] = ..., catalog_version: _Optional[int] = ...) -> None: ...
 
 class HoldRequest(_message.Message):
     __slots__ = ("groups",)
