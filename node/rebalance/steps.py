@@ -7,7 +7,7 @@ docs/internals/cluster.md.
 """
 
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from ...ring.topology import Topology
@@ -123,22 +123,25 @@ def next_step(
 
 def _first_removal(
     placement: Placement,
-    extra_voters: Iterable[str],
+    extra_voters: Collection[str],
     missing: Iterable[str],
     is_alive: Callable[[str], bool],
     host_of: Callable[[str], Hashable],
 ) -> MembershipStep | None:
-    """Dead voters are removed first, then those whose host has the most voters, now and with the missing targets.
+    """Voters whose host has the most voters are removed first, then dead ones, then those whose host gets another.
 
     Among equals the leader is removed last, because it must transfer its leadership before.
     """
     voters_on = Counter(map(host_of, placement.voters))
     missing_on = Counter(map(host_of, missing))
 
-    def rank(node: str) -> tuple[bool, int, int, bool]:
-        return is_alive(node), -voters_on[host_of(node)], -missing_on[host_of(node)], node == placement.leader
+    def rank(node: str) -> tuple[int, bool, int, bool]:
+        return -voters_on[host_of(node)], is_alive(node), -missing_on[host_of(node)], node == placement.leader
 
-    removable = [node for node in extra_voters if node in placement.removable_voters]
+    # While the other hosts lag, only their voters are removable. That would leave the majority on the crowded host.
+    most = max((voters_on[host_of(node)] for node in extra_voters), default=0)
+    wanted = [node for node in extra_voters if voters_on[host_of(node)] == most or not is_alive(node)]
+    removable = [node for node in wanted if node in placement.removable_voters]
     return _removal(placement, min(removable, key=rank)) if removable else None
 
 

@@ -71,3 +71,20 @@ def test_too_few_hosts_are_reported(hosts: str, problems: int) -> None:
     """Although there are enough nodes for three replicas."""
     topology = initial_topology("c", "c1", 8, 3, [process(host, number) for host in hosts for number in (1, 2, 3)])
     assert [reason for _, reason, _ in missing_hosts(topology)] == ["TOO_FEW_HOSTS"] * problems
+
+
+@pytest.mark.parametrize(
+    ("removable", "dead", "removed"),
+    [
+        ({"b1", "c1"}, "", []),  # only the processes of the leader's machine have caught up
+        ({"a1", "a2", "b1", "c1"}, "b1", ["a1"]),
+        ({"b1", "c1"}, "b1", ["b1"]),  # nothing else gives the group a majority
+    ],
+)
+def test_a_majority_is_not_left_on_one_host(removable: set[str], dead: str, removed: list[str]) -> None:
+    """Without b1, host a would have two of three voters for as long as b2 is copied, and commit writes alone."""
+    after = initial_topology("c", "c1", 1, 3, [process("a", 2), process("b", 2), process("c", 1)])
+    after = admit(after, [node_record("a1", host="a"), node_record("b1", host="b")])
+    after = decommission(decommission(after, "a1"), "b1")
+    placement = Placement(1, "a2", 1, True, ("a1", "a2", "b1", "c1"), (), frozenset(removable))
+    assert [step.node for step in next_steps(after, {1: placement}, lambda node: node != dead)] == removed
