@@ -160,6 +160,9 @@ class MachineSupervisor:
                 self._tell_first()
                 return
             if was_asked and not child.has_failed:
+                if self._machine.on_sigterm == "leave" and self._is_member(child):
+                    # The cluster has refused to let it go, so the others would wait for ever to copy replicas to it.
+                    self._signals.interrupt()
                 return
             if all(each.has_failed and not each.has_started for each in self._children):
                 self._signals.interrupt()  # the settings are wrong, and each process has said so
@@ -173,8 +176,9 @@ class MachineSupervisor:
             delay_s = min(RESTART_DELAY_S_MAX, 2 * delay_s)
 
     def _must_start_to_leave(self, child: Child, starts: int) -> bool:
-        if not self._may_leave or starts >= STARTS_TO_LEAVE_MAX:
-            return False
+        return self._may_leave and starts < STARTS_TO_LEAVE_MAX and self._is_member(child)
+
+    def _is_member(self, child: Child) -> bool:
         identity = self._identity(child)
         return identity is not None and bool(identity.cluster_id) and not identity.left
 
@@ -183,19 +187,19 @@ class MachineSupervisor:
         first = self._children[0]
         if child is first:
             return
-        if asks_for_zone(self._machine):
+        if asks_for_zone(self._machine) or not self._is_certificate_accepted():
             await self._wait_until(lambda: first.has_started or first.has_failed)
             if not first.has_started:
-                self._signals.interrupt()  # without the zone, no other process can start
-        if self._machine.tls_cert_file is not None:
-            await self._wait_until(lambda: first.has_started or self._is_certificate_accepted())
-            if not self._is_certificate_accepted() and not self._is_stopping and child.number == 2:
-                reason = "with TLS, further processes start when the first has joined a cluster of feature level 3"
-                self._log.warning("processes_waiting", reason=reason)
-            await self._wait_until(self._is_certificate_accepted)
+                self._signals.interrupt()  # the others wait for what only the first process can find out
+        if not self._is_certificate_accepted() and not self._is_stopping and child.number == 2:
+            reason = "with TLS, further processes start when the first has joined a cluster of feature level 3"
+            self._log.warning("processes_waiting", reason=reason)
+        await self._wait_until(self._is_certificate_accepted)
 
     def _is_certificate_accepted(self) -> bool:
         """Nodes of earlier releases would admit a further process, but refuse the certificate that it shares."""
+        if self._machine.tls_cert_file is None:
+            return True
         identities = [each for each in map(self._identity, self._children) if each and each.cluster_id]
         if identities:
             return any(each.format >= format_of_level(PROCESSES_LEVEL) for each in identities)

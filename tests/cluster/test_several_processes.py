@@ -235,3 +235,29 @@ def test_a_process_that_hangs_is_replaced(tmp_path: Path) -> None:
         wait_until(lambda: "process_hangs process=2" in a.output, "the supervisor kills the process")
         wait_until(lambda: a.http_status("/health/caught-up") == 200, "its successor has caught up")
         assert len(pids_of(a, 2)) == 2
+
+
+@pytest.mark.exhaustive
+def test_the_only_machine_stops_although_it_cannot_leave(tmp_path: Path) -> None:
+    """One process may leave, and would wait for ever to copy its replicas to the other, which is refused and stops."""
+    (a,) = machines(tmp_path, "a", 2, "--on-sigterm", "leave", "--replication-factor", "1")
+    a.environment = {**a.environment, "RINGHOLD_SNAPSHOT_BYTES_PER_S_MAX": "2000"}
+    with running_nodes([a]), Client(a.grpc) as client:
+        wait_for_members(client, ["a", "a~2"])
+        for number in range(40):
+            client.set(f"key-{number}", os.urandom(300_000))
+        assert a.terminate() == 0
+        assert "decommission_refused" in a.output
+        assert "node_removed" not in a.output, "the copy must outlast the process that is refused"
+
+
+@pytest.mark.exhaustive
+def test_the_supervisor_gives_up_if_the_awaited_process_cannot_start(tmp_path: Path) -> None:
+    """With TLS the second process waits until the first has joined."""
+    a, b = machines(tmp_path, "ab", 2)
+    a = replace(a, arguments=["--seeds", b.http], certificates=certificates(tmp_path / "tls", "a"))
+    (a.data_dir / "engine").mkdir(parents=True)
+    (a.data_dir / "engine" / "file").touch()
+    a.start()
+    assert a.wait() == 1
+    assert "has an engine, but its identity.json is missing" in a.output
