@@ -221,7 +221,8 @@ class RecordStateMachine:
         parsed = self._parsed.get(index)
         if parsed is None or parsed[0] is not entry:
             if proposed := self._proposed_steps:
-                commands = [proposed.pop(each, None) or parse_command(each) for each in entry.commands[:]]
+                logged = entry.commands[:]
+                commands = [proposed.pop(each) if each in proposed else parse_command(each) for each in logged]
             else:  # saves hashing large commands
                 commands = parse_commands(entry)
             parsed = self._parsed[index] = entry, commands
