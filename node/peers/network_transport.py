@@ -257,13 +257,10 @@ class NetworkTransport:
         """Return when this node stops, or the peer ends the stream, which it does at the end of the WebSocket."""
         if self._is_stopped:
             return
-        tether = asyncio.ensure_future(wait_for_end(accepted))
-        self._tethers.add(tether)
-        try:
-            await asyncio.wait([tether])
-        finally:
-            tether.cancel()
-            self._tethers.remove(tether)
+        async with asyncio.TaskGroup() as group:  # `stop` cancels this task, and not that of the gRPC call
+            tether = group.create_task(wait_for_end(accepted))
+            self._tethers.add(tether)
+            tether.add_done_callback(self._tethers.remove)
 
     async def _receive_hello(self, accepted: AcceptedStream, kind: str) -> Opening | None:
         """Receive the hello of a peer and answer it. None if the stream has ended."""
