@@ -15,8 +15,8 @@ from an outdated process is refused before anything else is read.
 
 import asyncio
 import random
-from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractAsyncContextManager, aclosing, nullcontext, suppress
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager, aclosing, contextmanager, nullcontext, suppress
 from functools import partial
 
 import grpc
@@ -33,7 +33,7 @@ from .grpc_snapshots import SnapshotSenders, fetch_chunks
 from .incarnations import Incarnations, incarnation_of, reason_why_impossible
 from .peer_channel import PeerChannel
 from .peer_methods import PeerMethod, peer_service
-from .raft_websocket import RaftWebSocket, connect, make_client_session
+from .raft_websocket import CLOSE_S_MAX, RaftWebSocket, connect, make_client_session
 from .streams import (
     STREAM_ERRORS,
     AcceptedStream,
@@ -73,6 +73,10 @@ class OldDiskRefused(HelloRefused):
     """The peer may run on an old state of its disk. The answer to its hello tells it what its disk must have."""
 
 
+class DialFailed(Exception):
+    """A stream to a peer could not be opened. Its cause has been recorded."""
+
+
 def loop_time() -> float:
     return asyncio.get_running_loop().time()
 
@@ -80,6 +84,15 @@ def loop_time() -> float:
 def is_tether(stream: ByteStream, hello: Hello) -> bool:
     """Whether the messages of a stream travel over another one, given the hello of the peer."""
     return hello.prefers_websocket and not isinstance(stream, RaftWebSocket)
+
+
+async def end_after_tether(tether: ByteStream, stream: PeerStream[Message]) -> None:
+    try:
+        await wait_for_end(tether)
+        # A peer that stops ends both, and the end of the tether can overtake the last replies on the WebSocket.
+        await asyncio.sleep(CLOSE_S_MAX)
+    finally:
+        stream.ended.set()
 
 
 class NetworkTransport:
@@ -115,8 +128,8 @@ class NetworkTransport:
         """Cancelled tasks that have not ended yet. `stop` waits for them, because they still use the HTTP client."""
         self._is_stopped = False
         self._streams: dict[PeerStream[Frame] | PeerStream[RaftFrame] | PeerStream[Heartbeat], None] = {}
-        self._tethers: set[asyncio.Future[None]] = set()
-        """Wait for the end of the tethers that peers have opened."""
+        self._tethers: dict[tuple[str, str], asyncio.Future[None]] = {}
+        """Wait for the end of the tethers that peers have opened. By peer and kind of stream."""
         self._heartbeat_senders: dict[str, HeartbeatSender] = {}
 
     def start(self, handlers: PeerHandlers) -> None:
@@ -192,7 +205,7 @@ class NetworkTransport:
         await asyncio.gather(*self._cancelled_dials, return_exceptions=True)
         for stream in self._streams:
             stream.ended.set()
-        for tether in self._tethers:
+        for tether in self._tethers.values():
             tether.cancel()
         if self._client is not None:
             await self._client.close()
@@ -245,7 +258,7 @@ class NetworkTransport:
             return
         hello = opening.hello
         if is_tether(accepted, hello):
-            await self._hold_tether(accepted)
+            await self._hold_tether(accepted, (hello.node_id, kind.__name__))
             return
         stream = PeerStream(kind, hello.node_id, incarnation_of(hello), MessageStream(accepted, kind))
         try:
@@ -253,14 +266,19 @@ class NetworkTransport:
         except InvalidMessage as error:
             await accepted.abort(grpc.StatusCode.INVALID_ARGUMENT, str(error))
 
-    async def _hold_tether(self, accepted: AcceptedStream) -> None:
-        """Return when this node stops, or the peer ends the stream, which it does at the end of the WebSocket."""
+    async def _hold_tether(self, accepted: AcceptedStream, key: tuple[str, str]) -> None:
+        """Return when this node stops, or the peer replaces the stream or ends it, as it does after the WebSocket."""
         if self._is_stopped:
             return
+        if key in self._tethers:
+            self._tethers[key].cancel()
         async with asyncio.TaskGroup() as group:  # `stop` cancels this task, and not that of the gRPC call
-            tether = group.create_task(wait_for_end(accepted))
-            self._tethers.add(tether)
-            tether.add_done_callback(self._tethers.remove)
+            tether = self._tethers[key] = group.create_task(wait_for_end(accepted))
+            tether.add_done_callback(partial(self._forget_tether, key))
+
+    def _forget_tether(self, key: tuple[str, str], tether: asyncio.Future[None]) -> None:
+        if self._tethers.get(key) is tether:
+            del self._tethers[key]
 
     async def _receive_hello(self, accepted: AcceptedStream, kind: str) -> Opening | None:
         """Receive the hello of a peer and answer it. None if the stream has ended."""
@@ -308,38 +326,44 @@ class NetworkTransport:
                 (Heartbeat, address.grpc, heartbeats),
                 (RaftFrame, address.http, raft),
             ):
-                record_failure = partial(self._dials.record_failure, peer_id, kind.__name__, at)
-                tasks.create_task(self._keep_open(at, open_stream, record_failure))
+                tasks.create_task(self._keep_open(peer_id, kind.__name__, at, open_stream))
 
     def _connect(self, name: str, kind: str, target: str) -> AbstractAsyncContextManager[RaftWebSocket]:
         tls = self._tls.http_to_node(name) if self._tls else None
         return connect(self._http_client, target, tls, self._authenticator.timeout_factor, kind)
 
     async def _keep_open(
-        self, address: str, open_stream: Callable[[str], Awaitable[None]], record_failure: Callable[[str, float], None]
+        self, peer_id: str, kind: str, address: str, open_stream: Callable[[str], Awaitable[None]]
     ) -> None:
         """Open the stream again whenever it ends, with increasing pauses if it fails repeatedly."""
         pause_s = RETRY_S_MIN
         while True:
-            started_at, failure = loop_time(), None
-            target = self._learned.target(address) if self._learned else address
+            started_at = loop_time()
             try:
-                await open_stream(target)
+                with self._dialling(peer_id, kind, address) as target:
+                    await open_stream(target)
             except InvalidMessage:
                 pass  # `_check_hello` refuses the peer for a while
-            except NoHello as error:  # without a longer pause: the peer may be about to join
-                failure = str(error)
-            except (*STREAM_ERRORS, HelloRefused, NotAuthenticated, TimeoutError) as error:
-                failure = describe_error(error)
-                pause_s = min(RETRY_S_MAX, pause_s * 2)
-            if failure is not None:
-                record_failure(failure, started_at)
-                if self._learned:
-                    self._learned.record_failure(address, target)
+            except DialFailed as failure:
+                if not isinstance(failure.__cause__, NoHello):  # a peer that sends no hello may be about to join
+                    pause_s = min(RETRY_S_MAX, pause_s * 2)
             raise_if_cancelled()
             if loop_time() - started_at > RETRY_S_MAX:
                 pause_s = RETRY_S_MIN
             await asyncio.sleep(self._rng.uniform(pause_s / 2, pause_s))
+
+    @contextmanager
+    def _dialling(self, peer_id: str, kind: str, address: str) -> Iterator[str]:
+        """The target for a block that opens a stream. Records its failure for this address, and raises DialFailed."""
+        started_at = loop_time()
+        target = self._learned.target(address) if self._learned else address
+        try:
+            yield target
+        except (*STREAM_ERRORS, NoHello, HelloRefused, NotAuthenticated, TimeoutError) as error:
+            self._dials.record_failure(peer_id, kind, address, describe_error(error), started_at)
+            if self._learned:
+                self._learned.record_failure(address, target)
+            raise DialFailed from error
 
     async def _open_stream(
         self,
@@ -366,16 +390,15 @@ class NetworkTransport:
     ) -> None:
         """Open the WebSocket of a gRPC stream, and run it until one of the two ends."""
         address = self._addresses[peer_id]  # `_check_hello` has just found it
-        target = self._learned.target(address.http) if self._learned else address.http
-        async with self._connect(address.name, kind.__name__, target) as socket:
-            hello = await self._exchange_hellos(socket, kind.__name__, peer_id)
-            stream = PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(socket, kind))
-            tether = asyncio.ensure_future(wait_for_end(call))
-            tether.add_done_callback(lambda _: stream.ended.set())
-            try:
-                await self._run_stream(stream, run)
-            finally:
-                tether.cancel()
+        with self._dialling(peer_id, kind.__name__, address.http) as target:
+            async with self._connect(address.name, kind.__name__, target) as socket:
+                hello = await self._exchange_hellos(socket, kind.__name__, peer_id)
+                stream = PeerStream(kind, peer_id, incarnation_of(hello), MessageStream(socket, kind))
+                tether = asyncio.ensure_future(end_after_tether(call, stream))
+                try:
+                    await self._run_stream(stream, run)
+                finally:
+                    tether.cancel()
 
     async def _exchange_hellos(self, call: ByteStream, kind: str, peer_id: str) -> Hello:
         """Send a hello and return that of the peer.

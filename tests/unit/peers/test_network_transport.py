@@ -356,6 +356,40 @@ async def test_websockets_carry_all_streams_and_end_with_their_tethers() -> None
         assert not a.raft.ended
 
 
+async def test_the_last_frames_of_a_stopping_node_arrive() -> None:
+    """The end of the tether overtakes them. They may be the replies to writes."""
+    async with peers("a", "b") as (a, b):
+        connect_all(a, b)
+        await wait_for(lambda: a.requests.open and b.requests.open)
+        last = numbered(1)
+        last.replies.add().failure.message = "x" * 16 * 1024 * 1024
+        b.requests.open[0].send_now(last)
+        await b.transport.stop()
+        await wait_for(lambda: a.requests.ended)
+        assert a.requests.frames == [("b", 1)]
+
+
+async def test_a_new_tether_replaces_the_earlier_one() -> None:
+    """A faulty peer can't pile up calls."""
+    hello = of_generation(1)
+    hello.prefers_websocket = True
+    async with peers("b") as (b,), manual_streams(b.address) as caller:
+        b.transport.set_peers({"a": UNUSED_ADDRESS})
+        earlier, newer = caller(Frame, hello), caller(Frame, hello)
+        assert await earlier.send_hello() is await newer.send_hello() is grpc.StatusCode.OK
+        assert await asyncio.wait_for(earlier.is_over(), 10)
+        assert len(b.transport._tethers) == 1
+
+
+async def test_a_closed_http_port_is_not_reported_as_the_grpc_port() -> None:
+    async with peers("a", "b") as (a, b):
+        await b.runner.cleanup()
+        connect_all(a, b)
+        failed = a.transport._dials._peers
+        await wait_for(lambda: "b" in failed and len(failed["b"].by_kind) == len(KINDS))
+        assert {unreachable.address for _, unreachable in failed["b"].by_kind.values()} == {b.address.http}
+
+
 async def test_a_websocket_of_an_unknown_kind_is_refused() -> None:
     async with peers("b") as (b,), ClientSession() as client:
         socket = await client.ws_connect(f"http://{b.address.http}{RAFT_PATH}?kind=Other")
