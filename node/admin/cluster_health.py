@@ -286,11 +286,11 @@ def missing_hosts(topology: Topology) -> Iterator[Problem]:
         if host in shared and count > 1 and 2 * count >= len(targets)
     }
     if names := sorted(name for _, name in needed):
-        hold = counted(names, "host holds", "hosts hold")
+        which = "the host" if len(names) == 1 else "one of the hosts"
         yield (
             HEALTHY,
             "TOO_FEW_HOSTS",
-            f"{hold} so many replicas of a group that it stops without them: {listed(names)}",
+            f"the loss of {which} {listed(names)} would stop a group, because half or more of its replicas are there",
         )
 
 

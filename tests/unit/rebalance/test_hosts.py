@@ -73,6 +73,14 @@ def test_too_few_hosts_are_reported(hosts: str, problems: int) -> None:
     assert [reason for _, reason, _ in missing_hosts(topology)] == ["TOO_FEW_HOSTS"] * problems
 
 
+@pytest.mark.parametrize(("hosts", "named"), [("a", "the host a"), ("ab", "one of the hosts a, b")])
+def test_too_few_hosts_are_named_as_a_risk(hosts: str, named: str) -> None:
+    """The text follows the word "healthy", so it must not read as if something had stopped."""
+    topology = initial_topology("c", "c1", 8, 3, [process(host, number) for host in hosts for number in (1, 2, 3)])
+    [(_, _, text)] = missing_hosts(topology)
+    assert text.startswith(f"the loss of {named} would stop a group")
+
+
 @pytest.mark.parametrize(
     ("removable", "dead", "removed"),
     [
