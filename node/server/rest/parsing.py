@@ -110,7 +110,7 @@ class ParameterParser:
     def _invalid(self, given: dict[str, object], error: Exception) -> InvalidRequest:
         for parameter in self.parameters:
             if str(error).endswith(f"`$.{parameter.name}`"):
-                return parameter.error("is not valid")
+                return parameter.error("is empty" if given.get(parameter.name) == "" else "is not valid")
             if parameter.is_required and parameter.name not in given:
                 return parameter.error("is missing")
         return malformed("a parameter has bytes that are not UTF-8")

@@ -291,7 +291,8 @@ async def test_wrong_input_changes_nothing(node: RestNode) -> None:
     cases: list[tuple[str, object, list[str], int, str]] = [
         ("GET /v1/nothing", None, [], 404, "GET / lists all"),
         ("POST /v1/kv/k", None, [], 405, "GET, HEAD, PUT, PATCH, DELETE"),
-        ("PUT /v1/kv/", b"v", [], 400, "key is not valid"),
+        ("PUT /v1/kv/", b"v", [], 400, "key is empty"),
+        ("GET /v1/index/i?eq=x&hash_tag=", None, [], 400, "hash_tag is empty"),
         ("PUT /v1/kv/100%", b"v", [], 400, "write %25"),
         (f"PUT /v1/kv/{'k' * 4_097}", b"v", [], 422, "the key has 4097 bytes"),
         ("PUT /v1/kv/k?ttl=5s", b"v", [], 400, "no query parameter 'ttl'"),
