@@ -21,6 +21,7 @@ from functools import partial
 
 import grpc
 from aiohttp import ClientSession
+from aiohttp.web import RouteDef
 from google.protobuf.message import DecodeError
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame, SnapshotRequest
@@ -33,7 +34,7 @@ from .grpc_snapshots import SnapshotSenders, fetch_chunks
 from .incarnations import Incarnations, incarnation_of, reason_why_impossible
 from .peer_channel import PeerChannel
 from .peer_methods import PeerMethod, peer_service
-from .raft_websocket import CLOSE_S_MAX, RaftWebSocket, connect, make_client_session
+from .raft_websocket import CLOSE_S_MAX, FRAME_BYTES_MAX, RaftWebSocket, connect, make_client_session, raft_route
 from .streams import (
     STREAM_ERRORS,
     AcceptedStream,
@@ -108,7 +109,9 @@ class NetworkTransport:
         rng: random.Random,
         dials: DialLog,
         authenticator: Authenticator,
+        frame_bytes_max: int = FRAME_BYTES_MAX,
     ) -> None:
+        self._frame_bytes_max = frame_bytes_max
         self._node_id = node_id
         self._incarnations = incarnations
         self._cluster_id = cluster_id
@@ -223,6 +226,10 @@ class NetworkTransport:
             }
         )
 
+    def route(self) -> RouteDef:
+        """The route of the WebSockets, for the HTTP server."""
+        return raft_route(self.accept_raft, self._frame_bytes_max)
+
     async def accept_raft(self, socket: RaftWebSocket) -> None:
         """Serve a WebSocket that a peer has opened. Returns when either side has ended it."""
         if socket.kind == Frame.__name__:
@@ -330,7 +337,7 @@ class NetworkTransport:
 
     def _connect(self, name: str, kind: str, target: str) -> AbstractAsyncContextManager[RaftWebSocket]:
         tls = self._tls.http_to_node(name) if self._tls else None
-        return connect(self._http_client, target, tls, self._authenticator.timeout_factor, kind)
+        return connect(self._http_client, target, tls, self._authenticator.timeout_factor, kind, self._frame_bytes_max)
 
     async def _keep_open(
         self, peer_id: str, kind: str, address: str, open_stream: Callable[[str], Awaitable[None]]

@@ -34,7 +34,7 @@ PING_S = 5.0
 CLOSE_S_MAX = 1.0
 """How long to wait for the peer's close frame."""
 FRAME_BYTES_MAX = 64 * 1024 * 1024
-"""Limit for received frames. Nodes send much smaller ones."""
+"""Limit for received frames, unless `frame_bytes_max_for` raises it. Nodes send much smaller ones."""
 OPENING_BYTES_MAX = 2_048
 """Limit for everything that a caller sends before it has proved that it knows the cluster secret. A node sends about
 250 bytes."""
@@ -139,6 +139,11 @@ class RaftWebSocket:
         await self._socket.close(code=WSCloseCode.POLICY_VIOLATION, message=reason.encode())
 
 
+def frame_bytes_max_for(message_bytes_max: int) -> int:
+    """A frame must hold the largest request or page that the settings allow, beside other messages."""
+    return max(FRAME_BYTES_MAX, 4 * message_bytes_max)
+
+
 def make_client_session() -> ClientSession:
     """The client for `connect`. Needs a running event loop. The caller must close it."""
     connector = TCPConnector(limit=0, use_dns_cache=False)  # a peer that is connected again may have a new address
@@ -147,7 +152,12 @@ def make_client_session() -> ClientSession:
 
 @asynccontextmanager
 async def connect(
-    client: ClientSession, address: str, tls: HttpTls | None = None, timeout_factor: float = 1.0, kind: str = ""
+    client: ClientSession,
+    address: str,
+    tls: HttpTls | None = None,
+    timeout_factor: float = 1.0,
+    kind: str = "",
+    frame_bytes_max: int = FRAME_BYTES_MAX,
 ) -> AsyncIterator[RaftWebSocket]:
     """A WebSocket to the node at this HTTP address, closed when the block ends. Raises WebSocketFailed."""
     scheme, options = ("https", tls.options) if tls else ("http", {})
@@ -159,7 +169,7 @@ async def connect(
                 params={KIND_PARAMETER: kind} if kind else None,
                 heartbeat=PING_S,
                 timeout=ClientWSTimeout(ws_close=CLOSE_S_MAX),
-                max_msg_size=FRAME_BYTES_MAX,
+                max_msg_size=frame_bytes_max,
                 **options,
             )
     except (ClientError, TimeoutError) as error:
@@ -168,11 +178,13 @@ async def connect(
         yield RaftWebSocket(socket=socket, peer=address, kind=kind)
 
 
-def raft_route(serve: Callable[[RaftWebSocket], Awaitable[None]]) -> web.RouteDef:
+def raft_route(
+    serve: Callable[[RaftWebSocket], Awaitable[None]], frame_bytes_max: int = FRAME_BYTES_MAX
+) -> web.RouteDef:
     """The route of the HTTP server. `serve` is called with each WebSocket, which is closed when it returns."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
-        socket = AcceptedWebSocket(heartbeat=PING_S, timeout=CLOSE_S_MAX, max_msg_size=FRAME_BYTES_MAX, compress=False)
+        socket = AcceptedWebSocket(heartbeat=PING_S, timeout=CLOSE_S_MAX, max_msg_size=frame_bytes_max, compress=False)
         await socket.prepare(request)
         try:
             kind = request.query.get(KIND_PARAMETER, "")

@@ -26,6 +26,7 @@ from ..peers.dial_log import DialLog
 from ..peers.incarnations import Incarnations
 from ..peers.learned_addresses import GossipByLearnedAddresses, LearnedAddresses
 from ..peers.network_transport import NetworkTransport
+from ..peers.raft_websocket import frame_bytes_max_for
 from ..peers.transport import Transport
 from ..rebalance.topology_changes import run_in_thread
 from ..runtime.clock import BootClock
@@ -85,6 +86,7 @@ def make_node(
             supervisor=supervisor,
             rng=rng,
             dials=dial_log,
+            frame_bytes_max=frame_bytes_max_for(settings.limits.message_bytes_max),
             authenticator=Authenticator(
                 cluster_secrets=checks.secrets,
                 report_refusal=checks.refused_callers.record,

@@ -208,7 +208,7 @@ async def start_servers(
         clock=clock,
     )
     others = application(
-        node, transport.accept_raft, checks, access, collector, lambda: link.others_waiting_for if link else ""
+        node, transport.route(), checks, access, collector, lambda: link.others_waiting_for if link else ""
     )
     context = checks.tls.server_context if checks.tls else None
     direct = DirectFront(

@@ -20,7 +20,7 @@ from ..membership.feature_levels import PIN_ROUTE
 from ..membership.gossip_refusal_log import GossipRefusalLog
 from ..node import RunningNode
 from ..peers.learned_addresses import LearnedAddresses
-from ..peers.raft_websocket import RAFT_PATH, RaftWebSocket, raft_route
+from ..peers.raft_websocket import RAFT_PATH
 from ..peers.unauthenticated_callers import UnauthenticatedCallers
 from ..runtime.clock import LoopClock
 from ..tls.credentials import uris_in
@@ -54,7 +54,7 @@ class ClusterChecks:
 
 def application(
     node: RunningNode,
-    accept_raft: Callable[[RaftWebSocket], Awaitable[None]],
+    peer_route: web.RouteDef,
     checks: ClusterChecks,
     access: AccessControl,
     collector: NodeCollector,
@@ -77,7 +77,7 @@ def application(
         observe_ip=checks.addresses.observe,
         observe_own_ip=checks.addresses.observe_own,
     )
-    app.add_routes([*gossip_routes, raft_route(accept_raft)])
+    app.add_routes([*gossip_routes, peer_route])
     app.router.add_get(f"{HEALTH_PREFIX}live", live)
     app.router.add_get(f"{HEALTH_PREFIX}ready", health_check("ready", node.reason_not_ready))
     caught_up = health_check("caught up", lambda: node.reason_not_caught_up() or others_waiting_for())

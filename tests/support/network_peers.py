@@ -29,7 +29,7 @@ from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations, OldDiskReported, ProcessIncarnation
 from ringhold.node.peers.network_transport import NetworkTransport
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer
-from ringhold.node.peers.raft_websocket import RAFT_PATH, raft_route
+from ringhold.node.peers.raft_websocket import FRAME_BYTES_MAX, RAFT_PATH
 from ringhold.node.peers.streams import NoHello
 from ringhold.node.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
 from ringhold.node.runtime.supervisor import Supervisor
@@ -154,6 +154,7 @@ async def start(
     engine: EnginePosition = NO_POSITION,
     disk: MemoryEngine | None = None,
     secrets: Authenticator | None = None,
+    frame_bytes_max: int = FRAME_BYTES_MAX,
 ) -> Peer:
     """Start a peer. `engine` is its engine's position. `disk` stores the positions that other nodes report."""
     secrets = secrets or authenticator()
@@ -179,6 +180,7 @@ async def start(
         rng=random.Random(1),
         dials=dials,
         authenticator=secrets,
+        frame_bytes_max=frame_bytes_max,
     )
     requests, raft = RecordingHandler[Frame](), RecordingHandler[RaftFrame]()
     snapshots = SwitchableSnapshots()
@@ -191,9 +193,7 @@ async def start(
     else:
         grpc_port = server.add_secure_port(own_address, tls.server_credentials())
     await server.start()
-    runner, http_address = await serve_http(
-        [raft_route(transport.accept_raft)], ports[1], tls.server_context if tls else None
-    )
+    runner, http_address = await serve_http([transport.route()], ports[1], tls.server_context if tls else None)
     return Peer(
         node_id,
         generation,
@@ -229,9 +229,9 @@ async def serve_http(
 
 
 @asynccontextmanager
-async def peers(*node_ids: str) -> AsyncIterator[list[Peer]]:
+async def peers(*node_ids: str, **options) -> AsyncIterator[list[Peer]]:
     """Run peers of one cluster that do not know each other's addresses yet."""
-    started = [await start(node_id) for node_id in node_ids]
+    started = [await start(node_id, **options) for node_id in node_ids]
     try:
         yield started
     finally:

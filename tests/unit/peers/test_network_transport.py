@@ -32,7 +32,7 @@ from ringhold.node.own_records.reported_positions import ReportedPositions
 from ringhold.node.peers import network_transport, raft_websocket
 from ringhold.node.peers.incarnations import Incarnations, ProcessIncarnation
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer, peer_service
-from ringhold.node.peers.raft_websocket import RAFT_PATH, raft_route
+from ringhold.node.peers.raft_websocket import FRAME_BYTES_MAX, RAFT_PATH, frame_bytes_max_for, raft_route
 from ringhold.node.peers.streams import AcceptedStream
 from ringhold.node.peers.transport import PeerAddress, SessionEnded
 from ringhold.node.raft.validation import InvalidMessage
@@ -367,6 +367,20 @@ async def test_the_last_frames_of_a_stopping_node_arrive() -> None:
         await b.transport.stop()
         await wait_for(lambda: a.requests.ended)
         assert a.requests.frames == [("b", 1)]
+
+
+@pytest.mark.long
+async def test_a_frame_holds_the_largest_page_of_the_settings() -> None:
+    """Version 0.2.0 allows any `message_bytes_max`."""
+    async with peers("a", "b", frame_bytes_max=frame_bytes_max_for(FRAME_BYTES_MAX)) as (a, b):
+        connect_all(a, b)
+        await wait_for(lambda: a.requests.open and b.requests.open)
+        large = numbered(1)
+        large.replies.add().failure.message = "x" * FRAME_BYTES_MAX
+        for peer in (a, b):
+            peer.requests.open[0].send_now(large)
+        await wait_for(lambda: a.requests.frames and b.requests.frames)
+        assert (a.requests.frames, b.requests.frames) == ([("b", 1)], [("a", 1)])
 
 
 async def test_a_new_tether_replaces_the_earlier_one() -> None:
