@@ -183,16 +183,20 @@ class Groups:
 
         Newer locks are ignored, so that a busy key can be read. Their transactions were decided after the read began.
         """
+        await self.wait_for_parts(group, wait.parts, timeout_s)
+        return self._read_as_leader(group, keys, bytes_max)
+
+    async def wait_for_parts(self, group: int, parts: Sequence[bytes], timeout_s: float) -> None:
+        """Return when they are finished, or the leadership is lost. Raises KeysLocked before `timeout_s`, NotLeader."""
         self.waiting_reads += 1
         try:
             async with asyncio.timeout(timeout_s * WAIT_SHARE):
-                while self.is_leader(group) and any(map(self._locks(group).has_part, wait.parts)):
+                while self.is_leader(group) and any(map(self._locks(group).has_part, parts)):
                     await self.next_applied()
         except TimeoutError:
             raise keys_locked() if self.is_leader(group) else self._replica_set.not_leader(group) from None
         finally:
             self.waiting_reads -= 1
-        return self._read_as_leader(group, keys, bytes_max)
 
     def _locks(self, group: int) -> Locks:
         machine = self._state_machines.get(group)

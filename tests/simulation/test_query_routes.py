@@ -212,6 +212,24 @@ async def test_a_value_that_moves_away_and_back_during_a_lookup_is_found(monkeyp
 
 
 @virtual_time
+async def test_a_value_that_moves_between_partitions_has_one_record_in_each_lookup():
+    """A lookup waits for the lock of the claim. All partitions could show both records, or neither."""
+    async with cluster() as made:
+        await built(node := made.node(0))
+        first = key_outside(claim_group("x"))
+        second = key_outside(claim_group("x"), group_of(first))
+        await store(node, {first: "x"})
+        answers = []
+        for source, target in [(first, second), (second, first)] * 3:
+            moving = asyncio.ensure_future(hand_over(made.node(1), source, target, "x"))
+            while not moving.done():
+                answers.append(await look_up(node, "x"))
+                await pass_time(0.001)
+            await moving
+        assert {(route, *keys) for route, keys in answers} == {("CLAIM", first), ("CLAIM", second)}
+
+
+@virtual_time
 async def test_a_lookup_fails_while_another_partition_builds_the_index(monkeypatch):
     """The partition of the claim is ready, and has no claim of the value yet."""
     async with cluster() as made:

@@ -230,9 +230,9 @@ def claim_not_read_again() -> Iterator[None]:
     first: list[Any] = [None, None]
 
     def make(original: Any) -> Any:
-        async def read_claim(claims: Any, group: int, lookup: Any) -> Any:
+        async def read_claim(claims: Any, group: int, lookup: Any, deadline: float) -> Any:
             if first[0] is not lookup:
-                first[:] = lookup, await original(claims, group, lookup)
+                first[:] = lookup, await original(claims, group, lookup, deadline)
             return first[1]
 
         return read_claim

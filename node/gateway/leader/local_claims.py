@@ -13,7 +13,7 @@ from ....api.errors import RingholdError
 from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupReply, Reply, Request
 from ....api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ....ring.topology import Topology
-from ...replication.pending import WAIT_SHARE
+from ...replication.pending import WAIT_SHARE, KeysLocked
 from ...replication.replicas import ReplicaSet
 from ...statemachine.assumed_indexes import CATALOGS_CACHED_MAX, declared_in, serving_in
 from ...statemachine.catalog import READY, decode_catalog
@@ -106,7 +106,7 @@ class LocalClaims:
 
     async def find(self, group: int, lookup: Lookup, deadline: float) -> Holder | None:
         """The holder at one moment within the call; None if in doubt. Raises NotLeader, and as `Router.read`."""
-        before = await self._read_claim(group, lookup)
+        before = await self._read_claim(group, lookup, deadline)
         for _ in range(ROUNDS_MAX):
             if before is None:
                 return None
@@ -117,7 +117,7 @@ class LocalClaims:
                 version = await self._agreeing_version(group, lookup)
                 return None if version is None else Holder(key, row, partitions, version)
             # The value may have moved to a record that the claim did not name yet.
-            after = await self._read_claim(group, lookup)
+            after = await self._read_claim(group, lookup, deadline)
             if after == before:
                 return Holder(b"", b"", partitions, before.catalog_version)
             before = after
@@ -138,15 +138,22 @@ class LocalClaims:
         agrees = all(settled.get(name, NOT_DECLARED) == index_id for name, index_id in lookup.index_ids.items())
         return version if agrees else None
 
-    async def _read_claim(self, group: int, lookup: Lookup) -> ClaimReading | None:
-        """None if the claim is locked or damaged, or an index is not as assumed. Raises NotLeader."""
-        if (version := await self._agreeing_version(group, lookup)) is None:
-            return None
-        machine = self._groups.state_machine(group)
-        assert isinstance(machine, RecordStateMachine), "claims are stored in partitions"
-        # The attempt that holds the lock may be decided, and a record that is not named yet may have the entry.
-        if machine.state.prepared_parts and ClaimName(lookup.entry) in machine.parts.locks.holders:
-            return None
+    async def _read_claim(self, group: int, lookup: Lookup, deadline: float) -> ClaimReading | None:
+        """None if the claim stays locked or is damaged, or an index is not as assumed. Raises NotLeader."""
+        while True:
+            if (version := await self._agreeing_version(group, lookup)) is None:
+                return None
+            machine = self._groups.state_machine(group)
+            assert isinstance(machine, RecordStateMachine), "claims are stored in partitions"
+            parts = machine.parts.locks.holders.get(ClaimName(lookup.entry)) if machine.state.prepared_parts else None
+            if not parts:
+                break
+            # The attempt that holds the lock may be decided, and a record that is not named yet may have the entry.
+            # All partitions, asked now, could show the entry in both records or in neither. So it is better to wait.
+            try:
+                await self._groups.wait_for_parts(group, list(parts), deadline - self._router.clock.now())
+            except KeysLocked:
+                return None
         stored = self._engine.get(prefix(Kind.CLAIM, group) + lookup.entry)
         try:
             keys = [] if stored is None else decode_message(Claim, stored).keys[:]
