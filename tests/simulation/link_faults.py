@@ -38,6 +38,10 @@ FAULT_S = (4.0, 10.0)
 RECOVERY_S = 3.0
 """Long enough for the shortest hold-down."""
 
+HEALING_BYTES_PER_S = 128 * 1024
+"""The limit of snapshots once the calls have ended. During a long fault the clients write more than a node can copy
+within `HEALING_S_MAX` at the simulator's usual limit."""
+
 KINDS = ("Get", "Set", "plain Set", "batch", "scan", "query", "watch")
 CLIENTS_PER_KIND = 2
 HEADER = f"| fault | {' | '.join(KINDS)} |\n{'|---' * (len(KINDS) + 1)}|"
@@ -188,6 +192,13 @@ async def slowest_calls(cluster: ScriptedCluster, fault: LinkFault | None, rng: 
     return {kind: max(client.slowest_s for client in clients if client.kind == kind) for kind in KINDS}
 
 
+def speed_up_snapshots(cluster: ScriptedCluster) -> None:
+    for machine in cluster.machines:
+        snapshots = machine.node.snapshots
+        for throttle in (snapshots.source._throttle, snapshots.installer._throttle):
+            throttle._bytes_per_s_max = HEALING_BYTES_PER_S
+
+
 def run_link_fault(case: tuple[LinkFault, int]) -> LinkRun:
     """Run a fault with a seed. Every third seed has five nodes, so that gateways have no replica of some groups."""
     fault, seed = case
@@ -199,6 +210,7 @@ def run_link_fault(case: tuple[LinkFault, int]) -> LinkRun:
                 await cluster.join()
             await cluster.heal()
         slowest_s.update(await slowest_calls(cluster, fault, random.Random(f"{fault} {seed}")))
+        speed_up_snapshots(cluster)
 
     result = run_script(script, seed)
     slow = [f"a {kind} has taken {seconds:.2f} s" for kind, seconds in slowest_s.items() if seconds > CALL_S_MAX]
