@@ -64,10 +64,8 @@ class RunChecker:
 
     def _check_disks(self, timelines: dict[bytes, Timeline]) -> None:
         replicas = dict(self._replicas)
-        for group, engines in replicas.items():
-            for name, engine in engines.items():
-                if (length := len(rows_of_kind(engine, Kind.LOG, group))) > LOG_LENGTH_MAX:
-                    self._history.add_violation(f"{name}: {length} entries of the log of group {group} are left")
+        for wrong in long_logs(replicas):
+            self._history.add_violation(wrong)
         for group, engines in replicas.items():
             for wrong in compare_replicas(engines, group):
                 self._history.add_violation(wrong)
@@ -107,6 +105,16 @@ class RunChecker:
                     f"group {group} is at revision {revision}; {done[group]} mutations were acknowledged, "
                     f"{unknown[group]} have an unknown outcome"
                 )
+
+
+def long_logs(replicas: Mapping[int, dict[str, Engine]]) -> list[str]:
+    """A complaint for each stored log that has more than `LOG_LENGTH_MAX` entries."""
+    return [
+        f"{name}: {length} entries of the log of group {group} are left"
+        for group, engines in replicas.items()
+        for name, engine in engines.items()
+        if (length := len(rows_of_kind(engine, Kind.LOG, group))) > LOG_LENGTH_MAX
+    ]
 
 
 def revision_of(replicas: Mapping[str, Engine], group: int) -> int:

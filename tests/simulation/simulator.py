@@ -18,7 +18,7 @@ from ringhold.node.storage.engine import Engine
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState, group_of_partition
 
 from . import seams
-from .checker import RunChecker
+from .checker import RunChecker, long_logs
 from .clocks import SimulatedClock
 from .health import why_unhealthy
 from .history import History
@@ -65,6 +65,9 @@ LEADERS_RETURN_S_MAX = 15.0
 
 PENDING_OPERATIONS_S = 3.0
 APPLY_S_MAX = 10.0
+COMPACTION_S = 1.0
+"""Within this time a tick finds the log of an idle group (`LOG_CHECK_INTERVAL_S`), and a write cycle compacts it."""
+
 RUN_S_MAX = 300.0
 VIOLATIONS_SHOWN_MAX = 12
 
@@ -323,6 +326,12 @@ class Simulator:
         engines: dict[str, Engine] = {machine.name: machine.engine for machine in self.machines}
         return replicas_of(engines, [SYSTEM_GROUP, *map(group_of_partition, range(PARTITIONS))])
 
+    async def wait_for_compaction(self) -> None:
+        """Give a replica that has only just caught up the time to compact its log. `check` reports one that has not."""
+        if long_logs(self._replicas()):
+            await asyncio.sleep(COMPACTION_S)
+            await self._wait_until_applied()  # a leader may have appended an entry meanwhile
+
     def check(self) -> None:
         """Run all checkers that need the complete history."""
         RunChecker(self.history, self._replicas(), self._loop.time()).check()
@@ -420,6 +429,7 @@ async def run_to_end(
         async with asyncio.timeout(RUN_S_MAX):
             await (simulator.run_until_violation(scenario(simulator)) if stops_at_violation else scenario(simulator))
         if not (stops_at_violation and simulator.history.violations):
+            await simulator.wait_for_compaction()
             simulator.check()
     except TimeoutError:
         simulator.history.add_violation(f"the run did not end within {RUN_S_MAX} s")

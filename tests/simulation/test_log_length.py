@@ -1,0 +1,36 @@
+"""The check at the end of each run that no log has outgrown its bounds."""
+
+from contextlib import AbstractContextManager
+
+from simulation import seams
+from simulation.checker import LOG_LENGTH_MAX, long_logs
+from simulation.patches import patched
+from simulation.scripted import GROUP, KEYS, ScriptedCluster
+from simulation.simulator import Simulator, run_scenario
+
+
+def without_compaction() -> AbstractContextManager[object]:
+    return patched(seams.LOG_COMPACT, lambda _: lambda log, index: None)
+
+
+async def end_with_long_logs(simulator: Simulator) -> None:
+    """Ends as a run does in which a replica has caught up after the last write: only a tick can compact the logs."""
+    cluster = ScriptedCluster(simulator)
+    await cluster.heal()
+    client = cluster.client(cluster.machines[0])
+    with without_compaction():
+        for _ in range(LOG_LENGTH_MAX + 1):
+            await client.set(KEYS[0])
+        await simulator._wait_until_applied()
+    assert long_logs(simulator._replicas())
+
+
+def test_a_log_that_the_next_tick_compacts_is_no_violation() -> None:
+    assert run_scenario(end_with_long_logs, 0).violations == []
+
+
+def test_a_log_that_is_never_compacted_is_a_violation() -> None:
+    with without_compaction():
+        violations = run_scenario(end_with_long_logs, 0).violations
+    assert len(violations) == 3
+    assert all(f"entries of the log of group {GROUP} are left" in each for each in violations)
