@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from support.nodes import NodeProcess
+from support.nodes import NodeProcess, wait_until
 
 from ringhold import Client, Delete, Get, Record, Set
 
@@ -13,7 +13,7 @@ def test_a_batch_for_all_leaders_returns_the_results_in_order(shared_three: Sequ
     """Mutations of the same key take effect in their order."""
     keys = [b"batch:%d" % number for number in range(COUNT)]
     with Client([node.grpc for node in shared_three], timeout=60) as client:
-        assert None not in {partition.leader for partition in client.admin.topology().partitions}
+        wait_until(lambda: all(each.leader for each in client.admin.topology().partitions), "all leaders are known")
         first = client.batch([Set(key, b"old") for key in keys])
         results = client.batch([*(Set(key, b"new") for key in keys), *(Set(key, key) for key in keys)])
         assert all(isinstance(version, int) for version in [*first, *results])

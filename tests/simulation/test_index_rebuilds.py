@@ -268,7 +268,9 @@ async def test_a_rebuild_names_the_duplicates_of_a_unique_index_and_restores_its
         await built(node := made.node(0))
         await store_without_claims(node, {b"unclaimed": "x", b"one": "y", b"twin": "y"})
         (failure,) = (await rebuilt(node)).successor.failures
-        assert ({failure.key, failure.other_key}, await found(node, b"y")) == ({b"one", b"twin"}, 2)
+        # By a prefix, because this index counts as having all its claims, unlike one that version 0.2.0 has made.
+        page = await node.gateway.get_by_index(kv_pb2.GetByIndexRequest(index="i", prefix=b"y"), soon(node))
+        assert {failure.key, failure.other_key} == {match.key for match in page.matches} == {b"one", b"twin"}
         await store(node, {b"twin": "z"})
         assert not (await rebuilt(node)).HasField("successor")
         assert [await holder_of(node, value) for value in "xyz"] == [b"unclaimed", b"one", b"twin"]
