@@ -16,6 +16,9 @@ Arguments = TypeVarTuple("Arguments")
 THREAD_S = 0.0002
 """Virtual duration of any work in an executor: roughly that of a sync."""
 
+LATE_S = 1e-9
+"""A timer fires a little late, as a real one does. Rounding could make it early, and aligned loops would add a turn."""
+
 
 class VirtualTimeSelector(selectors.SelectSelector):
     """Advances virtual time instead of waiting. Has no sockets."""
@@ -27,7 +30,8 @@ class VirtualTimeSelector(selectors.SelectSelector):
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         if timeout is None:
             raise RuntimeError("nothing is ready and no timer is set")
-        self.now += max(0.0, timeout)
+        if timeout > 0:
+            self.now += timeout + LATE_S
         return []
 
 
