@@ -23,6 +23,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import Hello
 from ...gossip.cluster_secrets import ClusterSecrets, NotAuthenticated, is_proof, prove
 from ..tls.node_tls import NodeTls, subject_of_caller
 from .learned_addresses import LearnedAddresses
+from .raft_websocket import FRAME_BYTES_MAX
 from .streams import AcceptedStream, ByteStream, read_in_handshake
 
 CHALLENGE_BYTES = 32
@@ -63,6 +64,7 @@ class Authenticator:
         tls: NodeTls | None = None,
         addresses: LearnedAddresses | None = None,
         timeout_factor: float = 1.0,
+        frame_bytes_max: int = FRAME_BYTES_MAX,
     ) -> None:
         self._secrets = cluster_secrets
         self._report_refusal = report_refusal
@@ -72,6 +74,8 @@ class Authenticator:
         """Where authenticated calls have shown the peers to be."""
         self.timeout_factor = timeout_factor
         """How much longer than by default a stream may take to open. With TLS and hellos it needs five round trips."""
+        self.frame_bytes_max = frame_bytes_max
+        """The largest frame that a peer may send once it is authenticated."""
 
     def check_certificate(self, stream: AcceptedStream, name: str) -> None:
         """Raises NotAuthenticated if nodes show their certificates, and this one is not for the node with the name."""

@@ -34,7 +34,7 @@ from .grpc_snapshots import SnapshotSenders, fetch_chunks
 from .incarnations import Incarnations, incarnation_of, reason_why_impossible
 from .peer_channel import PeerChannel
 from .peer_methods import PeerMethod, peer_service
-from .raft_websocket import CLOSE_S_MAX, FRAME_BYTES_MAX, RaftWebSocket, connect, make_client_session, raft_route
+from .raft_websocket import CLOSE_S_MAX, RaftWebSocket, connect, make_client_session, raft_route
 from .streams import (
     STREAM_ERRORS,
     AcceptedStream,
@@ -109,9 +109,7 @@ class NetworkTransport:
         rng: random.Random,
         dials: DialLog,
         authenticator: Authenticator,
-        frame_bytes_max: int = FRAME_BYTES_MAX,
     ) -> None:
-        self._frame_bytes_max = frame_bytes_max
         self._node_id = node_id
         self._incarnations = incarnations
         self._cluster_id = cluster_id
@@ -120,6 +118,7 @@ class NetworkTransport:
         self._dials = dials
         self._authenticator = authenticator
         self._tls = authenticator.tls
+        self._frame_bytes_max = authenticator.frame_bytes_max
         self._learned = authenticator.addresses
         self._hello_timeout_s = HELLO_TIMEOUT_S * authenticator.timeout_factor
         self._started_handlers: PeerHandlers | None = None

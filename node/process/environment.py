@@ -86,13 +86,13 @@ def make_node(
             supervisor=supervisor,
             rng=rng,
             dials=dial_log,
-            frame_bytes_max=frame_bytes_max_for(settings.limits.message_bytes_max),
             authenticator=Authenticator(
                 cluster_secrets=checks.secrets,
                 report_refusal=checks.refused_callers.record,
                 tls=checks.tls,
                 addresses=checks.addresses,
                 timeout_factor=settings.timeout_factor,
+                frame_bytes_max=frame_bytes_max_for(settings.limits.message_bytes_max),
             ),
         )
 

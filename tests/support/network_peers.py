@@ -29,7 +29,7 @@ from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations, OldDiskReported, ProcessIncarnation
 from ringhold.node.peers.network_transport import NetworkTransport
 from ringhold.node.peers.peer_methods import PeerMethod, call_peer
-from ringhold.node.peers.raft_websocket import FRAME_BYTES_MAX, RAFT_PATH
+from ringhold.node.peers.raft_websocket import RAFT_PATH
 from ringhold.node.peers.streams import NoHello
 from ringhold.node.peers.transport import Chunks, FrameKind, PeerAddress, PeerHandlers, Session, SnapshotServer
 from ringhold.node.runtime.supervisor import Supervisor
@@ -154,7 +154,6 @@ async def start(
     engine: EnginePosition = NO_POSITION,
     disk: MemoryEngine | None = None,
     secrets: Authenticator | None = None,
-    frame_bytes_max: int = FRAME_BYTES_MAX,
 ) -> Peer:
     """Start a peer. `engine` is its engine's position. `disk` stores the positions that other nodes report."""
     secrets = secrets or authenticator()
@@ -180,7 +179,6 @@ async def start(
         rng=random.Random(1),
         dials=dials,
         authenticator=secrets,
-        frame_bytes_max=frame_bytes_max,
     )
     requests, raft = RecordingHandler[Frame](), RecordingHandler[RaftFrame]()
     snapshots = SwitchableSnapshots()

@@ -372,7 +372,9 @@ async def test_the_last_frames_of_a_stopping_node_arrive() -> None:
 @pytest.mark.long
 async def test_a_frame_holds_the_largest_page_of_the_settings() -> None:
     """Version 0.2.0 allows any `message_bytes_max`."""
-    async with peers("a", "b", frame_bytes_max=frame_bytes_max_for(FRAME_BYTES_MAX)) as (a, b):
+    secrets = authenticator()
+    secrets.frame_bytes_max = frame_bytes_max_for(FRAME_BYTES_MAX)
+    async with peers("a", "b", secrets=secrets) as (a, b):
         connect_all(a, b)
         await wait_for(lambda: a.requests.open and b.requests.open)
         large = numbered(1)
