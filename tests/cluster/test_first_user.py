@@ -13,6 +13,7 @@ from ringhold import Client
 from ringhold.api._internal.wire.channels import open_channel
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc
+from ringhold.node.peers.raft_websocket import RAFT_PATH
 
 
 def refusal_without_token(node: NodeProcess) -> str:
@@ -45,10 +46,12 @@ def miss_first_user(nodes: list[NodeProcess], relays: list[Relay]) -> None:
 
 @pytest.mark.long
 async def test_a_node_that_has_missed_the_first_user_serves_nobody(tmp_path: Path) -> None:
-    """Until it has the rules. The nodes reach each other's HTTP ports through relays, which fall silent."""
+    """Until it has the rules. The nodes reach the HTTP ports through relays, which then pass only heartbeats."""
     nodes = node_processes(tmp_path, 3)
     async with AsyncExitStack() as stack:
         relays = [await stack.enter_async_context(relay_to(int(node.http.split(":")[1]))) for node in nodes]
+        for relay in relays:
+            relay.spared = f"{RAFT_PATH}?kind=Heartbeat".encode()
         addresses = [f"127.0.0.1:{relay.port}" for relay in relays]
         for node, address in zip(nodes, addresses, strict=True):
             forming = ["--seeds", ",".join(addresses), "--bootstrap-expect", "3", "--partitions", "2"]

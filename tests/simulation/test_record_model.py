@@ -8,6 +8,7 @@ from math import inf
 from typing import Any
 
 import pytest
+from msgspec import structs
 from simulation import seams
 from simulation.brute_force import any_order_explains, any_order_of_steps_explains
 from simulation.history import Completion
@@ -207,7 +208,7 @@ def forget_ttl(*, of_increments: bool) -> Replace:
             plain = original(kind, content, row)
             if plain is None or bool(plain.number) != of_increments or (plain.ttl_ms is None) == of_increments:
                 return plain
-            return plain._replace(ttl_ms=0)
+            return structs.replace(plain, ttl_ms=0)
 
         return to_plain
 

@@ -9,12 +9,17 @@ READ_BYTES = 64 * 1024
 
 
 class Relay:
-    """Forwards all connections in both directions. While `is_silent`, connections stay open but bytes are dropped."""
+    """Forwards all connections in both directions. While `is_silent`, connections stay open but bytes are dropped.
+
+    A connection that has carried the bytes `spared` is never silent.
+    """
 
     def __init__(self, target_port: int, round_trip_s: float) -> None:
         self.port = 0
         self.connections = 0
         self.is_silent = False
+        self.spared: bytes | None = None
+        self._spared_writers: set[asyncio.StreamWriter] = set()
         self._target_port = target_port
         self._round_trip_s = round_trip_s
         self._writers: list[asyncio.StreamWriter] = []
@@ -38,15 +43,19 @@ class Relay:
             writer.close()
             return
         self._writers.append(here)
-        self._spawn(self._pass_on(reader, here))
-        self._spawn(self._pass_on(there, writer))
+        self._spawn(self._pass_on(reader, here, writer))
+        self._spawn(self._pass_on(there, writer, here))
 
-    async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _pass_on(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, back: asyncio.StreamWriter
+    ) -> None:
         """Reads on while earlier bytes are on their way, so that the delays do not add up."""
         on_the_way: asyncio.Queue[tuple[float, bytes]] = asyncio.Queue()
         self._spawn(self._deliver(on_the_way, writer))
         with suppress(ConnectionError):
             while received := await reader.read(READ_BYTES):
+                if self.spared and self.spared in received:
+                    self._spared_writers |= {writer, back}
                 on_the_way.put_nowait((time.monotonic() + self._round_trip_s / 2, received))
         on_the_way.put_nowait((0.0, b""))
 
@@ -56,10 +65,13 @@ class Relay:
             if not received:
                 break
             await asyncio.sleep(arrival - time.monotonic())
-            if not self.is_silent and not writer.is_closing():
+            if self._passes_to(writer) and not writer.is_closing():
                 writer.write(received)
-        if not self.is_silent:
+        if self._passes_to(writer):
             writer.close()
+
+    def _passes_to(self, writer: asyncio.StreamWriter) -> bool:
+        return not self.is_silent or writer in self._spared_writers
 
     async def end(self) -> None:
         for task in list(self._tasks):
