@@ -84,6 +84,8 @@ class Reason(StrEnum):
     """The query asks for a larger page than the node allows; ask for smaller pages."""
     QUERY_INVALID = "QUERY_INVALID"
     """An index query, a range of keys or a watch is invalid; correct it as the message says."""
+    FILTER_INVALID = "FILTER_INVALID"
+    """A filter is not valid JSON, has an unknown operator, or is too large; correct it as the message says."""
     CONSISTENCY_INVALID = "CONSISTENCY_INVALID"
     """The node does not know the consistency level of a read; ask for a linearizable or a stale read."""
     MESSAGE_TOO_LARGE = "MESSAGE_TOO_LARGE"
@@ -469,6 +471,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.ANSWER_TOO_LARGE: InvalidRequest,
     Reason.PAGE_LIMIT_TOO_LARGE: InvalidRequest,
     Reason.QUERY_INVALID: InvalidRequest,
+    Reason.FILTER_INVALID: InvalidRequest,
     Reason.CONSISTENCY_INVALID: InvalidRequest,
     Reason.MESSAGE_TOO_LARGE: InvalidRequest,
     Reason.MESSAGE_MALFORMED: InvalidRequest,

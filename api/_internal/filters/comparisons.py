@@ -1,0 +1,152 @@
+"""Compares one decoded value with operands. A value of another type than the operand's is neither equal nor ordered."""
+
+import operator
+from collections.abc import Callable, Iterable
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from functools import partial
+from typing import Any, TypeAlias
+
+from ...errors import InvalidRequest
+from ..indexes.conversions import Conversion, convert_text, start_of_day
+from ..indexes.time_zones import TimeZone
+from .conditions import Operand, Operator
+from .documents import MISSING
+
+ValueTest: TypeAlias = Callable[[Any], bool]
+Reading: TypeAlias = Callable[[Any], Any]
+"""Gives a value in the type of some operand, or None if it has no such form."""
+
+_ORDERS = {
+    Operator.LESS: operator.lt,
+    Operator.LESS_OR_EQUAL: operator.le,
+    Operator.GREATER: operator.gt,
+    Operator.GREATER_OR_EQUAL: operator.ge,
+}
+_DAY_CHARACTERS = len("2026-01-31")
+_UTC = TimeZone("UTC")
+
+
+def order_test(relation: Operator, operand: Operand) -> ValueTest:
+    assert operand.has_order
+    read = reading_of(operand)
+    holds = _ORDERS[relation]
+    bound = operand.value
+    return lambda value: (found := read(value)) is not None and holds(found, bound)
+
+
+def prefix_test(operand: Operand) -> ValueTest:
+    read = reading_of(operand)
+    prefix = operand.value
+    return lambda value: (found := read(value)) is not None and found.startswith(prefix)
+
+
+def equality_test(operands: Iterable[Operand]) -> ValueTest:
+    """Whether a value is equal to any of the operands. A missing field is equal to null."""
+    tests: list[ValueTest] = []
+    by_type: dict[object, list[Operand]] = {}
+    for operand in operands:
+        if operand.value is None:
+            tests.append(_is_null)
+        elif isinstance(operand.value, tuple):
+            tests.append(partial(_is_same_array, [equality_test([each]) for each in operand.value]))
+        elif isinstance(operand.value, frozenset):
+            tests.append(partial(_is_same_object, {name: equality_test([each]) for name, each in operand.value}))
+        else:
+            by_type.setdefault((type(operand.value), operand.conversion, operand.zone), []).append(operand)
+    tests += [_membership_test(each) for each in by_type.values()]
+    return tests[0] if len(tests) == 1 else lambda value: any(test(value) for test in tests)
+
+
+def _membership_test(operands: list[Operand]) -> ValueTest:
+    read = reading_of(operands[0])
+    wanted = frozenset(operand.value for operand in operands)
+    return lambda value: read(value) in wanted
+
+
+def _is_null(value: Any) -> bool:
+    return value is None or value is MISSING
+
+
+def _is_same_array(tests: list[ValueTest], value: Any) -> bool:
+    if type(value) is not list or len(value) != len(tests):
+        return False
+    return all(test(element) for test, element in zip(tests, value, strict=True))
+
+
+def _is_same_object(tests: dict[str, ValueTest], value: Any) -> bool:
+    """Unlike in MongoDB the order of members does not count: JSON gives it no meaning, and a patch may change it."""
+    if type(value) is not dict or value.keys() != tests.keys():
+        return False
+    return all(test(value[name]) for name, test in tests.items())
+
+
+def reading_of(operand: Operand) -> Reading:
+    """How a value is read to be compared with an operand that is neither null nor composite."""
+    if operand.conversion is Conversion.NUMBER:
+        return as_number_or_its_text
+    if operand.conversion is Conversion.DATETIME:
+        return partial(_as_datetime, operand.zone)
+    if operand.conversion is Conversion.DATE:
+        return partial(_as_day, operand.zone or _UTC)
+    if operand.conversion is not None:
+        return partial(converted, operand.conversion, None)
+    if operand.is_bool:
+        return _as_bool
+    return _as_text if isinstance(operand.value, str) else as_number
+
+
+def converted(conversion: Conversion, zone: TimeZone | None, value: Any) -> Any:
+    """What an index with this conversion makes of a text. None for what it would refuse, and for any other type."""
+    if type(value) is not str:
+        return None
+    try:
+        return convert_text(value, conversion, zone)
+    except InvalidRequest:
+        return None
+
+
+def _as_bool(value: Any) -> bool | None:
+    return value if type(value) is bool else None
+
+
+def _as_text(value: Any) -> str | None:
+    return value if type(value) is str else None
+
+
+def as_number(value: Any) -> Decimal | int | None:
+    is_number = type(value) is int or (type(value) is Decimal and not value.is_nan())
+    return value if is_number else None
+
+
+def as_number_or_its_text(value: Any) -> Decimal | int | None:
+    return as_number(converted(Conversion.NUMBER, None, value) if type(value) is str else value)
+
+
+def _as_datetime(zone: TimeZone | None, value: Any) -> datetime | None:
+    """A day stands for its midnight."""
+    if type(value) is str and len(value) == _DAY_CHARACTERS:
+        day = converted(Conversion.DATE, None, value)
+        return None if day is None else start_of_day(day, zone)
+    moment: datetime | None = converted(Conversion.DATETIME, zone, value)
+    return moment
+
+
+def _as_day(zone: TimeZone, value: Any) -> date | None:
+    """A time stands for the day that it is on in the zone."""
+    if type(value) is str and len(value) == _DAY_CHARACTERS:
+        day: date | None = converted(Conversion.DATE, None, value)
+        return day
+    moment: datetime | None = converted(Conversion.DATETIME, zone, value)
+    if moment is None:
+        return None
+    try:
+        day = (moment.astimezone(UTC) + zone.offset).date()
+        # While clocks are changed, the zone's usual offset is an hour off.
+        if zone.changes and moment >= start_of_day(day, zone, 1):
+            return day + timedelta(days=1)
+        if zone.changes and moment < start_of_day(day, zone):
+            return day - timedelta(days=1)
+    except OverflowError:  # before the year 1 or after 9999
+        return moment.date()
+    return day

@@ -1,0 +1,157 @@
+"""Decodes the fields of a record that a filter or an aggregate names, and follows paths through them.
+
+A decoded value is None, a bool, an int, a Decimal, a str, a list or a dict. No number passes a float.
+"""
+
+import json
+from collections.abc import Iterable, Iterator
+from decimal import Decimal
+from enum import Enum
+from typing import Any, TypeAlias, TypedDict
+
+import msgspec
+from msgspec import Raw
+
+from ..documents.json_texts import (
+    DEPTH_MAX,
+    PIECE_BYTES,
+    BrokenJson,
+    begins_like_object,
+    is_strict,
+    is_too_deep,
+    masked,
+    members_of,
+    unmasked,
+)
+from ..slicing import Sliced
+from .conditions import Path
+
+Document: TypeAlias = dict[str, Any]
+
+DECODED_VALUE_WORK = 128
+"""An element or member that is decoded by itself counts as so many more bytes of work."""
+
+
+class NoValue(Enum):
+    MISSING = "the path leads to no value"
+    SKIPPED = "an element of an array into which the path can't lead; unlike a missing field it is not equal to null"
+
+
+MISSING = NoValue.MISSING
+SKIPPED = NoValue.SKIPPED
+
+_ARRAY, _OBJECT = b"[{"
+_decode_value = msgspec.json.Decoder(float_hook=Decimal).decode
+_decode_elements = msgspec.json.Decoder(list[Raw]).decode
+
+
+class FieldReader:
+    """Decodes the members of a record at which some paths begin, and only validates the others."""
+
+    def __init__(self, paths: Iterable[Path]) -> None:
+        self._names = sorted({path[0] for path in paths})
+        members = TypedDict("members", dict.fromkeys(self._names, Any), total=False)  # type: ignore[misc]
+        self._decode = msgspec.json.Decoder(members, float_hook=Decimal).decode
+
+    def read_at_once(self, value: bytes) -> Document | None:
+        """The common case without a generator. None if only `read` can tell."""
+        if len(value) > PIECE_BYTES or (len(value) > DEPTH_MAX and is_too_deep(value)):
+            return None
+        try:
+            # The decoder does not check the encoding of texts that it skips.
+            return self._decode(value if value.isascii() else value.decode())  # type: ignore[return-value]
+        except (msgspec.DecodeError, UnicodeDecodeError, ArithmeticError):
+            return None
+
+    def read(self, value: bytes) -> Sliced[Document | None]:
+        """None unless the value is a JSON object that an index of the latest rules would read.
+
+        >>> from ringhold.api._internal.slicing import finished
+        >>> finished(FieldReader([("a", "b")]).read(b'{"a": {"b": 1.10}, "c": NaN}'))
+        {'a': {'b': Decimal('1.10')}}
+        """
+        document = self.read_at_once(value)
+        yield len(value)
+        if document is not None or not begins_like_object(value) or is_too_deep(value):
+            return document
+        is_masked = not is_strict(value)
+        yield len(value)
+        try:
+            members = yield from members_of((yield from masked(value)) if is_masked else value)
+        except BrokenJson:
+            return None
+        document = {}
+        for name in self._names:
+            if name in members:
+                document[name] = yield from decoded(bytes(members[name]), is_masked=is_masked)
+        return document
+
+
+def decoded(text: bytes, *, is_masked: bool = False) -> Sliced[Any]:
+    """The value of valid JSON that is not too deep, and has no space before it. A large one is decoded in pieces."""
+    yield len(text) + DECODED_VALUE_WORK
+    if len(text) <= PIECE_BYTES or text[0] not in (_ARRAY, _OBJECT):
+        return _decoded_piece(unmasked(text) if is_masked else text)
+    if text[0] == _ARRAY:
+        elements: list[Any] = _decode_elements(text)
+        for position, element in enumerate(elements):
+            elements[position] = yield from decoded(bytes(element), is_masked=is_masked)
+        return elements
+    members: Document = yield from members_of(text)
+    for name, member in members.items():
+        members[name] = yield from decoded(bytes(member), is_masked=is_masked)
+    return members
+
+
+def _decoded_piece(text: bytes) -> Any:
+    try:
+        return _decode_value(text)
+    except (msgspec.DecodeError, ArithmeticError):  # NaN, a lone surrogate, or a number beyond all use
+        return json.loads(text.decode(), parse_int=_any_number, parse_float=_any_number, parse_constant=Decimal)
+
+
+def _any_number(text: str) -> Decimal | int:
+    if len(text) < 20 and text.lstrip("-").isdigit():
+        return int(text)
+    try:
+        return Decimal(text)
+    except ArithmeticError:  # an exponent of more than 18 digits
+        return Decimal(float(text))
+
+
+def values_at(value: Any, path: Path, *, with_elements: bool = True) -> Iterator[Any]:
+    """What MongoDB compares for a path: the values at its end, or MISSING, and the elements of those that are arrays.
+
+    On the way, an array stands for each of its objects, and a name that is a number also for that position. Each other
+    element gives SKIPPED, so the caller can pause in a long array.
+
+    >>> list(values_at({"a": [{"b": [1, 2]}, {}, 3]}, ("a", "b")))  # doctest: +ELLIPSIS
+    [1, 2, [1, 2], <NoValue.MISSING...>, <NoValue.SKIPPED...>]
+    """
+    for depth, name in enumerate(path):
+        if type(value) is list:
+            yield from _values_in_array(value, path[depth:], with_elements)
+            return
+        value = value.get(name, MISSING) if type(value) is dict else MISSING
+    if with_elements and path and type(value) is list:
+        yield from value
+    yield value
+
+
+def _values_in_array(array: list[Any], path: Path, with_elements: bool) -> Iterator[Any]:
+    for element in array:
+        if type(element) is dict:
+            yield from values_at(element, path, with_elements=with_elements)
+        else:
+            yield SKIPPED
+    position = position_of(path[0])
+    if position is not None and position < len(array):
+        element = array[position]
+        if len(path) == 1 or type(element) in (dict, list):
+            yield from values_at(element, path[1:], with_elements=with_elements)
+
+
+def position_of(name: str) -> int | None:
+    """The position in an array that a name of a path also stands for."""
+    is_number = name.isascii() and name.isdigit() and (name == "0" or name[0] != "0")
+    return int(name) if is_number else None

@@ -1,0 +1,117 @@
+"""Turns conditions into functions that test a decoded record, and can pause after each element of an array (P8).
+
+A partial index stores what these functions have decided (P15), so their results for a valid filter must never change.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, TypeAlias, assert_never
+
+from ..slicing import Sliced
+from .comparisons import ValueTest, equality_test, order_test, prefix_test
+from .conditions import (
+    And,
+    Compare,
+    Condition,
+    ElementMatch,
+    Exists,
+    Not,
+    OneOf,
+    Operand,
+    Operator,
+    Or,
+    Path,
+    Prefix,
+)
+from .documents import MISSING, SKIPPED, values_at
+
+Test: TypeAlias = Callable[[Any], Sliced[bool]]
+
+COMPARISON_WORK = 64
+CONVERSION_WORK = 512
+"""Work is counted in bytes that are parsed. A comparison, and the conversion of a text, count as so many."""
+
+
+def compiled(condition: Condition) -> Test:
+    match condition:
+        case And(parts):
+            return partial(_all_hold, [compiled(part) for part in parts])
+        case Or(parts):
+            return partial(_any_holds, [compiled(part) for part in parts])
+        case Not(part):
+            return partial(_fails, compiled(part))
+        case Compare(path, Operator.EQUAL, operand):
+            return partial(_any_value, path, equality_test([operand]), _work_of([operand]))
+        case Compare(path, relation, operand):
+            return partial(_any_value, path, order_test(relation, operand), _work_of([operand]))
+        case OneOf(path, operands):
+            return partial(_any_value, path, equality_test(operands), _work_of(operands))
+        case Prefix(path, operand):
+            return partial(_any_value, path, prefix_test(operand), _work_of([operand]))
+        case Exists(path):
+            return partial(_any_value, path, lambda value: value is not MISSING, COMPARISON_WORK)
+        case ElementMatch(path, inner, of_objects):
+            return partial(_any_element, path, partial(_holds_in, compiled(inner)) if of_objects else compiled(inner))
+        case _:
+            assert_never(condition)
+
+
+def _work_of(operands: Sequence[Operand]) -> int:
+    """Of testing one value. Operands of one type are looked up in a set, but each composite one is walked."""
+    work = COMPARISON_WORK + CONVERSION_WORK * len({(each.conversion, each.zone) for each in operands} - {(None, None)})
+    for operand in operands:
+        if isinstance(operand.value, tuple):
+            work += COMPARISON_WORK + sum(_work_of([each]) for each in operand.value)
+        elif isinstance(operand.value, frozenset):
+            work += COMPARISON_WORK + sum(_work_of([each]) for _, each in operand.value)
+    return work
+
+
+def _all_hold(tests: Sequence[Test], document: Any) -> Sliced[bool]:
+    for test in tests:
+        if not (yield from test(document)):
+            return False
+    return True
+
+
+def _any_holds(tests: Sequence[Test], document: Any) -> Sliced[bool]:
+    for test in tests:
+        if (yield from test(document)):
+            return True
+    return False
+
+
+def _fails(test: Test, document: Any) -> Sliced[bool]:
+    return not (yield from test(document))
+
+
+def _any_value(path: Path, test: ValueTest, work: int, document: Any) -> Sliced[bool]:
+    if len(path) == 1 and type(value := document.get(path[0], MISSING)) is not list:  # as below, in half the time
+        yield work
+        return test(value)
+    for value in values_at(document, path):
+        yield work
+        if value is not SKIPPED and test(value):
+            return True
+    return False
+
+
+def _any_element(path: Path, test: Test, document: Any) -> Sliced[bool]:
+    for array in values_at(document, path, with_elements=False):
+        yield COMPARISON_WORK
+        for element in array if type(array) is list else ():
+            yield COMPARISON_WORK
+            if (yield from test(element)):
+                return True
+    return False
+
+
+def _holds_in(test: Test, element: Any) -> Sliced[bool]:
+    """As in MongoDB, an array within the array is an object whose names are its positions."""
+    if type(element) is list:
+        members = {}
+        for position, member in enumerate(element):
+            members[str(position)] = member
+            yield COMPARISON_WORK
+        element = members
+    return type(element) is dict and (yield from test(element))

@@ -1,0 +1,356 @@
+"""Reads the text of a filter. Whatever it does not understand is an error, so no condition is ever ignored.
+
+Functions raise InvalidRequest with the reason FILTER_INVALID.
+"""
+
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from difflib import get_close_matches
+from functools import lru_cache
+from typing import Any
+from uuid import UUID
+
+import msgspec
+
+from ...errors import InvalidRequest, Reason
+from ...limits import KIB
+from ..arguments import wrong_type
+from ..documents.json_texts import DEPTH_MAX, is_too_deep
+from ..documents.json_values import to_json_types
+from ..indexes.conversions import Conversion, convert_text
+from ..indexes.index_fields import IndexField, parse_path, parse_zone
+from ..slicing import Sliced, finished
+from .conditions import (
+    Compare,
+    Condition,
+    ElementMatch,
+    Exists,
+    Not,
+    OneOf,
+    Operand,
+    Operator,
+    Or,
+    Path,
+    Prefix,
+    all_of,
+    paths_of,
+)
+from .documents import FieldReader
+from .evaluation import Test, compiled
+
+FILTER_BYTES_MAX = 64 * KIB
+CONDITIONS_MAX = 200
+"""The operators of a filter, of which each value of `$all` is one."""
+OPERANDS_MAX = 2_000
+"""The values of a filter, also those within arrays and objects."""
+
+CONVERSIONS = {"$date": Conversion.DATETIME, "$numberDecimal": Conversion.NUMBER, "$uuid": Conversion.UUID}
+"""The operands of Extended JSON."""
+
+_LOGICAL = ("$and", "$or", "$nor")
+_OPERATORS = (*Operator, "$ne", "$in", "$nin", "$exists", "$all", "$elemMatch", "$prefix", "$not")
+_OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
+_EARLIEST = datetime.min.replace(tzinfo=UTC)
+_LATEST = datetime.max.replace(tzinfo=UTC)
+_encode_canonical = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
+
+
+@dataclass(frozen=True, slots=True)
+class Filter:
+    """`text` is the same for all filters that differ only in spaces, escapes and the order of names."""
+
+    text: str
+    root: Condition = field(compare=False, repr=False)
+    reader: FieldReader = field(compare=False, repr=False)
+    test: Test = field(compare=False, repr=False)
+    """For a caller that has decoded the record already, with all fields that `paths_of(root)` names."""
+
+    @property
+    def is_empty(self) -> bool:
+        """The empty filter is no filter: it also matches values that are not JSON objects."""
+        return self.text == "{}"
+
+    def matches(self, value: bytes) -> bool:
+        """Whether the value of a record matches.
+
+        >>> parse_filter('{"total": {"$gt": {"$numberDecimal": "9.5"}}}').matches(b'{"total": "10.00"}')
+        True
+        """
+        return finished(self.matches_sliced(value))
+
+    def matches_sliced(self, value: bytes) -> Sliced[bool]:
+        if self.is_empty:
+            return True
+        document = yield from self.reader.read(value)
+        return document is not None and (yield from self.test(document))
+
+
+def filter_text(given: Mapping[str, Any] | str) -> str:
+    """The text of a filter that a program has given. It is not checked. Raises TypeError for objects without a form.
+
+    >>> filter_text({"total": {"$gt": Decimal("9.50")}, "day": date(2026, 1, 31)})
+    '{"total":{"$gt":{"$numberDecimal":"9.50"}},"day":{"$date":"2026-01-31"}}'
+    """
+    if isinstance(given, str):
+        return given
+    if not isinstance(given, Mapping):
+        raise wrong_type("filter", "a dict or its JSON text", given)
+    try:
+        return json.dumps(given, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_extended_json)
+    except (ValueError, RecursionError) as error:
+        raise invalid_filter(f"the filter has no form in JSON: {error}") from None
+
+
+def _extended_json(value: object) -> Any:
+    if isinstance(value, date):
+        return {"$date": value.isoformat()}
+    if isinstance(value, Decimal):
+        return {"$numberDecimal": str(value)}
+    if isinstance(value, UUID):
+        return {"$uuid": str(value)}
+    if isinstance(value, Mapping):
+        return dict(value)
+    if isinstance(value, set | frozenset):
+        return sorted(value, key=repr)  # the same text in each process, or a page token would not fit
+    return to_json_types(value)
+
+
+def parse_filter(text: str) -> Filter:
+    if len(text) > FILTER_BYTES_MAX:
+        raise _too_large()
+    return _parse_short(text) if len(text) <= KIB else _parse_long(text)
+
+
+def _parse(text: str) -> Filter:
+    written = parse_json(text)
+    root = ConditionParser().of_filter(written)
+    canonical = _encode_canonical(written)
+    if len(canonical) > FILTER_BYTES_MAX:  # it is what other nodes get
+        raise _too_large()
+    return Filter(canonical.decode(), root, FieldReader(paths_of(root)), compiled(root))
+
+
+# A parsed filter takes up to thirty times the memory of its text.
+_parse_short = lru_cache(maxsize=1_024)(_parse)
+_parse_long = lru_cache(maxsize=8)(_parse)
+
+
+def parse_json(text: str) -> Any:
+    """JSON with exact numbers, and with the names of its objects in order."""
+    if is_too_deep(text.encode(errors="replace")):
+        raise invalid_filter(f"the filter is nested more than {DEPTH_MAX} levels deep")
+    try:
+        written = json.loads(
+            text, object_pairs_hook=_members, parse_int=_integer, parse_float=_number, parse_constant=_constant
+        )
+        _encode_canonical(written)
+    except json.JSONDecodeError as error:
+        example = '{"city": "Paris", "age": {"$gte": 18}}'
+        raise invalid_filter(f"a filter is JSON such as {example}; this one is not: {error}") from None
+    except UnicodeEncodeError:
+        raise invalid_filter("the filter has a lone surrogate") from None
+    return written
+
+
+def _members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    members: dict[str, Any] = {}
+    for name, value in sorted(pairs, key=lambda pair: pair[0]):
+        if name in members:
+            raise invalid_filter(f"{_shown(name)} stands twice in one object: join its conditions, or use $and")
+        members[name] = value
+    return members
+
+
+def _integer(text: str) -> Decimal | int:
+    return int(text) if len(text) < 20 else _number(text)
+
+
+def _number(text: str) -> Decimal:
+    number = _checked(convert_text, text, Conversion.NUMBER)
+    assert isinstance(number, Decimal)
+    return number
+
+
+def _constant(text: str) -> None:
+    raise invalid_filter(f"{text} is not JSON, and no operand of a filter")
+
+
+class ConditionParser:
+    """Parses the decoded JSON of one filter, and counts its conditions and operands."""
+
+    def __init__(self) -> None:
+        self._conditions = 0
+        self._operands = 0
+
+    def of_filter(self, written: Any) -> Condition:
+        if not isinstance(written, dict):
+            raise invalid_filter('a filter is an object, such as {"city": "Paris"}')
+        parts = []
+        for name, value in written.items():
+            if name in _LOGICAL:
+                parts.append(self._of_logical(name, value))
+            elif name == "$not":
+                raise invalid_filter('$not stands after a field, as in {"age": {"$not": {"$gt": 5}}}; else use $nor')
+            elif name in _OPERATORS:
+                raise invalid_filter(f'{name} stands after a field, as in {{"age": {{"{name}": ...}}}}')
+            elif name.startswith("$"):
+                raise _unknown(name, _LOGICAL)
+            else:
+                parts.append(self.of_field(parse_field_path(name), value))
+        return all_of(parts)
+
+    def _of_logical(self, name: str, filters: Any) -> Condition:
+        if not isinstance(filters, list) or not filters:
+            raise invalid_filter(f"{name} takes a list of one or more filters")
+        self._count_conditions(len(filters))
+        parts = [self.of_filter(each) for each in filters]
+        if name == "$and":
+            return all_of(parts)
+        any_part = parts[0] if len(parts) == 1 else Or(tuple(parts))
+        return any_part if name == "$or" else Not(any_part)
+
+    def of_field(self, path: Path, written: Any) -> Condition:
+        if not _has_operators(written):
+            return self._of_operator(path, Operator.EQUAL, written)
+        return all_of([self._of_operator(path, name, value) for name, value in written.items()])
+
+    def _of_operator(self, path: Path, name: str, value: Any) -> Condition:
+        if name in _OPPOSITES:
+            return Not(self._of_operator(path, _OPPOSITES[name], value))
+        self._count_conditions(1)
+        _check_argument(name, value)
+        match name:
+            case "$in":
+                return OneOf(path, tuple(map(self.operand, value)))
+            case "$all":
+                return all_of([self._of_required(path, each) for each in value]) if value else Or(())
+            case "$exists":
+                return Exists(path) if value else Not(Exists(path))
+            case "$not":
+                return Not(self.of_field(path, value))
+            case "$elemMatch":
+                return self.of_elements(path, value)
+            case "$prefix":
+                if not isinstance((prefix := self.operand(value)).value, str):
+                    raise invalid_filter("$prefix takes a text")
+                return Prefix(path, prefix)
+        operand = self.operand(value)
+        if name != Operator.EQUAL and not operand.has_order:
+            raise invalid_filter(f"{name} takes a number, a text, a date or a UUID; other values have no order")
+        return Compare(path, Operator(name), operand)
+
+    def _of_required(self, path: Path, written: Any) -> Condition:
+        """One element of the list of `$all`."""
+        if isinstance(written, dict) and written.keys() == {"$elemMatch"}:
+            return self.of_field(path, written)
+        return self._of_operator(path, Operator.EQUAL, written)
+
+    def of_elements(self, path: Path, written: Any) -> ElementMatch:
+        if not isinstance(written, dict):
+            raise invalid_filter('$elemMatch takes a filter, as in {"size": 5}, or operators, as in {"$gt": 5}')
+        if any(name.startswith("$") and name not in _LOGICAL for name in written):
+            return ElementMatch(path, self.of_field((), written), of_objects=False)
+        return ElementMatch(path, self.of_filter(written))
+
+    def operand(self, written: Any) -> Operand:
+        self._operands += 1
+        if self._operands > OPERANDS_MAX:
+            raise invalid_filter(f"a filter has at most {OPERANDS_MAX} values")
+        if isinstance(written, list):
+            return Operand(tuple(map(self.operand, written)))
+        if not isinstance(written, dict):
+            return Operand(written)
+        if not written.keys().isdisjoint(CONVERSIONS):
+            return _converted_operand(written)
+        if _has_operators(written):
+            name = next(name for name in written if name.startswith("$"))
+            hint = 'for a field within an object, write a path, as in {"address.zip": {"$gt": 5}}'
+            raise invalid_filter(f"{_shown(name)} can't stand within a value; {hint}")
+        return Operand(frozenset((name, self.operand(member)) for name, member in written.items()))
+
+    def _count_conditions(self, count: int) -> None:
+        self._conditions += count
+        if self._conditions > CONDITIONS_MAX:
+            raise invalid_filter(f"a filter has at most {CONDITIONS_MAX} conditions; for many values, use $in")
+
+
+def parse_field_path(text: str) -> Path:
+    """The names of a dotted path, which has the escapes of an index's paths."""
+    steps = _checked(parse_path, text)
+    _checked(IndexField(steps).check_notation)
+    return tuple(step.member_names[0] for step in steps)
+
+
+def _converted_operand(written: dict[str, Any]) -> Operand:
+    name = next(name for name in written if name in CONVERSIONS)
+    conversion = CONVERSIONS[name]
+    allowed = {name, "$zone"} if conversion is Conversion.DATETIME else {name}
+    if not written.keys() <= allowed or not all(isinstance(each, str) for each in written.values()):
+        raise invalid_filter(
+            f'{name} takes a text, and stands alone in its object, as in {{"$gt": {{"{name}": "..."}}}}'
+        )
+    text = written[name]
+    zone = _checked(parse_zone, written["$zone"]) if "$zone" in written else None
+    if conversion is Conversion.DATETIME and len(text) == len("2026-01-31"):
+        conversion = Conversion.DATE
+    try:
+        value = convert_text(text, conversion, zone)
+    except InvalidRequest as error:
+        problem, _, remedy = error.message.partition(": ")
+        remedy = remedy and ': add an offset, or a zone as in {"$date": "2026-01-31T12:00", "$zone": "UTC"}'
+        raise invalid_filter(f"{name} {_shown(text)}: {problem}{remedy}") from None
+    if isinstance(value, Decimal) and value.is_nan():
+        raise invalid_filter("NaN is no operand of a filter")
+    if isinstance(value, datetime) and not _EARLIEST <= value <= _LATEST:
+        raise invalid_filter(f"{name} {_shown(text)}: in UTC the value is not in the years 1 to 9999")
+    return Operand(value, conversion, zone)
+
+
+def _has_operators(written: Any) -> bool:
+    if not isinstance(written, dict) or not written.keys().isdisjoint(CONVERSIONS):
+        return False
+    return any(name.startswith("$") for name in written)
+
+
+def _check_argument(name: str, value: Any) -> None:
+    if not name.startswith("$"):
+        raise invalid_filter(f"the field {_shown(name)} stands beside operators: give it a condition of its own")
+    if name not in _OPERATORS:
+        raise _unknown(name, _OPERATORS)
+    if name in ("$in", "$all") and not isinstance(value, list):
+        raise invalid_filter("$in, $nin and $all take a list")
+    if name == "$exists" and value not in (True, False):
+        raise invalid_filter("$exists takes true or false")
+    if name == "$not" and not _has_operators(value):
+        raise invalid_filter('$not takes operators, as in {"$not": {"$gt": 5}}; for a value, use $ne')
+
+
+def _checked(function: Callable[..., Any], *arguments: Any) -> Any:
+    """Calls a parser of indexes, whose error is then that of the filter."""
+    try:
+        return function(*arguments)
+    except InvalidRequest as error:
+        raise invalid_filter(f"in the filter, {error.message}") from None
+
+
+def _unknown(name: str, known: tuple[str, ...]) -> InvalidRequest:
+    if name in ("$regex", "$options"):
+        return invalid_filter("a filter has no regular expressions, whose cost has no bound: use $prefix")
+    similar = get_close_matches(name[:40], known, n=1, cutoff=0.8)
+    hint = f"did you mean {similar[0]}?" if similar else f"use one of {', '.join(known)}"
+    return invalid_filter(f"there is no operator {_shown(name)} here: {hint}")
+
+
+def _shown(text: str) -> str:
+    return ascii(text[:40])
+
+
+def _too_large() -> InvalidRequest:
+    return invalid_filter(f"a filter has at most {FILTER_BYTES_MAX} bytes")
+
+
+def invalid_filter(message: str) -> InvalidRequest:
+    return InvalidRequest(Reason.FILTER_INVALID, message)
