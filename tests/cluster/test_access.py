@@ -16,12 +16,29 @@ from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.backup.instants import records_in_page
 from ringhold.api.proto.api import distributed_storage_engine_pb2
-from ringhold.api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2
+from ringhold.api.proto.ringhold.v1 import (
+    auth_pb2,
+    backups_pb2,
+    cluster_pb2,
+    indexes_pb2,
+    kv_pb2,
+    queries_pb2,
+    turns_pb2,
+)
 from ringhold.node.server.methods import METHODS
 
 SERVICES = {
     service.full_name: service
-    for module in (auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2, distributed_storage_engine_pb2)
+    for module in (
+        auth_pb2,
+        backups_pb2,
+        cluster_pb2,
+        indexes_pb2,
+        kv_pb2,
+        queries_pb2,
+        turns_pb2,
+        distributed_storage_engine_pb2,
+    )
     for service in module.DESCRIPTOR.services_by_name.values()
 }
 OPEN_SERVICES = {"grpc.health.v1.Health", *(f"grpc.reflection.{v}.ServerReflection" for v in ("v1", "v1alpha"))}
