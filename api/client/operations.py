@@ -45,6 +45,9 @@ Fields: TypeAlias = Mapping[str, Any] | Text
 Sums: TypeAlias = Mapping[str, int | float | Decimal]
 """The numbers that a patch adds, by the dotted paths of their fields."""
 
+Filter: TypeAlias = Mapping[str, Any] | str
+"""Conditions on the fields of JSON records in MongoDB's notation, such as {"age": {"$gte": 18}}, or their JSON text."""
+
 Written_co = TypeVar("Written_co", default=Text, covariant=True)
 """The type of a value in an operation: bytes or str, unless a view encodes it."""
 
@@ -494,6 +497,7 @@ class RangeOptions(TypedDict, total=False):
     prefix: Text | None
     start: Text | None
     end: Text | None
+    filter: Filter | None
     timeout: Duration | None
 
 
@@ -531,6 +535,7 @@ class MatchOptions(TypedDict, total=False):
     start: IndexValue | None
     end: IndexValue | None
     where: Where | None
+    filter: Filter | None
     hash_tag: Text | None
     timeout: Duration | None
 

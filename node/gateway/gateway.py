@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
-from typing import Any
 
 import msgspec
 
@@ -35,7 +34,8 @@ from ..statemachine.levels import TRANSACTIONS_LEVEL, check_enabled, owner_at
 from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
 from .batches import BatchInProgress, check_batch
-from .delete_matches import MatchDeletes
+from .delete_filtered import FilteredDeletes, scan_of
+from .delete_matches import KeyDeletes, MatchDeletes
 from .delete_range import RangeDeletes
 from .gathering import GatheringRoom
 from .leader.local_claims import LocalClaims
@@ -46,6 +46,7 @@ from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_o
 from .outcomes import applied_outcome, check_answered, read_outcome
 from .queries.counts import Counts
 from .queries.coverage import Coverage
+from .queries.filters import filter_of
 from .queries.index_query import index_page
 from .queries.plans import Planner
 from .queries.routes import RouteCounts
@@ -145,7 +146,9 @@ class Gateway:
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
         self._planner = Planner(self._coverage)
-        self._match_deletes = MatchDeletes(coverage=self._coverage, planner=self._planner, rng=rng)
+        key_deletes = KeyDeletes(coverage=self._coverage, rng=rng)
+        self._match_deletes = MatchDeletes(coverage=self._coverage, planner=self._planner, deletes=key_deletes)
+        self._filtered_deletes = FilteredDeletes(coverage=self._coverage, deletes=key_deletes)
         self._counts = Counts(self._coverage)
         self.local_claims = LocalClaims(
             router=router,
@@ -297,13 +300,16 @@ class Gateway:
         self, request: kv_pb2.DeleteRangeRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.DeleteRangeResponse:
         """Delete one page of records, or count it. Raises Incomplete, DataLoss, InvalidRequest."""
-        if not request.dry_run:
-            return await self._range_deletes.delete_page(request, self._topology(), deadline, user)
-        selection: dict[str, Any] = {kind: getattr(request, kind)} if (kind := request.WhichOneof("match")) else {}
-        page = await self.scan(
-            kv_pb2.ScanRequest(count_only=True, page_token=request.page_token, **selection), deadline
-        )
-        return kv_pb2.DeleteRangeResponse(count=page.count, next_page_token=page.next_page_token)
+        if request.dry_run:
+            count = scan_of(request)
+            count.count_only = True
+            count.page_token = request.page_token
+            page = await self.scan(count, deadline)
+            return kv_pb2.DeleteRangeResponse(count=page.count, next_page_token=page.next_page_token)
+        topology = self._topology()
+        if (wanted := filter_of(request, topology)) is not None:
+            return await self._filtered_deletes.delete_page(request, wanted, topology, deadline, user)
+        return await self._range_deletes.delete_page(request, topology, deadline, user)
 
     async def delete_matches(
         self, request: kv_pb2.DeleteMatchesRequest, deadline: float, user: Permissions | None = None

@@ -152,7 +152,7 @@ class Dispatcher:
             else:
                 response = await self._run_checked(method, message, caller, deadline)
 
-            if message is not request:
+            if isinstance(request, bytes):
                 response = response.SerializeToString()
             if unread.bytes and size_of(response) > SMALL_ANSWER_BYTES_MAX:
                 self._check_room(method, message, caller)
@@ -297,6 +297,8 @@ class Dispatcher:
             except DecodeError as error:
                 text = f"the message is not a valid {request_type.DESCRIPTOR.full_name}"
                 raise InvalidRequest(Reason.MESSAGE_MALFORMED, text) from error
+        if method.unwrap is not None:
+            request = method.unwrap(request)
         if method.check_lists is not None:
             method.check_lists(request, limits)
         return request

@@ -12,6 +12,7 @@ from google.protobuf.message import Message
 
 from ...api._internal.access_rules import Grant, Permissions, Right
 from ...api._internal.wire.access import grant_messages
+from ...api._internal.wire.filtered import with_plain_match, with_plain_query
 from ...api.errors import Reason
 from ...api.limits import Limits
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
@@ -87,6 +88,8 @@ class Method(AccessPolicy):
     """Without one a request never waits: a Get costs little more than its refusal, and operators must get through."""
     is_for_operators: bool = False
     """A request may use a part of the reserve even if its caller has used up the limit."""
+    unwrap: Callable[[Any], Message] | None = None
+    """Undoes a form that only serves to make earlier releases refuse the request. Runs before all checks."""
     check_lists: Callable[[Any, Limits], object] | None = None
     """Raises InvalidRequest if a list is too long, without looping over it. Runs before `check`, which may do so."""
     long_list_reason: Reason = Reason.MESSAGE_TOO_LARGE
@@ -144,17 +147,17 @@ METHODS: Final = {method.name: method for method in (
            check=WRITES, takes_user=True, lane="writes"),
     Method(f"{KV}/GetByIndex", kv_pb2.GetByIndexRequest,
            lambda node: with_encrypted_tokens(node.gateway.get_by_index, node.secrets),
-           check=rights.check_query, takes_user=True, lane="queries",
+           check=rights.check_query, takes_user=True, lane="queries", unwrap=with_plain_match,
            check_lists=check_lengths, long_list_reason=Reason.QUERY_INVALID),
     Method(f"{KV}/Scan", kv_pb2.ScanRequest, lambda node: node.gateway.scan,
-           check=needs_for_range(Right.READ), takes_user=True, lane="queries"),
+           check=needs_for_range(Right.READ), takes_user=True, lane="queries", unwrap=with_plain_match),
     # It needs the right to read because its tokens contain keys.
     mutation(f"{KV}/DeleteRange", kv_pb2.DeleteRangeRequest, lambda node: node.gateway.delete_range,
-             check=needs_for_range(Right.READ, Right.WRITE), lane="queries"),
+             check=needs_for_range(Right.READ, Right.WRITE), lane="queries", unwrap=with_plain_match),
     mutation(f"{KV}/DeleteMatches", kv_pb2.DeleteMatchesRequest,
              lambda node: with_encrypted_tokens(node.gateway.delete_matches, node.secrets),
              check=rights.check_delete_matches, lane="queries", long_list_reason=Reason.QUERY_INVALID,
-             check_lists=lambda request, limits: check_lengths(request.query, limits)),
+             check_lists=lambda request, limits: check_lengths(request.query, limits), unwrap=with_plain_query),
     Method(f"{KV}/ListIndexes", kv_pb2.ListIndexesRequest,
            lambda node: with_encrypted_tokens(lambda page, by, _: node.gateway.list_indexes(page, by), node.secrets),
            check=needs(Right.CLUSTER_VIEW), takes_user=True, lane="queries"),

@@ -172,6 +172,13 @@ def value_of(content: bytes) -> bytes:
     return content[SIZE_BYTES + int.from_bytes(content[:SIZE_BYTES], "big") :]
 
 
+def value_in_row(row: bytes) -> bytes:
+    """The value in the payload of a row, with or without an expiry. It is copied only once."""
+    first = ROW_HEAD_BYTES + SIZE_BYTES
+    start = first + int.from_bytes(row[ROW_HEAD_BYTES:first], "big")
+    return row[start:-NUMBER_BYTES] if row[:1] == EXPIRING_ROW else row[start:]
+
+
 def split_valid_indexes(content: bytes) -> list[bytes]:
     """As `split_indexes`, for a content that is known to be valid."""
     start, end, entries = SIZE_BYTES, SIZE_BYTES + _read_size(content)[0], []

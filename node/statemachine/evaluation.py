@@ -30,6 +30,7 @@ from .operations import (
     COMPARE_NUMBER,
     CONDITIONAL,
     DELETE,
+    DELETE_FILTERED,
     DELETE_MATCHING,
     INCREMENT,
     INCREMENT_WITH_TTL,
@@ -93,6 +94,8 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
         return restored(operand, ttl_ms, row, version)
     if kind == DELETE_MATCHING:
         return PlainOperation(DELETE, b"", 0) if row and meets_conditions(row, operand) else None
+    if kind == DELETE_FILTERED:
+        return PlainOperation(DELETE, b"", 0) if row and meets_filter(operand, row) else None
     if kind in (SET_KEEPING_TTL, PATCH):
         content = patched(operand, row, version) if kind == PATCH else operand
         return PlainOperation(SET, content, None if row else ttl_ms)
@@ -119,6 +122,15 @@ def value_compares(kind: int, operand: bytes, row: bytes) -> bool:
         return result == VALUE and value_of(content) == HOLDS
     value = value_of(row[ROW_HEAD_BYTES:])
     return value == operand if kind == CHECK_VALUE else bool(operand) and number_relates(value, operand[0], operand[1:])
+
+
+def meets_filter(operand: bytes, row: bytes) -> bool:
+    """Whether a row matches the filter and the conditions of a DELETE_FILTERED. Raises OtherBase."""
+    result, content = result_for(operand, row)
+    if result != VALUE:
+        return False
+    verdict = value_of(content)
+    return verdict.startswith(HOLDS) and meets_conditions(row, verdict.removeprefix(HOLDS))
 
 
 def restored(operand: bytes, ttl_ms: int, row: bytes, version: int) -> PlainOperation | None:

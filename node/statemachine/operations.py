@@ -95,6 +95,7 @@ RESTORE = 17
 COMPARE_NUMBER = 18
 COMPARE_FIELD = 19
 INDEX_RECORD = 20
+DELETE_FILTERED = 21
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -103,7 +104,7 @@ REFUSE = 0x7F
 CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
 
-PATCH_KINDS = frozenset((PATCH, PATCH | CONDITIONAL, COMPARE_FIELD, COMPARE_FIELD | CONDITIONAL))
+PATCH_KINDS = frozenset(kind | mark for kind in (PATCH, COMPARE_FIELD, DELETE_FILTERED) for mark in (0, CONDITIONAL))
 """The operations that need JSON, so that the leader computes their results."""
 
 _COMMAND_HEAD = Struct(">BQI")
@@ -195,6 +196,7 @@ OPCODES: Mapping[int, Opcode] = {
     COMPARE_NUMBER: Opcode(Acts.NEVER, Operand.BYTES, level=2, has_ttl=False, needs_space=False),
     COMPARE_FIELD: Opcode(Acts.NEVER, Operand.PATCH, level=2, has_ttl=False, needs_space=False),
     INDEX_RECORD: Opcode(Acts.ON_RECORD, Operand.ENTRIES, level=2, has_ttl=False, needs_space=True),
+    DELETE_FILTERED: Opcode(Acts.ON_RECORD, Operand.PATCH, level=3, has_ttl=False, needs_space=False),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)

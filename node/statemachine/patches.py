@@ -7,6 +7,9 @@
 A COMPARE_FIELD is computed in the same way. It has a path in place of the merge patch, then the operator (1) and the
 operand. The value in its result says whether it holds.
 
+A DELETE_FILTERED has a filter there, and then conditions on index entries (entry_conditions.py). The value in its
+result says whether the filter matches. The conditions follow that, because the guard does not cover explicit entries.
+
 No command contains the computed form: it takes the place of the other when a wrapped command is parsed.
 """
 
@@ -18,6 +21,7 @@ from xxhash import xxh3_128_digest
 
 from ...api._internal.documents.merge_patch import check_patch
 from ...api._internal.documents.relations import check_relation
+from ...api._internal.filters.parsing import Filter, invalid_filter, parse_filter
 from ...api.errors import InvalidRequest, Reason
 from ...api.limits import KIB, Limits
 from ..storage.checksums import Damaged
@@ -97,6 +101,20 @@ def decode_relation(requested: bytes) -> tuple[str, int, bytes]:
         raise InvalidRequest(Reason.CONDITION_INVALID, "the relation can't be read") from error
     check_relation(*relation)
     return relation
+
+
+def encode_filtered(wanted: Filter, conditions: bytes) -> bytes:
+    """The requested form of a DELETE_FILTERED."""
+    return _HEAD.pack(0, len(text := wanted.text.encode())) + text + conditions
+
+
+def decode_filtered(requested: bytes) -> tuple[Filter, bytes]:
+    """The inverse of `encode_filtered`. Raises InvalidRequest unless a gateway can have encoded it."""
+    end = _HEAD.size + _HEAD.unpack_from(requested)[1]
+    try:
+        return parse_filter(requested[_HEAD.size : end].decode()), requested[end:]
+    except UnicodeDecodeError as error:
+        raise invalid_filter("the filter is not UTF-8") from error
 
 
 def guard_of(row: bytes) -> bytes:

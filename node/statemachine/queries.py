@@ -7,8 +7,9 @@ one pass.
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import compress, zip_longest
 from operator import itemgetter
 from types import MappingProxyType
@@ -17,6 +18,7 @@ from typing import NamedTuple, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
+from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ...ring.hashing import hashed_part
@@ -89,6 +91,9 @@ GroupPair: TypeAlias = tuple[bytes, int]
 ReadTimes: TypeAlias = Mapping[int, ReadTime]
 """The log times of a view, for those groups that have records with a TTL."""
 
+Matching: TypeAlias = Callable[[int, list[bytes], int], Generator[None, None, tuple[list[bytes], list[bytes], int]]]
+"""Tests the records of stored keys in a group, as `_matching` does."""
+
 NO_TTL: ReadTimes = MappingProxyType({})
 
 _pair_of = itemgetter(0)
@@ -119,6 +124,7 @@ class QuerySpec(Struct, frozen=True):
     If there are `ranges`, only these parts of `bounds` are read. `declared` has the ids that the gateway has assumed
     for declared indexes. `counted_fields` makes a count by that many leading fields, or by the WHOLE_VALUE.
     Records are cut to `fields`. With `once` a record matches only with its first entry in the last item of `where`.
+    A query with a `filter` on the values of records is answered by filtered_queries.py.
 
     It is a struct because each layer narrows it, and `dataclasses.replace` would be a twentieth of a small query.
     """
@@ -140,6 +146,7 @@ class QuerySpec(Struct, frozen=True):
     counted_fields: int = 0
     fields: Sequence[str] = ()
     once: bool = False
+    filter: Filter | None = None
 
     def parts(self) -> list["QuerySpec"]:
         """One query for each of the ranges that are within the bounds, in the order of the matches."""
@@ -208,6 +215,7 @@ def query_in_slices(
     together.
     """
     assert spec.limit > 0, "a query for nothing"
+    assert spec.filter is None, "the filter would be ignored"
     if len(groups) == 1 and spec.with_records and not spec.index and not _has_expired_rows(groups[0], times):
         return (yield from _first_records(view, groups[0], spec, times))
     found, examined, read_until = yield from (_first_pairs_of_ranges if spec.ranges else _first_pairs)(
@@ -321,13 +329,19 @@ def _has_expired_rows(group: int, times: ReadTimes) -> bool:
 
 
 def count_in_slices(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
+    view: EngineView,
+    groups: Sequence[int],
+    spec: QuerySpec,
+    times: ReadTimes = NO_TTL,
+    matching: Matching | None = None,
 ) -> Generator[None, None, NodeCounts]:
     """Count the pairs of one group after the other, and yield after each slice of a few milliseconds.
 
     Ends when `spec.limit` pairs were examined, or too many bytes tested. The groups after that one have no count.
     """
     assert spec.limit > 0, "a count of nothing"
+    assert matching or spec.filter is None, "the filter would be ignored"
+    matching = matching or partial(_matching, view, spec, times)
     skip = spec.pair_offset()
     counts: list[GroupCount] = []
     left, names_left, tested_bytes, in_slice = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0, 0
@@ -346,7 +360,7 @@ def count_in_slices(
                     indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
                 else:
                     tagged = _with_hash_tag(keys, skip, spec.hash_tag) if spec.hash_tag else keys
-                    tested, live, size = yield from _matching(view, group, tagged, spec, times, tested_bytes)
+                    tested, live, size = yield from matching(group, tagged, tested_bytes)
                     if len(tested) < len(tagged):
                         keys = keys[: keys.index(tested[-1]) + 1]
                     counted, tested_bytes = counted + len(live), tested_bytes + size
@@ -384,6 +398,13 @@ def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
     return [IndexCount(name, *sums[name]) for name in sorted(sums)]
 
 
+def first_pairs(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec
+) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
+    """`_first_pairs` in all ranges of a query, with those of expired records, for a caller that reads the rows."""
+    return (_first_pairs_of_ranges if spec.ranges else _first_pairs)(view, groups, spec, NO_TTL, Spent())
+
+
 def _first_pairs(  # noqa: C901 - a further generator would cost each query
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
 ) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
@@ -417,7 +438,7 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
                 hidden += len(scanned) - len(visible)
                 tested = live = visible
                 if spec.where or group in times:
-                    tested, live, size = yield from _matching(view, group, visible, spec, times, spent.tested_bytes)
+                    tested, live, size = yield from _matching(view, spec, times, group, visible, spent.tested_bytes)
                     spent.tested_bytes += size
                     if _has_expired_rows(group, times):
                         spent.expired += len(tested) - len(live)
@@ -494,7 +515,7 @@ def has_key_prefix(pair: bytes, key_prefixes: tuple[bytes, ...]) -> bool:
 
 
 def _matching(
-    view: EngineView, group: int, keys: list[bytes], spec: QuerySpec, times: ReadTimes, tested_bytes: int
+    view: EngineView, spec: QuerySpec, times: ReadTimes, group: int, keys: list[bytes], tested_bytes: int
 ) -> Generator[None, None, tuple[list[bytes], list[bytes], int]]:
     """Return the tested keys, those whose records meet `spec.where` and have not expired, and the bytes read for that.
 
@@ -516,7 +537,7 @@ def _matching(
             if (
                 (time is None or time.as_read(pair.partition(END)[2] if spec.index else pair, row) is not None)
                 and meets(group, row, spec.where)
-                and (not spec.once or _is_first(key, row, spec.where[-1]))
+                and (not spec.once or is_first_entry(key, row, spec))
             ):
                 live.append(key)
         matches.clear()  # or each query that waits for its turn would keep them
@@ -532,9 +553,9 @@ def meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
     return all(any(bisect_right(edges, entry) % 2 for entry in entries) for edges in where)
 
 
-def _is_first(key: bytes, row: bytes, selected: Edges) -> bool:
+def is_first_entry(key: bytes, row: bytes, spec: QuerySpec) -> bool:
     """Whether a stored index key is that of the first selected entry of its row."""
-    entries = [entry for entry in split_indexes(row[ROW_HEAD_BYTES:]) if bisect_right(selected, entry) % 2]
+    entries = [entry for entry in split_indexes(row[ROW_HEAD_BYTES:]) if bisect_right(spec.where[-1], entry) % 2]
     return key.startswith(min(entries, default=b""), PREFIX_BYTES)
 
 
@@ -577,13 +598,18 @@ def _matches(
     return [(pair, _row_of(key[PREFIX_BYTES:], group, row, times)) for (pair, group), key, row in read]
 
 
-def _row_of(key: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:
+def verified_row(group: int, stored: bytes | None) -> bytes:
+    """The payload of a row that must exist. Raises RowsDamaged."""
     if stored is None:
         raise RowsDamaged(group, "a match has no row")
     try:
-        row = verify_checksum(stored)
+        return verify_checksum(stored)
     except Damaged as error:
         raise RowsDamaged(group, f"a row that a query met is damaged: {error}") from error
+
+
+def _row_of(key: bytes, group: int, stored: bytes | None, times: ReadTimes) -> bytes:
+    row = verified_row(group, stored)
     read = times[group].as_read(key, row) if group in times else row
     if read is None:
         raise RowsDamaged(group, "an expired record has no expiry entry")

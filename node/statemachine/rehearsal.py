@@ -30,6 +30,7 @@ from .operations import (
     COMPARE_FIELD,
     CONDITIONAL,
     DELETE,
+    DELETE_FILTERED,
     PATCH_KINDS,
     PATCH_RESULT,
     REFUSE,
@@ -41,7 +42,7 @@ from .operations import (
     split_operation,
     with_addition,
 )
-from .patches import FAILS, HOLDS, VALUE, OtherBase, decode_relation, decode_requested, encode_result
+from .patches import FAILS, HOLDS, VALUE, OtherBase, decode_filtered, decode_relation, decode_requested, encode_result
 from .unique_entries import Grants, refusal_by_grants
 
 READ_BYTES_MAX = 8 * MIB
@@ -49,6 +50,9 @@ READ_BYTES_MAX = 8 * MIB
 
 LOGGED_BYTES_MAX = 3 * MIB
 """A command with the results of its patches, so that it fits into a frame like the largest batch."""
+
+FILTER_WORK_MAX = 8 * MIB
+"""A command tests no further record with a filter after this work, because the patches of its group wait for it."""
 
 TOO_MUCH_MESSAGE = b"the patches of one request in one partition are too much work together: patch fewer at a time"
 
@@ -180,6 +184,7 @@ class PatchingRehearsal(Rehearsal):
         self._value_bytes_max = value_bytes_max
         self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
         self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
+        self._filter_work = 0
         self._additions: list[Addition] = []
 
     def compute(self, operations: Sequence[Operation]) -> Sliced[list[Addition]]:
@@ -213,8 +218,12 @@ class PatchingRehearsal(Rehearsal):
         kind, key, rest = operation
         requested, value = split_operation(kind, rest)[2], value_of(row[ROW_HEAD_BYTES:]) if row else b"{}"
         try:
-            is_comparison = kind & ~CONDITIONAL == COMPARE_FIELD
-            computed = self._compared(requested, value) if is_comparison else self._patched(key, requested, value)
+            if kind & ~CONDITIONAL == COMPARE_FIELD:
+                computed = self._compared(requested, value)
+            elif kind & ~CONDITIONAL == DELETE_FILTERED:
+                computed = self._filtered(requested, value)
+            else:
+                computed = self._patched(key, requested, value)
             result = encode_result(row, VALUE, (yield from computed))
         except NotPatchable as error:
             result = encode_result(row, NOT_PATCHABLE, str(error).encode())
@@ -240,6 +249,20 @@ class PatchingRehearsal(Rehearsal):
         path, operator, operand = decode_relation(requested)
         field = yield from self._patcher.field_sliced(value, path)
         return NO_INDEXES + (HOLDS if field_relates(field, operator, operand) else FAILS)
+
+    def _filtered(self, requested: bytes, value: bytes) -> Sliced[bytes]:
+        """Raises TooMuchWork, but not for the first record: a filter that has found a record can also delete it."""
+        if self._filter_work > FILTER_WORK_MAX:
+            raise TooMuchWork
+        wanted, conditions = decode_filtered(requested)
+        yield len(requested)
+        steps = wanted.matches_sliced(value)
+        try:
+            while True:
+                self._filter_work += (work := next(steps))
+                yield work
+        except StopIteration as end:
+            return NO_INDEXES + (HOLDS + conditions if end.value else FAILS)
 
 
 def entries_in(content: bytes) -> set[bytes]:

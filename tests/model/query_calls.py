@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, Self
 
 import ringhold
 
+from . import filters
 from .calls import Call, Session, plain
 from .reference import TEXT, Definition, Model, Refused, Stored, rank, shown
 from .worlds import DEFINITIONS, EXPLICIT_INDEXES, INDEX_VALUES, KEYS, PREFIXES, Palette, World
@@ -59,19 +60,22 @@ class Keys(NamedTuple):
     prefix: bytes | None
     start: bytes | None = None
     end: bytes | None = None
+    filter: str | None = None
 
     @classmethod
     def draw(cls, palette: Palette) -> "Keys":
         start, end = sorted(palette.dice.sample(KEYS, 2))
         prefix = cls(palette.dice.choice(PREFIXES))
-        return palette.dice.choice((prefix, prefix, cls(None, start, end), cls(None, start), cls(None, None, end)))
+        keys = palette.dice.choice((prefix, prefix, cls(None, start, end), cls(None, start), cls(None, None, end)))
+        return keys._replace(filter=filters.maybe_filter(palette.dice))
 
     def arguments(self) -> dict[str, Any]:
         return {name: value for name, value in self._asdict().items() if value is not None}
 
     def of(self, model: Model) -> list[bytes]:
         in_range = [key for key in model.records if (self.start or b"") <= key < (self.end or b"\xff")]
-        return sorted(key for key in in_range if key.startswith(self.prefix or b""))
+        selected = [key for key in in_range if key.startswith(self.prefix or b"")]
+        return sorted(key for key in selected if filters.matches(self.filter, model.records[key].value))
 
 
 @dataclass(frozen=True, repr=False)
@@ -180,6 +184,7 @@ class Selection(NamedTuple):
     leading: tuple[Selector, ...]
     where: tuple[tuple[str, Selector], ...] = ()
     hash_tag: bytes | None = None
+    filter: str | None = None
 
     @classmethod
     def draw(cls, palette: Palette) -> "Selection":
@@ -190,14 +195,13 @@ class Selection(NamedTuple):
             leading = Selector("is", (dice.choice(("a", "b", 1, 2)),)), *leading
         other = dice.choice(names)
         where = ((other, Selector.draw(palette)),) if other not in (index, "c") and dice.chance(0.3) else ()
-        return cls(index, leading, where, dice.maybe(0.15, (b"a", b"b")))
+        return cls(index, leading, where, dice.maybe(0.15, (b"a", b"b")), filters.maybe_filter(dice))
 
     def ask(self, method: Callable[..., Any], **options: Any) -> Any:
         values = tuple(each.argument() for each in self.leading)
         where = {name: selector.argument() for name, selector in self.where} or None
-        return method(
-            self.index, *(values if len(values) < 2 else [values]), where=where, hash_tag=self.hash_tag, **options
-        )
+        options |= {"where": where, "hash_tag": self.hash_tag, "filter": self.filter}
+        return method(self.index, *(values if len(values) < 2 else [values]), **options)
 
     def matches(self, model: Model) -> list[tuple[tuple[Any, ...], bytes]]:
         if len(self.leading) > 1 and self.index not in model.definitions:
@@ -207,6 +211,7 @@ class Selection(NamedTuple):
             for entry, key in model.index(self.index)
             if all(selector.selects(ranked) for selector, ranked in zip(self.leading, entry, strict=False))
             and (self.hash_tag is None or b"{%s}" % self.hash_tag in key)
+            and filters.matches(self.filter, model.records[key].value)
             and all(
                 any(selector.selects(other[0]) for other in model.entries(name, key, model.records[key]))
                 for name, selector in self.where

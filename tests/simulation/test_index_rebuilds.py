@@ -179,22 +179,26 @@ async def test_page_tokens_end_if_later_rules_move_entries():
         assert [each.key for each in (await page_of(node, page_token=second.next_page_token)).matches] == [b"k1"]
 
 
-@pytest.mark.parametrize("step", ["delete_page", "_delete"], ids=["between pages", "before the commands"])
+@pytest.mark.parametrize(
+    ("owner", "step"),
+    [(delete_matches.MatchDeletes, "delete_page"), (delete_matches.KeyDeletes, "delete")],
+    ids=["between pages", "before the commands"],
+)
 @virtual_time
-async def test_a_deletion_that_meets_the_switch_deletes_and_counts_every_match(monkeypatch, step):
+async def test_a_deletion_that_meets_the_switch_deletes_and_counts_every_match(monkeypatch, owner, step):
     async with cluster(1) as made:
         node = await indexed(made.node(0))
         await store(node, {b"kept": "z"})
         request = kv_pb2.DeleteMatchesRequest(query={"index": "i", "equals": b"x"})
         page = await node.gateway.delete_matches(request, soon(node))
-        original = getattr(delete_matches.MatchDeletes, step)
+        original = getattr(owner, step)
 
         async def after_a_rebuild(*arguments):
             monkeypatch.undo()
             await rebuilt(node)
             return await original(*arguments)
 
-        monkeypatch.setattr(delete_matches.MatchDeletes, step, after_a_rebuild)
+        monkeypatch.setattr(owner, step, after_a_rebuild)
         count = 0
         while page.next_page_token:
             request.page_token = page.next_page_token

@@ -28,7 +28,8 @@ def whole_values(request: kv_pb2.GetByIndexRequest, fields: int) -> Sequence[byt
     if request.HasField("equals"):
         values = [request.equals]
     else:
-        choices = [each.any_of.values for each in request.select.fields]
+        selection = request.filtered if request.HasField("filtered") else request.select
+        choices = [each.any_of.values for each in selection.fields]
         if any(len(each) != 1 for each in choices):
             return None
         values = [each[0].value if each[0].HasField("value") else None for each in choices]

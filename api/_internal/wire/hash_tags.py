@@ -20,10 +20,11 @@ def tagged_key(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bytes 
         return b"{%b}" % request.hash_tag if request.hash_tag else None
     if request.HasField("segment"):
         return None
-    if request.HasField("prefix"):
-        return _up_to_end_of_tag(request.prefix)
-    shared = _up_to_end_of_tag(request.range.start)
-    if shared is None or not request.range.HasField("end") or request.range.end > prefix_end(shared):
+    keys = request.filtered if request.HasField("filtered") else request
+    if keys.HasField("prefix"):
+        return _up_to_end_of_tag(keys.prefix)
+    shared = _up_to_end_of_tag(keys.range.start)
+    if shared is None or not keys.range.HasField("end") or keys.range.end > prefix_end(shared):
         return None
     return shared
 

@@ -74,6 +74,7 @@ from ..operations import (
     Delete,
     DeleteOptions,
     Fields,
+    Filter,
     FindOptions,
     Get,
     Increment,
@@ -653,6 +654,7 @@ class AsyncClient:
         start: IndexValue | None = None,
         end: IndexValue | None = None,
         where: Where | None = None,
+        filter: Filter | None = None,
         hash_tag: Text | None = None,
         fields: Iterable[str] | None = None,
         limit: int | None = None,
@@ -672,7 +674,8 @@ class AsyncClient:
         A range only finds values of the type of its bounds, where int, float and Decimal are one type.
 
         `where` maps the names of further indexes to a value, `Between` or `StartsWith`. All of them must match. Each
-        entry of `name` is examined, so it should be the index with the fewest matches.
+        entry of `name` is examined, so it should be the index with the fewest matches. A `filter` such as
+        {"age": {"$gte": 18}} tests any fields of these records in the nodes, and needs no further index.
 
         The matches are ordered by index value, then by key. The iterator fetches pages on demand, each within
         `timeout`. It raises Incomplete if a partition does not answer. With `allow_partial` it continues without the
@@ -685,13 +688,10 @@ class AsyncClient:
         """
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
+        selected = selector("value", value, prefix, start, end)
+        query = wire.with_fields(wire.query_request(name, selected, prefix, start, end, where, hash_tag), fields)
         pages = Pages(
-            query=wire.with_fields(
-                wire.query_request(
-                    name, selector("value", value, prefix, start, end), prefix, start, end, where, hash_tag
-                ),
-                fields,
-            ),
+            query=wire.with_filter(query, filter),
             page_size=page_size,
             limit=limit,
             consistency=consistency,
@@ -747,6 +747,7 @@ class AsyncClient:
         prefix: Text | None = None,
         start: Text | None = None,
         end: Text | None = None,
+        filter: Filter | None = None,
         keys_only: bool = False,
         descending: bool = False,
         limit: int | None = None,
@@ -760,7 +761,7 @@ class AsyncClient:
         """Returns the records whose keys have a `prefix`, or start <= key < end. Without these, returns all.
 
         They are ordered by key. With `keys_only` the iterator has only the keys. It fetches pages like that of `find`,
-        with the same options.
+        with the same options. With a `filter` the nodes read all these records, and return those that match.
 
         With `segment=(number, total)` it returns only one of `total` disjoint parts of these records, so that several
         scans can run in parallel. `total` is a power of two, at most the number of partitions, which is fastest.
@@ -768,7 +769,7 @@ class AsyncClient:
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
         pages = Pages(
-            query=wire.scan_request(prefix, start, end, segment),
+            query=wire.with_filter(wire.scan_request(prefix, start, end, segment), filter),
             page_size=page_size,
             limit=limit,
             consistency=consistency,
@@ -785,14 +786,16 @@ class AsyncClient:
         prefix: Text | None = None,
         start: Text | None = None,
         end: Text | None = None,
+        filter: Filter | None = None,
         timeout: Duration | None = None,
     ) -> int:
         """Returns the number of records whose keys have a `prefix`, or start <= key < end. Without these, counts all.
 
+        With a `filter` it counts only those that match.
         The cluster counts page by page, each within `timeout`. A record that is created or deleted in the meantime
         may be counted or not. Raises Incomplete if a partition does not answer.
         """
-        request = wire.scan_request(prefix, start, end)
+        request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
         return sum([page.count async for page in self._all_pages(request, timeout)])
 
@@ -805,13 +808,13 @@ class AsyncClient:
         start: IndexValue | None = None,
         end: IndexValue | None = None,
         where: Where | None = None,
+        filter: Filter | None = None,
         hash_tag: Text | None = None,
         timeout: Duration | None = None,
     ) -> int:
         """Returns the number of matches that `find` has. They are counted like the records of `count`."""
-        request = wire.query_request(
-            name, selector("value", value, prefix, start, end), prefix, start, end, where, hash_tag
-        )
+        selected = selector("value", value, prefix, start, end)
+        request = wire.with_filter(wire.query_request(name, selected, prefix, start, end, where, hash_tag), filter)
         request.count_only = True
         count: int = sum([page.count async for page in self._all_pages(request, timeout)])
         if where and not count:
@@ -906,16 +909,19 @@ class AsyncClient:
         prefix: Text | None = None,
         start: Text | None = None,
         end: Text | None = None,
+        filter: Filter | None = None,
         dry_run: bool = False,
         timeout: Duration | None = None,
     ) -> int:
         """Removes the records whose keys have a `prefix`, or start <= key < end. Returns their number.
 
+        With a `filter` each is removed only if it matches at that moment.
         With `dry_run` they are only counted. They are removed page by page, each within `timeout`. A record that is
         written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.
         """
         timeout_s = self._core.call_timeout_s(timeout)
-        return await self._delete_pages(wire.delete_range_request(prefix, start, end, dry_run), timeout_s)
+        request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
+        return await self._delete_pages(request, timeout_s)
 
     async def _delete_pages(self, request: Any, timeout_s: float) -> int:
         count = 0

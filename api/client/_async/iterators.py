@@ -41,6 +41,11 @@ class AsyncResults(AsyncIterator[Item]):
         return self._pages.behind_ms
 
     @property
+    def examined(self) -> int:
+        """The number of index entries that the nodes have read so far, or of the records that a filter has tested."""
+        return self._pages.examined
+
+    @property
     def next_page_token(self) -> str | None:
         """The `page_token` that continues after the last result that was returned. None if no result can follow.
 
@@ -103,11 +108,6 @@ class AsyncResults(AsyncIterator[Item]):
 
 class AsyncMatches(AsyncResults[Match[Found]]):
     """An iterator over the matches of a query."""
-
-    @property
-    def examined(self) -> int:
-        """The number of index entries that the nodes have read so far."""
-        return self._pages.examined
 
     @property
     def is_compound(self) -> bool:

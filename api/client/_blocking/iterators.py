@@ -42,6 +42,11 @@ class Results(Iterator[Item]):
         return self._pages.behind_ms
 
     @property
+    def examined(self) -> int:
+        """The number of index entries that the nodes have read so far, or of the records that a filter has tested."""
+        return self._pages.examined
+
+    @property
     def next_page_token(self) -> str | None:
         """The `page_token` that continues after the last result that was returned. None if no result can follow.
 
@@ -104,11 +109,6 @@ class Results(Iterator[Item]):
 
 class Matches(Results[Match[Found]]):
     """An iterator over the matches of a query."""
-
-    @property
-    def examined(self) -> int:
-        """The number of index entries that the nodes have read so far."""
-        return self._pages.examined
 
     @property
     def is_compound(self) -> bool:

@@ -8,6 +8,7 @@ from google.protobuf.message import Message
 
 from ..._internal.access_rules import Right
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL, IndexDefinition
+from ..._internal.indexes.selections import selects_whole_index
 from ..._internal.wire.access import RIGHT_NUMBERS
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
@@ -82,11 +83,26 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
     """Names the cause if a node of release 8549a2d has refused a part that it lacks. Returns other errors."""
     if error.reason == Reason.CROSS_PARTITION and "ringhold cluster upgrade" not in error.message:
         return error_for(error.reason, f"{error.message}; or {HOW_TO_UPGRADE}", error.details)
+    if has_refused_filter(error, request):
+        message = f"a filter needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
+        return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
     needing = refused_part(error, request) or refused_change(error, request)
     if needing is None:
         return error
     message = f"{needing} feature level 2, and this node runs an earlier release: {HOW_TO_UPGRADE}"
     return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "2", "feature_level": "1"})
+
+
+def has_refused_filter(error: RingholdError, request: Message) -> bool:
+    """An earlier release finds no match in a request with a filter (wire/filtered.py), and refuses it for that."""
+    if error.reason != Reason.QUERY_INVALID:
+        return False
+    lacks_match = "has no value, prefix or range" in error.message or "has no prefix or range" in error.message
+    if isinstance(request, kv_pb2.DeleteMatchesRequest):
+        # It also does not see that all values are selected.
+        is_whole = request.whole_index and selects_whole_index(kv_pb2.GetByIndexRequest(select=request.query.filtered))
+        return bool(request.query.filter) and (lacks_match or (is_whole and "or whole_index" in error.message))
+    return lacks_match and bool(getattr(request, "filter", ""))
 
 
 def refused_part(error: RingholdError, request: Message) -> str | None:

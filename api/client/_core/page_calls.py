@@ -144,12 +144,11 @@ def merge_shares(query: PageRequest, shares: Sequence[Any]) -> MergedPage | None
         answers.append(NodeMatches(matches_in(stored), share.has_more, 0, share.read_until))
         page_sizes.append(share.page_bytes_max)
         epoch = max(epoch, each.topology_epoch)
-        if is_of_index:
-            examined += each.examined
+        examined += each.examined
     response = type(first)()
     response.topology_epoch = epoch
+    response.examined = examined
     if is_of_index:
-        response.examined = examined
         response.is_compound = first.is_compound
     if query.count_only:
         response.count, position = sum_counts([each.share for each in shares])

@@ -36,7 +36,7 @@ PAGE_SIZE_MAX = 2**32 - 1
 
 NUMBER_BYTES = 4
 SELECTING_FIELDS = frozenset(
-    {"index", "equals", "prefix", "range", "select", "hash_tag", "where", "descending", "segment"}
+    {"index", "equals", "prefix", "range", "select", "filtered", "hash_tag", "where", "filter", "descending", "segment"}
 )
 """The other fields of a query may differ from page to page."""
 
@@ -122,7 +122,7 @@ class Pages:
             self._query.page_token, self._has_ended = page.next_page_token, not page.next_page_token
         self._left = None if self._left is None else self._left - len(items)
         self._fetched += len(items)
-        self.examined += getattr(page, "examined", 0)
+        self.examined += page.examined
         self.is_compound = getattr(page, "is_compound", False)
         if page.stale:
             self.stale = True

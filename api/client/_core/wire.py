@@ -32,7 +32,7 @@ from ..._internal.wire.changes import check_added_nodes, check_change, check_nod
 from ..._internal.wire.status import from_operation_error
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
-from ..operations import AnyOf, Between, IndexSelection, MatchOptions, StartsWith, Where
+from ..operations import AnyOf, Between, Filter, IndexSelection, MatchOptions, StartsWith, Where
 from ..results import (
     Change,
     ChangeKind,
@@ -68,6 +68,7 @@ from ..results import (
 from .cluster_operations import AddNodes, ClusterOperation, NodeOperation, RaiseFeatureLevel, SetReplicationFactor
 
 Result = TypeVar("Result")
+Filtered = TypeVar("Filtered", kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest)
 
 PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
 PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse
@@ -205,6 +206,17 @@ def with_fields(query: kv_pb2.GetByIndexRequest, paths: Iterable[str] | None) ->
     return query
 
 
+def with_filter(request: Filtered, given: Filter | None) -> Filtered:
+    """Adds a filter to a request whose match is complete. Raises InvalidRequest, as the node would."""
+    if given is not None:
+        from ..._internal.filters.parsing import filter_text, parse_filter  # a program without filters starts faster
+        from ..._internal.wire.filtered import set_filter
+
+        if not (parsed := parse_filter(filter_text(given))).is_empty:
+            set_filter(request, parsed.text)
+    return request
+
+
 def options_request(name: str, value: object, options: MatchOptions) -> kv_pb2.GetByIndexRequest:
     """The query of a method that takes `MatchOptions`, which needs feature level 2."""
     if unknown := options.keys() - MatchOptions.__optional_keys__:
@@ -214,7 +226,7 @@ def options_request(name: str, value: object, options: MatchOptions) -> kv_pb2.G
         name, selector("value", value, *bounds), *bounds, options.get("where"), options.get("hash_tag")
     )
     require_select(query)
-    return query
+    return with_filter(query, options.get("filter"))
 
 
 class WatchedValue(bytes):

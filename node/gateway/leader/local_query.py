@@ -26,6 +26,7 @@ from ...statemachine.assumed_indexes import (
     check_assumed,
     with_public_names,
 )
+from ...statemachine.filtered_queries import filtered_count, filtered_query
 from ...statemachine.queries import (
     GroupCount,
     NodeCounts,
@@ -297,8 +298,7 @@ class LocalQueries:
         try:
             if groups and (spec.declared or (spec.index and viewed.has_catalogs)):
                 self._check_catalogs(view, viewed, spec)
-            count = count_all_indexes if spec.all_indexes else count_in_slices
-            steps = (count if spec.count_only else query_in_slices)(view, groups, spec, viewed.times)
+            steps = steps_of(view, groups, spec, viewed.times)
             while groups:
                 next(steps)
                 await wait_until(until, next_slice())
@@ -335,6 +335,16 @@ async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:
     """Raises TimeoutError at `until`, which is a time of the event loop."""
     async with asyncio.timeout_at(None if until == inf else until):
         return await waiting
+
+
+def steps_of(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
+) -> Generator[None, None, NodeMatches | NodeCounts]:
+    if spec.filter is not None:
+        return (filtered_count if spec.count_only else filtered_query)(view, groups, spec, times)
+    if not spec.count_only:
+        return query_in_slices(view, groups, spec, times)
+    return (count_all_indexes if spec.all_indexes else count_in_slices)(view, groups, spec, times)
 
 
 def count_all_indexes(

@@ -5,6 +5,7 @@ from collections.abc import Coroutine, Sequence
 from math import inf
 from typing import Any, TypeAlias
 
+from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.indexes.index_fields import PATH_BYTES_MAX
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
@@ -31,6 +32,7 @@ from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
 from ...statemachine.operations import (
     COMPARE_FIELD,
     CONDITIONAL,
+    DELETE_FILTERED,
     LEADER_KINDS,
     PATCH_KINDS,
     SET,
@@ -40,7 +42,7 @@ from ...statemachine.operations import (
     record_content,
     split_operation,
 )
-from ...statemachine.patches import check_requested, decode_relation
+from ...statemachine.patches import check_requested, decode_filtered, decode_relation
 from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, QuerySpec
 from ...storage.keyspace import Bounds
@@ -224,7 +226,7 @@ def query_spec(request: QueryRequest) -> QuerySpec:
     if len(set(groups := request.groups[:])) < len(groups):
         raise RingholdError("UNKNOWN_REQUEST", "the query names a group twice")
     if not request.once <= len(request.where) <= FILTERS_MAX + request.once or (
-        request.all_indexes and (request.index or not request.count_only)
+        request.all_indexes and (request.index or request.filter or not request.count_only)
     ):
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
     if request.key_prefixes and (request.count_only or not request.index):
@@ -250,6 +252,7 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         counted_fields=request.counted_fields,
         fields=tuple(request.fields),
         once=request.once,
+        filter=parse_filter(request.filter) if request.filter else None,
         examined_max=request.examined_max,
         all_indexes=request.all_indexes,
         key_prefixes=tuple(request.key_prefixes),
@@ -322,5 +325,7 @@ def check_computable(kind: int, requested: bytes, limits: Limits) -> None:
     """Raises InvalidRequest unless this node can compute the result of an operation of PATCH_KINDS."""
     if kind & ~CONDITIONAL == COMPARE_FIELD:
         decode_relation(requested)
+    elif kind & ~CONDITIONAL == DELETE_FILTERED:
+        decode_filtered(requested)
     else:
         check_requested(requested, limits)

@@ -19,6 +19,7 @@ from ...statemachine.queries import WHOLE_VALUE, QuerySpec, sum_indexes
 from ...storage.keyspace import Bounds, bounds_after
 from ..records import incomplete_error
 from .coverage import Coverage, GatheredPage, PageRequest
+from .filters import filter_identity, filter_of
 from .index_query import groups_of
 from .plans import Plan
 from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys
@@ -44,12 +45,14 @@ class Counts:
 
     async def records(self, request: kv_pb2.ScanRequest, topology: Topology, deadline: float) -> kv_pb2.ScanResponse:
         check_selection(request, self._limits)
-        spec = replace(self._all_records, bounds=selected_keys(request))
+        spec = replace(self._all_records, bounds=selected_keys(request), filter=filter_of(request, topology))
         if request.shares:
             share, checksum = kv_pb2.ScanResponse(), count_checksum(spec, request, None)
             return await fill_share(share, self._coverage, topology, spec, request.shares, checksum, deadline)
         count, gathered, token = await self._page(spec, request, topology, deadline)
         response = kv_pb2.ScanResponse(count=count, next_page_token=token)
+        if request.filter:
+            response.examined = gathered.examined
         gathered.describe(response, topology)
         return response
 
@@ -132,7 +135,7 @@ class Counts:
 def count_checksum(spec: QuerySpec, request: PageRequest, plan: Plan | None) -> bytes:
     kind = "indexes" if spec.all_indexes else "values" if spec.counted_fields else "count" + segment_name(request)
     if plan is None:
-        return page_token.query_checksum(spec.index, kind, spec.bounds, descending=False)
+        return page_token.query_checksum(spec.index, kind, spec.bounds, *filter_identity(spec.filter), descending=False)
     return page_token.query_checksum(plan.index_name, kind, *plan.identity(), descending=False)
 
 

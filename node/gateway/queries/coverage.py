@@ -207,6 +207,8 @@ class PageQuestion(Question):
             query.ranges.extend([EntryRange(start=start, end=end) for start, end in spec.ranges])
             query.declared.update(spec.declared)
             query.hash_tag, query.counted_fields = spec.hash_tag, spec.counted_fields
+        if spec.filter is not None:
+            query.filter = spec.filter.text
         return Request(query=query)
 
     def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:

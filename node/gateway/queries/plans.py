@@ -28,6 +28,7 @@ from ...statemachine.stored_names import with_rebuilt_id
 from ...storage.keyspace import Bounds, entry_range
 from ..records import is_stale
 from .coverage import Coverage
+from .filters import filter_identity, filter_of
 from .selections import check_combinations, check_lengths, invalid, selected_ranges
 
 Answer = TypeVar("Answer")
@@ -83,7 +84,8 @@ class Plan(NamedTuple):
         spec = self.spec
         ids = [(name.encode(), b"%d" % each.token_id) for name, each in self.declared.items()]
         where = [with_rebuilt_id(edges, 0) for edges in spec.where] if ids and spec.where else spec.where
-        return [spec.bounds, *where, *spec.ranges, *ids, *([(spec.hash_tag,)] if spec.hash_tag else [])]
+        tag = [(spec.hash_tag,)] if spec.hash_tag else []
+        return [spec.bounds, *where, *spec.ranges, *ids, *tag, *filter_identity(spec.filter)]
 
 
 class Shape(NamedTuple):
@@ -133,7 +135,7 @@ class Planner:
                 indexes = serving_in(differs.catalog)
             self._known = {name: known_index(each.entry) for name, each in indexes.items()}
             self._shapes.clear()
-            shape = self._shape_of(request)
+            shape = self._shape_of(request, topology)
             learned = [self._known[name] for name in names if name in indexes]
             is_rebuilt = any(each.definition.stored_suffix for each in (*declared.values(), *learned))
             for name in names:
@@ -188,7 +190,7 @@ class Planner:
         if b"}" in request.hash_tag or len(request.hash_tag) > limits.key_bytes_max:
             raise invalid("a hash tag is the part of a key between its braces, without them")
 
-    def _shape_of(self, request: kv_pb2.GetByIndexRequest) -> Shape:
+    def _shape_of(self, request: kv_pb2.GetByIndexRequest, topology: Topology) -> Shape:
         limits = self._coverage.limits
         names = [request.index, *(each.index for each in request.where)]
         declared = {name: self._known[name] for name in names if name in self._known}
@@ -196,12 +198,13 @@ class Planner:
             index=stored_name_in(declared, request.index),
             bounds=NOTHING,
             descending=False,
-            limit=limits.page_examined_max if request.where else limits.page_counted_max,
+            limit=limits.page_examined_max if request.where or request.filter else limits.page_counted_max,
             bytes_max=limits.page_bytes_max,
             with_records=False,
             hash_tag=request.hash_tag,
             declared=assumed_ids(declared),
             fields=tuple(request.fields),
+            filter=filter_of(request, topology),
         )
         return Shape(names, declared, spec)
 
@@ -211,7 +214,7 @@ class Planner:
         if key is not None and (shape := self._shapes.get(key)) is not None:
             return shape
         self._check(request, topology)
-        shape = self._shape_of(request)
+        shape = self._shape_of(request, topology)
         if key is not None:
             if len(self._shapes) >= SHAPES_MAX:
                 del self._shapes[next(iter(self._shapes))]
@@ -243,7 +246,7 @@ def shape_key(request: kv_pb2.GetByIndexRequest, topology: Topology) -> tuple[by
 
     It has all other fields, so whatever `Planner._check` has accepted for one of them holds for all.
     """
-    if not request.HasField("equals") or request.page_token:
+    if not request.HasField("equals") or request.page_token or request.filter:
         return None
     value = request.equals
     request.equals = b""

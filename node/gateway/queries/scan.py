@@ -20,6 +20,7 @@ from ...statemachine.queries import QuerySpec
 from ...storage.keyspace import Bounds, bounds_after, keys_between, keys_with_prefix
 from ..records import fill_record, incomplete_error
 from .coverage import Coverage, PageRequest
+from .filters import filter_identity, filter_of
 from .index_query import groups_of, page_limit
 from .shares import fill_share, fill_stored
 
@@ -38,7 +39,10 @@ async def scan_page(
     bounds = selected_keys(request)
     groups = selected_groups(request, topology)
     kind = (request.WhichOneof("match") or "") + segment_name(request)
-    checksum = page_token.query_checksum(NO_INDEX, kind, bounds, descending=request.descending)
+    wanted = filter_of(request, topology)
+    checksum = page_token.query_checksum(
+        NO_INDEX, kind, bounds, *filter_identity(wanted), descending=request.descending
+    )
     if request.page_token:
         last = page_token.decode_position(request.page_token, checksum)
         bounds = bounds_after(bounds, last, descending=request.descending)
@@ -49,6 +53,8 @@ async def scan_page(
         limit=page_limit(request.limit, limits),
         bytes_max=limits.page_bytes_max,
         with_records=not request.keys_only,
+        examined_max=limits.page_examined_max,
+        filter=wanted,
     )
     if request.shares:
         return await fill_share(kv_pb2.ScanResponse(), coverage, topology, spec, request.shares, checksum, deadline)
@@ -56,6 +62,8 @@ async def scan_page(
     page = gathered.merge(spec, groups)
     response = kv_pb2.ScanResponse(next_page_token=page_token.after_page(page, checksum))
     gathered.describe(response, topology)
+    if request.filter:
+        response.examined = gathered.examined
     if request.stored_format:
         fill_stored(response.stored, page.matches, with_records=spec.with_records)
         return response

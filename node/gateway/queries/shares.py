@@ -80,7 +80,7 @@ async def fill_share(
     if read_until := counts[-1].last if counts else found.read_until:
         share.read_until = read_until
     fill_stored(response.stored, found.matches, with_records=spec.with_records)
-    if isinstance(response, kv_pb2.GetByIndexResponse):
+    if isinstance(response, kv_pb2.GetByIndexResponse) or spec.filter is not None:
         response.examined = found.examined
     return response
 

@@ -23,6 +23,7 @@ from ...storage.keyspace import END, escape
 from ..leader.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
 from ..transactions.claims import group_of_claim
 from .coverage import Coverage
+from .filters import row_matches
 from .index_query import explain_plan, fill_matches, page_limit
 from .plans import Plan, probe_of
 from .routes import RouteCounts
@@ -99,6 +100,8 @@ class UniqueLookups:
             is_match = holder.key and (not spec.where or meets(group, holder.row, spec.where))
         except RowsDamaged:  # a row that another node has sent
             return None
+        if is_match and spec.filter is not None:
+            is_match = await row_matches(spec.filter, holder.row)
         response = await page_of(request, plan, [(value + holder.key, holder.row)] if is_match else [], group)
         response.topology_epoch = topology.epoch
         if sees_all and holder.key:

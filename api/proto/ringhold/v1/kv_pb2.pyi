@@ -344,12 +344,13 @@ class IndexFilter(_message.Message):
     def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class GetByIndexRequest(_message.Message):
-    __slots__ = ("index", "equals", "prefix", "range", "select", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "floats", "hash_tag", "count_by_value", "fields", "explain", "stored_format", "shares")
+    __slots__ = ("index", "equals", "prefix", "range", "select", "filtered", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "floats", "hash_tag", "count_by_value", "fields", "explain", "filter", "stored_format", "shares")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EQUALS_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
     SELECT_FIELD_NUMBER: _ClassVar[int]
+    FILTERED_FIELD_NUMBER: _ClassVar[int]
     DESCENDING_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -364,6 +365,7 @@ class GetByIndexRequest(_message.Message):
     COUNT_BY_VALUE_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     EXPLAIN_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
     SHARES_FIELD_NUMBER: _ClassVar[int]
     index: str
@@ -371,6 +373,7 @@ class GetByIndexRequest(_message.Message):
     prefix: bytes
     range: Range
     select: Selection
+    filtered: Selection
     descending: bool
     limit: int
     page_token: bytes
@@ -385,9 +388,10 @@ class GetByIndexRequest(_message.Message):
     count_by_value: bool
     fields: _containers.RepeatedScalarFieldContainer[str]
     explain: bool
+    filter: str
     stored_format: int
     shares: int
-    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
+    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., filtered: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ..., filter: _Optional[str] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
 
 class Match(_message.Message):
     __slots__ = ("key", "index_value", "record")
@@ -520,10 +524,19 @@ class Segment(_message.Message):
     total: int
     def __init__(self, number: _Optional[int] = ..., total: _Optional[int] = ...) -> None: ...
 
-class ScanRequest(_message.Message):
-    __slots__ = ("prefix", "range", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency", "segment", "stored_format", "shares")
+class KeySelection(_message.Message):
+    __slots__ = ("prefix", "range")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    range: Range
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ...) -> None: ...
+
+class ScanRequest(_message.Message):
+    __slots__ = ("prefix", "range", "filtered", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency", "segment", "filter", "stored_format", "shares")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    RANGE_FIELD_NUMBER: _ClassVar[int]
+    FILTERED_FIELD_NUMBER: _ClassVar[int]
     DESCENDING_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -532,10 +545,12 @@ class ScanRequest(_message.Message):
     ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     SEGMENT_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
     SHARES_FIELD_NUMBER: _ClassVar[int]
     prefix: bytes
     range: Range
+    filtered: KeySelection
     descending: bool
     limit: int
     page_token: bytes
@@ -544,12 +559,13 @@ class ScanRequest(_message.Message):
     allow_partial: bool
     consistency: Consistency
     segment: Segment
+    filter: str
     stored_format: int
     shares: int
-    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., segment: _Optional[_Union[Segment, _Mapping]] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., segment: _Optional[_Union[Segment, _Mapping]] = ..., filter: _Optional[str] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
 
 class ScanResponse(_message.Message):
-    __slots__ = ("records", "count", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "stored", "offers_shares", "share")
+    __slots__ = ("records", "count", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "examined", "stored", "offers_shares", "share")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -557,6 +573,7 @@ class ScanResponse(_message.Message):
     TOPOLOGY_EPOCH_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
     BEHIND_MS_FIELD_NUMBER: _ClassVar[int]
+    EXAMINED_FIELD_NUMBER: _ClassVar[int]
     STORED_FIELD_NUMBER: _ClassVar[int]
     OFFERS_SHARES_FIELD_NUMBER: _ClassVar[int]
     SHARE_FIELD_NUMBER: _ClassVar[int]
@@ -567,22 +584,27 @@ class ScanResponse(_message.Message):
     topology_epoch: int
     stale: bool
     behind_ms: int
+    examined: int
     stored: StoredMatches
     offers_shares: bool
     share: PageShare
-    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ...) -> None: ...
+    def __init__(self, records: _Optional[_Iterable[_Union[Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., examined: _Optional[int] = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ...) -> None: ...
 
 class DeleteRangeRequest(_message.Message):
-    __slots__ = ("prefix", "range", "page_token", "dry_run")
+    __slots__ = ("prefix", "range", "filtered", "page_token", "dry_run", "filter")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
+    FILTERED_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     prefix: bytes
     range: Range
+    filtered: KeySelection
     page_token: bytes
     dry_run: bool
-    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ...) -> None: ...
+    filter: str
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., filter: _Optional[str] = ...) -> None: ...
 
 class DeleteRangeResponse(_message.Message):
     __slots__ = ("count", "next_page_token")

@@ -404,7 +404,7 @@ class ProposeReply(_message.Message):
     def __init__(self, outcomes: _Optional[_Iterable[bytes]] = ..., terms: _Optional[_Iterable[int]] = ..., log_times_ms: _Optional[_Iterable[int]] = ..., failures: _Optional[_Mapping[int, Failure]] = ..., changed_bytes: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class QueryRequest(_message.Message):
-    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes", "ranges", "hash_tag", "declared", "counted_fields", "fields", "once")
+    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes", "ranges", "hash_tag", "declared", "counted_fields", "fields", "once", "filter")
     class DeclaredEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -432,6 +432,7 @@ class QueryRequest(_message.Message):
     COUNTED_FIELDS_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     ONCE_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     groups: _containers.RepeatedScalarFieldContainer[int]
     index: str
     start: bytes
@@ -452,7 +453,8 @@ class QueryRequest(_message.Message):
     counted_fields: int
     fields: _containers.RepeatedScalarFieldContainer[str]
     once: bool
-    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., hash_tag: _Optional[bytes] = ..., declared: _Optional[_Mapping[str, int]] = ..., counted_fields: _Optional[int] = ..., fields: _Optional[_Iterable[str]] = ..., once: bool = ...) -> None: ...
+    filter: str
+    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., hash_tag: _Optional[bytes] = ..., declared: _Optional[_Mapping[str, int]] = ..., counted_fields: _Optional[int] = ..., fields: _Optional[_Iterable[str]] = ..., once: bool = ..., filter: _Optional[str] = ...) -> None: ...
 
 class EntryRange(_message.Message):
     __slots__ = ("start", "end", "alternatives")

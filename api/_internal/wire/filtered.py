@@ -1,0 +1,64 @@
+"""The form in which a request with a filter travels, and which a node of an earlier release refuses.
+
+Such a node ignores the field `filter`, and would return or delete too much. So the request has its match in `filtered`,
+where that node finds none. A gateway moves the match back before it does anything else.
+"""
+
+from copy import copy
+from typing import TypeAlias, TypeVar
+
+from ...errors import InvalidRequest, Reason
+from ...proto.ringhold.v1 import kv_pb2
+from ..indexes.selections import require_select
+
+FILTERS_LEVEL = 3
+"""From this feature level on, every leader evaluates filters."""
+
+Filterable: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
+Request = TypeVar("Request", kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest)
+
+
+def set_filter(request: Filterable, text: str) -> None:
+    """Adds a filter to a request that has its match."""
+    assert text, "the node would take it for a request without a filter"
+    request.filter = text
+    if isinstance(request, kv_pb2.GetByIndexRequest):
+        require_select(request)
+        request.filtered.CopyFrom(copy(request.select))
+    elif request.HasField("prefix"):
+        request.filtered.prefix = request.prefix
+    else:
+        request.filtered.range.CopyFrom(copy(request.range))
+
+
+def with_plain_match(request: Request) -> Request:
+    """The request with its match where it would be without a filter. Raises InvalidRequest.
+
+    >>> set_filter(request := kv_pb2.ScanRequest(prefix=b"a"), '{"n":1}')
+    >>> request.prefix, with_plain_match(request).prefix
+    (b'', b'a')
+    """
+    if bool(request.filter) != request.HasField("filtered"):
+        raise InvalidRequest(
+            Reason.QUERY_INVALID, "a request with a `filter`, and no other, has its match in `filtered`"
+        )
+    if not request.filter:
+        return request
+    plain = copy(request)  # REST sends its request again for the next page
+    plain.ClearField("filtered")
+    if isinstance(plain, kv_pb2.GetByIndexRequest):
+        plain.select.CopyFrom(request.filtered)
+    elif request.filtered.HasField("prefix"):
+        plain.prefix = request.filtered.prefix
+    elif request.filtered.HasField("range"):
+        plain.range.CopyFrom(request.filtered.range)
+    return plain
+
+
+def with_plain_query(request: kv_pb2.DeleteMatchesRequest) -> kv_pb2.DeleteMatchesRequest:
+    """`with_plain_match` for the query of a deletion."""
+    if not request.query.filter and not request.query.HasField("filtered"):
+        return request
+    plain = copy(request)
+    plain.query.CopyFrom(with_plain_match(request.query))
+    return plain

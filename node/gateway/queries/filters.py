@@ -1,0 +1,41 @@
+"""What a gateway does with the filter of a request. Leaders evaluate it (statemachine/filtered_queries.py)."""
+
+from collections.abc import Sequence
+
+from ....api._internal.filters.parsing import Filter, parse_filter
+from ....api._internal.wire.filtered import FILTERS_LEVEL, Filterable
+from ....ring.topology import Topology
+from ...runtime.event_loop import next_slice
+from ...statemachine.encoding import value_in_row
+from ...statemachine.filtered_queries import WORK_PER_SLICE
+from ...statemachine.levels import not_enabled
+
+
+def filter_of(request: Filterable, topology: Topology) -> Filter | None:
+    """None if all records match. Raises InvalidRequest, and Unsupported while some leader may ignore a filter."""
+    if not request.filter:
+        return None
+    parsed = parse_filter(request.filter)
+    if parsed.is_empty:
+        return None
+    if topology.feature_level < FILTERS_LEVEL:
+        raise not_enabled(FILTERS_LEVEL, topology.feature_level)
+    return parsed
+
+
+def filter_identity(wanted: Filter | None) -> list[Sequence[bytes]]:
+    """What binds a page token to a filter. Without one it adds nothing, so the tokens of earlier releases fit."""
+    return [] if wanted is None else [(b"filter", wanted.text.encode())]
+
+
+async def row_matches(wanted: Filter, row: bytes) -> bool:
+    """Tests one record that the gateway has read, with pauses (P8)."""
+    steps, work = wanted.matches_sliced(value_in_row(row)), 0
+    while True:
+        try:
+            work += next(steps)
+        except StopIteration as end:
+            return bool(end.value)
+        if work >= WORK_PER_SLICE:
+            work = 0
+            await next_slice()

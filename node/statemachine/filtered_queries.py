@@ -1,0 +1,274 @@
+"""Finds the first matches of an index query or a scan that has a filter, in many groups of one node.
+
+A filter may reject nearly all records, and testing one costs far more than reading its key. So records are tested about
+in the order of the page, and no further than the page needs. See docs/internals/pages.md.
+"""
+
+from collections.abc import Generator, Sequence
+from operator import gt, itemgetter, lt
+from typing import TypeAlias
+
+from msgspec.structs import replace
+
+from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
+from ..storage.engine import EngineView, KeyRange
+from ..storage.keyspace import END, PREFIX_BYTES, bounds_after, escape, row_key
+from .encoding import value_in_row
+from .queries import (
+    BYTES_PER_SLICE,
+    NO_TTL,
+    PAIRS_PER_SLICE,
+    ROWS_PER_READ,
+    SCANS_PER_SLICE,
+    TESTED_BYTES_PER_PAGE_MAX,
+    GroupPair,
+    NodeCounts,
+    QuerySpec,
+    ReadTimes,
+    count_in_slices,
+    first_pairs,
+    is_first_entry,
+    meets,
+    projected,
+    verified_row,
+)
+
+RECORD_WORK = 128
+KEY_WORK = 32
+"""Work is counted in bytes that are parsed. Reading a record, or only its key, counts as so many more."""
+
+WORK_PER_SLICE = 2 * BYTES_PER_SLICE
+"""About a millisecond."""
+
+CHUNK_ROWS_MIN = 8
+CHUNK_ROWS_MAX = 256
+"""The rows that a scan reads of one group at a time. A seek costs as much as testing a few."""
+
+Candidate: TypeAlias = tuple[bytes, int, bytes | None]
+"""(pair, its group, the stored row of its record)."""
+
+_pair_of = itemgetter(0)
+
+
+class Examination:
+    """Tests the records of one page, and counts what that takes. Its generators yield after each slice."""
+
+    def __init__(self, view: EngineView, spec: QuerySpec, times: ReadTimes) -> None:
+        assert spec.filter is not None, "only a filter needs the values of records"
+        self._view = view
+        self._spec = spec
+        self._filter = spec.filter
+        self._times = times
+        self._rows_per_read = 1
+        self._pause_at = WORK_PER_SLICE
+        self.examined = 0
+        self.work = 0
+
+    def has_work_left(self) -> bool:
+        return self.work < TESTED_BYTES_PER_PAGE_MAX
+
+    def expected(self, found: int) -> int:
+        """How many more records the page will test, if those to come match as often as those so far."""
+        needed = (self._spec.limit - found) * (self.examined + 1) // (found + 1)
+        return max(1, min(needed, self._spec.examined_max - self.examined))
+
+    def read(self, pairs: Sequence[GroupPair], start: int) -> list[Candidate]:
+        """The next few pairs with their rows. Large rows come one by one, because they stay in memory in a pause."""
+        some = pairs[start : start + self._rows_per_read]
+        is_index = bool(self._spec.index)
+        rows = self._view.get_many(
+            [row_key(group, pair.partition(END)[2] if is_index else pair) for pair, group in some]
+        )
+        self._rows_per_read = ROWS_PER_READ if sum(map(len, filter(None, rows))) < BYTES_PER_SLICE else 1
+        return [(pair, group, row) for (pair, group), row in zip(some, rows, strict=True)]
+
+    def test(self, candidates: Sequence[Candidate]) -> Generator[None, None, tuple[int, list[Match]]]:
+        """Return how many were tested, and the matches among them. Raises RowsDamaged.
+
+        It tests at least one, and all unless the work of the page is used up.
+        """
+        spec, times, work = self._spec, self._times, self.work
+        read_at_once, test_document = self._filter.reader.read_at_once, self._filter.test
+        matches: list[Match] = []
+        tested = 0
+        for pair, group, stored in candidates:
+            tested += 1
+            row: bytes | None = verified_row(group, stored)
+            assert row is not None
+            work += len(row) + RECORD_WORK
+            if group in times:
+                row = times[group].as_read(pair.partition(END)[2] if spec.index else pair, row)
+            if row is not None and (not spec.where or self._has_entries(pair, group, row)):
+                value = value_in_row(row)
+                document = read_at_once(value)
+                steps = self._filter.matches_sliced(value) if document is None else test_document(document)
+                try:
+                    while True:
+                        work += next(steps)
+                        if work >= self._pause_at:
+                            self._pause_at = work + WORK_PER_SLICE
+                            yield
+                except StopIteration as end:
+                    if end.value:
+                        matches.append((pair, row if spec.with_records else b""))
+            if work >= self._pause_at:
+                self._pause_at = work + WORK_PER_SLICE
+                yield
+            if work >= TESTED_BYTES_PER_PAGE_MAX:
+                break
+        self.work = work
+        self.examined += tested
+        return tested, matches
+
+    def _has_entries(self, pair: bytes, group: int, row: bytes) -> bool:
+        spec = self._spec
+        if not meets(group, row, spec.where):
+            return False
+        return not spec.once or is_first_entry(bytes(PREFIX_BYTES) + escape(spec.index.encode()) + pair, row, spec)
+
+    def matching_keys(
+        self, group: int, keys: list[bytes], _tested_bytes: int
+    ) -> Generator[None, None, tuple[list[bytes], list[bytes], int]]:
+        """The `Matching` of a count."""
+        skip, work_before = self._spec.pair_offset(), self.work
+        pairs = [(key[skip:], group) for key in keys]
+        live: list[bytes] = []
+        start = 0
+        while start < len(pairs) and (not start or self.has_work_left()):
+            tested, matches = yield from self.test(self.read(pairs, start))
+            start += tested
+            live += [keys[0][:skip] + pair for pair, _ in matches]
+        return keys[:start], live, self.work - work_before
+
+
+def filtered_count(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
+) -> Generator[None, None, NodeCounts]:
+    """`count_in_slices` for a query with a filter."""
+    return count_in_slices(view, groups, spec, times, Examination(view, spec, times).matching_keys)
+
+
+def filtered_query(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
+) -> Generator[None, None, NodeMatches]:
+    """`query_in_slices` for a query with a filter. It ends early after `spec.examined_max` records, or too much work.
+
+    A full page may claim more matches although there are none: to find the next could take as long as the page.
+    """
+    assert spec.limit > 0, "a query for nothing"
+    examination = Examination(view, spec, times)
+    found = yield from (_index_matches if spec.index else _scan_matches)(view, groups, spec, examination)
+    matches = (yield from projected(found.matches, spec.fields)) if spec.fields and spec.with_records else found.matches
+    return found._replace(matches=matches, examined=examination.examined)
+
+
+def _index_matches(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: Examination
+) -> Generator[None, None, NodeMatches]:
+    """Merges the next entries of all groups, and tests their records in that order.
+
+    The keys that the query skips are never tested, so nothing in the answer depends on their values.
+    """
+    entries = replace(spec, filter=None, where=(), once=False)
+    found: list[Match] = []
+    size = skipped = 0
+    while True:
+        limit = min(examination.expected(len(found)), PAIRS_PER_SLICE)
+        entries = replace(entries, limit=limit, examined_max=spec.examined_max - examination.examined - skipped)
+        pairs, keys_read, until = yield from first_pairs(view, groups, entries)
+        is_last = not until and len(pairs) <= limit
+        examination.work += keys_read * KEY_WORK
+        if spec.key_prefixes or spec.hash_tag:
+            skipped += keys_read - len(pairs)
+        start = 0
+        while start < len(pairs):
+            tested, matches = yield from examination.test(examination.read(pairs, start))
+            start += tested
+            found += matches
+            size += response_bytes(matches)
+            has_untested = start < len(pairs) or not is_last
+            if len(found) >= spec.limit or size > spec.bytes_max:
+                page = truncate_to_bytes(found[: spec.limit], spec.bytes_max)
+                return NodeMatches(page, has_more=has_untested or len(page) < len(found))
+            if has_untested and not examination.has_work_left():
+                return NodeMatches(found, has_more=False, read_until=pairs[start - 1][0])
+        if is_last or until:
+            return NodeMatches(found, has_more=False, read_until=until)
+        if examination.examined + skipped >= spec.examined_max:
+            return NodeMatches(found, has_more=False, read_until=pairs[-1][0])
+        entries = replace(entries, bounds=bounds_after(entries.bounds, pairs[-1][0], descending=spec.descending))
+
+
+def _scan_matches(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: Examination
+) -> Generator[None, None, NodeMatches]:
+    """Tests adjacent rows, which are read several times faster than others, of the group that is furthest behind."""
+    precedes, first, last = (gt, max, min) if spec.descending else (lt, min, max)
+    ranges = dict(zip(groups, spec.stored_ranges(groups), strict=True))
+    fronts = yield from _first_keys(view, ranges, spec)
+    """The next key of each group that may have more of the page's matches."""
+    found: list[Match] = []
+    size = 0
+    page_end = b""
+    """The last of `found`, once they fill the page."""
+    passed: dict[int, bytes] = {}
+    while fronts:
+        group = first(fronts, key=fronts.__getitem__)
+        front = fronts.pop(group)
+        if page_end and precedes(page_end, front):
+            break
+        chunk = _chunk_rows(examination, spec, len(found), len(fronts) + 1)
+        rest = _between(ranges[group], group, front, page_end, spec)
+        rows = view.scan(*rest, limit=chunk + 1, reverse=spec.descending, bytes_max=BYTES_PER_SLICE)
+        candidates: list[Candidate] = [(key[PREFIX_BYTES:], group, stored) for key, stored in rows[:chunk]]
+        tested, matches = yield from examination.test(candidates)
+        passed[group] = candidates[tested - 1][0]
+        if tested < len(rows):
+            fronts[group] = rows[tested][0][PREFIX_BYTES:]
+        elif sum([len(stored) for _, stored in rows]) >= BYTES_PER_SLICE:
+            after = (rest[0], rows[-1][0]) if spec.descending else (rows[-1][0] + b"\x00", rest[1])
+            fronts |= yield from _first_keys(view, {group: after}, spec)
+        found += matches
+        size += response_bytes(matches)
+        if matches and (len(found) >= spec.limit or size > spec.bytes_max or page_end):
+            found.sort(key=_pair_of, reverse=spec.descending)
+            found = truncate_to_bytes(found[: spec.limit], spec.bytes_max)
+            page_end = found[-1][0]
+        if fronts and (examination.examined >= spec.examined_max or not examination.has_work_left()):
+            untested = first(fronts.values())
+            if not page_end or precedes(untested, page_end):
+                until = last(key for key in (front, *passed.values()) if precedes(key, untested))
+                found = sorted((each for each in found if not precedes(until, each[0])), reverse=spec.descending)
+                return NodeMatches(found, has_more=False, read_until=until)
+    found.sort(key=_pair_of, reverse=spec.descending)
+    return NodeMatches(found, has_more=bool(page_end))
+
+
+def _chunk_rows(examination: Examination, spec: QuerySpec, found: int, groups: int) -> int:
+    """The share of one group in the records that are left to test. What it tests beyond that is tested in vain."""
+    allowed = max(1, (spec.examined_max - examination.examined) // groups)
+    if found >= spec.limit:  # the end of the page bounds the range
+        return min(CHUNK_ROWS_MAX, allowed)
+    return min(max(CHUNK_ROWS_MIN, examination.expected(found) // groups), CHUNK_ROWS_MAX, allowed)
+
+
+def _between(whole: KeyRange, group: int, front: bytes, page_end: bytes, spec: QuerySpec) -> KeyRange:
+    """The stored keys of a group from `front` on, in the order of the scan, and up to the page's end if it is known."""
+    if spec.descending:
+        return row_key(group, page_end) if page_end else whole[0], row_key(group, front) + b"\x00"
+    return row_key(group, front), row_key(group, page_end) + b"\x00" if page_end else whole[1]
+
+
+def _first_keys(
+    view: EngineView, ranges: dict[int, KeyRange], spec: QuerySpec
+) -> Generator[None, None, dict[int, bytes]]:
+    """The first key in the range of each group that has one."""
+    groups = list(ranges)
+    fronts: dict[int, bytes] = {}
+    for start in range(0, len(groups), SCANS_PER_SLICE):
+        if start:
+            yield
+        some = groups[start : start + SCANS_PER_SLICE]
+        scans = view.scan_keys([ranges[group] for group in some], limit=1, reverse=spec.descending)
+        fronts.update({group: keys[0][PREFIX_BYTES:] for group, keys in zip(some, scans, strict=True) if keys})
+    return fronts

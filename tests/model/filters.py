@@ -1,0 +1,203 @@
+"""What a filter means by the rules of MongoDB, and random filters. It imports nothing of the product, and is not fast.
+
+A filter is plain JSON here: a dict, or its text. Operands in Extended JSON stay dicts.
+"""
+
+import json
+import random
+import re
+from collections.abc import Sequence
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from operator import ge, gt, le, lt
+from typing import Any, NamedTuple
+from uuid import UUID
+
+ABSENT = object()
+ORDERS = {"$lt": lt, "$lte": le, "$gt": gt, "$gte": ge}
+TYPED = ("$date", "$numberDecimal", "$uuid")
+LOGICAL = {"$and": all, "$or": any, "$nor": lambda results: not any(results)}
+
+NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?")
+DAY = re.compile(r"\d{4}-\d\d-\d\d")
+MOMENT = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)")
+HEX_UUID = re.compile(r"[0-9a-f]{32}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
+
+
+def exact(text: bytes | str) -> Any:
+    """JSON whose numbers keep their digits. Raises ValueError."""
+    return json.loads(text, parse_float=Decimal, parse_constant=Decimal)
+
+
+def matches(wanted: dict[str, Any] | str | None, value: bytes) -> bool:
+    """Whether the value of a record matches. Without a filter, or with an empty one, every value does."""
+    written = exact(wanted if isinstance(wanted, str) else json.dumps(wanted or {}))
+    if not written:
+        return True
+    try:
+        document = exact(value)
+    except ValueError:
+        return False
+    return isinstance(document, dict) and holds(written, document)
+
+
+def holds(written: dict[str, Any], document: Any) -> bool:
+    return all(
+        LOGICAL[name](holds(each, document) for each in condition)
+        if name in LOGICAL
+        else meets(reached(document, name.split(".")), condition, unwinds=True)
+        for name, condition in written.items()
+    )
+
+
+def reached(found: Any, path: Sequence[str]) -> list[Any]:
+    """The values at the end of a path. An array on the way stands for its objects, and has positions as names."""
+    if not path:
+        return [found]
+    if isinstance(found, dict):
+        return reached(found[path[0]], path[1:]) if path[0] in found else [ABSENT]
+    if not isinstance(found, list):
+        return [ABSENT]
+    ends = [end for element in found if isinstance(element, dict) for end in reached(element, path)]
+    for position, element in enumerate(found):
+        if str(position) == path[0] and (len(path) == 1 or isinstance(element, dict | list)):
+            ends += reached(element, path[1:])
+    return ends
+
+
+def is_operators(condition: Any) -> bool:
+    return isinstance(condition, dict) and any(name[:1] == "$" and name not in TYPED for name in condition)
+
+
+def meets(ends: list[Any], condition: Any, *, unwinds: bool) -> bool:
+    """Each operator may be met by another value. With `unwinds` an array also stands for its elements."""
+    operators = condition if is_operators(condition) else {"$eq": condition}
+    return all(meets_operator(ends, name, operand, unwinds=unwinds) for name, operand in operators.items())
+
+
+def meets_operator(ends: list[Any], name: str, operand: Any, *, unwinds: bool) -> bool:
+    values = ends + [element for end in ends if unwinds and isinstance(end, list) for element in end]
+    if name in ORDERS:
+        return any(pair is not None and ORDERS[name](*pair) for pair in (comparable(it, operand) for it in values))
+    rules = {
+        "$eq": lambda: any(is_equal(each, operand) or (operand is None and each is ABSENT) for each in values),
+        "$ne": lambda: not meets(ends, {"$eq": operand}, unwinds=unwinds),
+        "$in": lambda: any(meets(ends, {"$eq": each}, unwinds=unwinds) for each in operand),
+        "$nin": lambda: not meets(ends, {"$in": operand}, unwinds=unwinds),
+        "$all": lambda: bool(operand) and all(meets(ends, each, unwinds=unwinds) for each in operand),
+        "$not": lambda: not meets(ends, operand, unwinds=unwinds),
+        "$exists": lambda: any(each is not ABSENT for each in ends) == operand,
+        "$prefix": lambda: any(isinstance(each, str) and each.startswith(operand) for each in values),
+        "$elemMatch": lambda: any(is_wanted(each, operand) for end in ends if isinstance(end, list) for each in end),
+    }
+    return bool(rules[name]())
+
+
+def is_wanted(element: Any, condition: dict[str, Any]) -> bool:
+    """Whether one element meets an `$elemMatch`. To a filter, an array is an object with positions as names."""
+    if is_operators(condition) and not condition.keys() & LOGICAL:
+        return meets([element], condition, unwinds=False)
+    if isinstance(element, list):
+        element = {str(position): each for position, each in enumerate(element)}
+    return isinstance(element, dict) and holds(condition, element)
+
+
+def is_equal(value: Any, operand: Any) -> bool:
+    if isinstance(operand, list):
+        return isinstance(value, list) and len(value) == len(operand) and all(map(is_equal, value, operand))
+    if isinstance(operand, dict) and not operand.keys() & TYPED:
+        has_names = isinstance(value, dict) and value.keys() == operand.keys()
+        return has_names and all(is_equal(value[name], operand[name]) for name in operand)
+    if isinstance(operand, bool | None):
+        return value is operand
+    return (pair := comparable(value, operand)) is not None and bool(pair[0] == pair[1])
+
+
+def comparable(value: Any, operand: Any) -> tuple[Any, Any] | None:
+    """Both in the type of the operand; None if the value has no such form."""
+    match operand:
+        case {"$numberDecimal": text}:
+            is_spelled = isinstance(value, str) and NUMBER.fullmatch(value)
+            return comparable(Decimal(value) if is_spelled else value, Decimal(text))
+        case {"$uuid": text}:
+            return (UUID(value), UUID(text)) if isinstance(value, str) and HEX_UUID.fullmatch(value) else None
+        case {"$date": text} if DAY.fullmatch(text):  # a time without an offset is on the day that it names
+            moment = moment_of(value) or moment_of(f"{value}Z")
+            return moment and (moment.date(), date.fromisoformat(text))
+        case {"$date": text}:
+            moment = moment_of(value)
+            return moment and (moment, moment_of(text))
+        case str():
+            return (value, operand) if isinstance(value, str) else None
+    is_number = type(value) is int or (isinstance(value, Decimal) and not value.is_nan())
+    return (value, operand) if is_number else None
+
+
+def moment_of(value: Any) -> datetime | None:
+    """In UTC. A day stands for its midnight."""
+    if isinstance(value, str) and DAY.fullmatch(value):
+        value += "T00:00Z"
+    return datetime.fromisoformat(value).astimezone(UTC) if isinstance(value, str) and MOMENT.fullmatch(value) else None
+
+
+class Vocabulary(NamedTuple):
+    """What random filters are made of. `bounds` are the operands that have an order, `others` those without."""
+
+    paths: Sequence[str] = ("u", "u", "n", "n", "t", "t.0", "o", "o.x", "o.x", "o.y", "o.1.x", "missing")
+    inner_paths: Sequence[str] = ("x", "y")
+    """Those within the elements of arrays."""
+    bounds: Sequence[Any] = ("a", "a", "ab", "b", "2", 1, 1, 2, 2.5, -1, {"$numberDecimal": "2.0"})
+    others: Sequence[Any] = (None, None, True, [], ["a", "b"], {"x": 1})
+    prefixes: Sequence[str] = ("a", "ab", "")
+
+
+MODEL_VOCABULARY = Vocabulary()
+"""It fits the documents of worlds.py."""
+
+
+def draw_filter(dice: random.Random, words: Vocabulary = MODEL_VOCABULARY, depth: int = 2) -> dict[str, Any]:
+    """A valid filter that is not empty. Most are simple, so that many records match."""
+    written: dict[str, Any] = {}
+    for _ in range(dice.choice((1, 1, 1, 2))):
+        if depth and dice.random() < 0.25:
+            parts = [draw_filter(dice, words, depth - 1) for _ in range(dice.randint(1, 3))]
+            written[dice.choice(("$and", "$or", "$or", "$nor"))] = parts
+        else:
+            is_plain = dice.random() < 0.3
+            written[dice.choice(words.paths)] = (
+                draw_operand(dice, words) if is_plain else draw_operators(dice, words, depth)
+            )
+    return written
+
+
+def draw_operand(dice: random.Random, words: Vocabulary) -> Any:
+    return dice.choice(words.bounds if dice.random() < 0.7 else words.others)
+
+
+def draw_operators(dice: random.Random, words: Vocabulary, depth: int) -> dict[str, Any]:
+    """One or two operators for a field."""
+
+    def operands(most: int) -> list[Any]:
+        return [draw_operand(dice, words) for _ in range(dice.randint(0, most))]
+
+    def element() -> dict[str, Any]:
+        if dice.random() < 0.5:
+            return draw_operators(dice, words, 0)
+        return draw_filter(dice, words._replace(paths=words.inner_paths), depth - 1)
+
+    draws = {
+        **dict.fromkeys(ORDERS, lambda: dice.choice(words.bounds)),
+        **dict.fromkeys(("$eq", "$ne"), lambda: draw_operand(dice, words)),
+        **dict.fromkeys(("$in", "$nin"), lambda: operands(4)),
+        "$all": lambda: operands(2),
+        "$exists": lambda: dice.random() < 0.5,
+        "$prefix": lambda: dice.choice(words.prefixes),
+    }
+    if depth:
+        draws |= {"$not": lambda: draw_operators(dice, words, depth - 1), "$elemMatch": element}
+    return {name: draws[name]() for name in dice.sample(list(draws), dice.choice((1, 1, 1, 2)))}
+
+
+def maybe_filter(dice: random.Random, chance: float = 0.4, words: Vocabulary = MODEL_VOCABULARY) -> str | None:
+    """The text of a random filter, or None. Calls of the model test keep it as text, which can be hashed."""
+    return json.dumps(draw_filter(dice, words), separators=(",", ":")) if dice.random() < chance else None
