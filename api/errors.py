@@ -186,6 +186,8 @@ class Reason(StrEnum):
     """The partition has no room for another outcome, and nothing was applied; retry after `retry_after_ms`."""
     DISK_FULL = "DISK_FULL"
     """Too few replicas have disk space, and nothing was applied; delete records, or add space or nodes."""
+    QUOTA_EXCEEDED = "QUOTA_EXCEEDED"
+    """The `prefix` has used up its quota of `limit` bytes, and nothing was changed; delete records, or raise it."""
     RATE_LIMITED = "RATE_LIMITED"
     """The user has exceeded a limit of its roles, and nothing was applied; retry after `retry_after_ms`."""
     NO_HEALTHY_REPLICA = "NO_HEALTHY_REPLICA"
@@ -285,6 +287,20 @@ class DuplicateValue(Conflict):
     def other_key(self) -> bytes:
         """The key of the record that has the value. Empty if the user may not read it."""
         return bytes_in(self.details, "other_key")
+
+
+class QuotaExceeded(Conflict):
+    """The write would make a record larger under a prefix that has used up its quota. Nothing was changed."""
+
+    @property
+    def prefix(self) -> bytes:
+        """The prefix that has the quota."""
+        return bytes_in(self.details, "prefix")
+
+    @property
+    def bytes_max(self) -> int:
+        """The quota."""
+        return number_in(self.details, "limit") or 0
 
 
 class TransactionConflict(Conflict):
@@ -523,6 +539,8 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.LOCKED: Overloaded,
     Reason.DEDUPE_FULL: Overloaded,
     Reason.DISK_FULL: Overloaded,
+    # Not Overloaded, which clients of all releases retry until their deadline.
+    Reason.QUOTA_EXCEEDED: QuotaExceeded,
     Reason.RATE_LIMITED: RateLimited,
     Reason.NO_HEALTHY_REPLICA: DataLoss,
     Reason.CLUSTER_MISMATCH: ClusterMismatch,

@@ -22,7 +22,8 @@ from ringhold.api._internal.access_rules import AccessRules, Grant, Right, Role,
 from ringhold.api._internal.wire.commands import REQUEST_ID_BYTES
 from ringhold.api.client._core.access import credentials, new_token, token_operation
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2, usage_pb2
+from ringhold.node.admin import quota_sums
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.statemachine.operations import Command, encode_set
 from ringhold.node.statemachine.records import RecordStateMachine
@@ -169,6 +170,22 @@ def sets(flight: int, *, through: int = 0) -> Prepare:
     return prepare
 
 
+def with_quotas(operation: Prepare, quotas: Mapping[bytes, int]) -> Prepare:
+    """The same operation in a cluster with quotas. They stay, so such operations come last."""
+
+    async def prepare(cluster: InProcessCluster, count: int) -> RunOperations:
+        # Nodes sum their tallies by the clock, which is no cost of an operation, and would fall into one run by chance.
+        quota_sums.BUSY_INTERVAL_S = quota_sums.IDLE_INTERVAL_S = 3_600.0
+        node = cluster.nodes[cluster.node_ids[0]]
+        for prefix, bytes_max in quotas.items():
+            request = usage_pb2.ChangeQuotaRequest(prefix=prefix, bytes_max=bytes_max)
+            await node.quotas.change(request, asyncio.get_running_loop().time() + 10)
+        await asyncio.sleep(WINDOW_S)  # the replicas read the rows that they have
+        return await operation(cluster, count)
+
+    return prepare
+
+
 def transactions(flight: int) -> Prepare:
     """Transactions of ten Sets. The hash tag of their keys is a key that the node leads."""
 
@@ -266,6 +283,10 @@ OPERATIONS: Mapping[str, Operation] = {
     "batch_1": Operation(f"key of a batch of {BATCH_KEYS}, 1 in flight", 4, batches(1), per_run=BATCH_KEYS),
     "transact_1": Operation("transaction of 10 Sets, 1 in flight", 63, transactions(1)),
     "transact_32": Operation("transaction of 10 Sets, 32 in flight", 192, transactions(32)),
+    "set_quota_32": Operation("Set under a quota, 32 in flight", 192, with_quotas(sets(32), {b"key-": 2**40})),
+    "set_beside_full_32": Operation(
+        "the same, while another quota is used up", 192, with_quotas(sets(32), {b"key-": 2**40, b"other/": 0})
+    ),
 }
 
 

@@ -74,7 +74,7 @@ def counted_functions() -> list[Callable[[bytes], Any]]:
         settings=part(slow_request_s=0.1),
         administration=part(activity_log=ActivityLog(node_name="a", clock=clock, log=nothing)),
         gateway=part(router=part(journeys=Journeys(), clock=clock)),
-        topology_store=part(node_name=str),
+        topology_store=part(node_name=str, current=part(partitions=64)),
         peer_service=None,
     )
     dispatcher.report_to(RequestObserver(node))

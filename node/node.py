@@ -20,6 +20,8 @@ from ..ring.topology import NO_ACCESS_RULES, SYSTEM_GROUP, NodeState, Topology
 from .admin.administration import Administration
 from .admin.catching_up import CatchingUp
 from .admin.node_description import ConnectionSecurity, describe_node
+from .admin.quota_commands import QuotaCommands
+from .admin.quota_sums import QuotaSums
 from .backups.service import BackupService
 from .context import NodeContext, NodeSettings
 from .datadir.disk_space import Device, DiskRoomMeasured, DiskSpaceChanged, DiskSpaceMonitor
@@ -212,6 +214,14 @@ class RunningNode:
         self.administration = Administration(
             context=context, members=members, router=router, rebalancing=rebalancing, describe=self.describe
         )
+        self.quota_sums = QuotaSums(context=context, replication=replication, router=router)
+        self.quotas = QuotaCommands(
+            context=context,
+            topology_changes=rebalancing.topology_changes,
+            router=router,
+            members=members,
+            sums=self.quota_sums,
+        )
         self._catching_up = CatchingUp(
             context=context, replication=replication, is_alive=self.membership.gossip.is_reachable
         )
@@ -240,6 +250,9 @@ class RunningNode:
             "propose": leader.propose,
             "query": in_task(leader.query),
             "lookup": in_task(self.gateway.local_claims.serve),
+            "usage": in_task(self.gateway.usage.pages.serve),
+            "quota_tallies": at_once(self.quota_sums.serve),
+            "change_quota": in_task(self.quotas.serve_forwarded),
             "history": in_task(leader.history),
             "catalog": in_task(self.indexes.catalogs.serve),
             "attempts": at_once(self.gateway.coordinator.serve_attempts),
@@ -331,7 +344,7 @@ class RunningNode:
 
     def describe(self) -> DescribeReply:
         """This node's groups, load and health, for the status of the cluster."""
-        return describe_node(
+        described = describe_node(
             settings=self.settings,
             replication=self.replication,
             topology_store=self.topology_store,
@@ -340,6 +353,8 @@ class RunningNode:
             uptime_s=self._clock.now() - self._started_at,
             security=self._parts.security(),
         )
+        described.load.CopyFrom(self.administration.activity_log.key_load.report(self._clock.now()))
+        return described
 
     async def _run(self) -> None:
         """Join a cluster, open the groups, start their loops, and serve requests."""
@@ -362,6 +377,8 @@ class RunningNode:
         spawn("reported_positions", membership.reported_positions.run(self._clock))
         spawn("node_admission", self.rebalancing.node_admission.run())
         spawn("topology_contact", self.topology_contact.run())
+        spawn("quota_tallies", replication.tallies.run())
+        spawn("quota_sums", self.quota_sums.run())
         spawn("rebalancer", self.rebalancing.rebalancer.run())
         spawn("replica_gc", self.rebalancing.replica_gc.run())
         self.snapshots.start()
@@ -442,6 +459,7 @@ class RunningNode:
         self.replication.set_feature_level(level)
         self.gateway.leader_cache.update_topology(topology)
         self.topology_contact.adopt(topology)
+        self.quota_sums.adopt(topology)
         self.replication.inbox.cluster_groups = topology.groups
         self.replication.transfers.preferred_leaders = topology.preferred_leaders
         self.membership.adopt(topology)

@@ -21,6 +21,7 @@ from .topology import (
     MovingGroups,
     NodeRecord,
     NodeState,
+    Quota,
     Targets,
     Topology,
     group_of_partition,
@@ -50,6 +51,8 @@ class TopologyChange:
     """The version of this format, which is stored in the log. A node stops at a version that it does not know."""
     feature_level: int | UnsetType = UNSET
     """Encoded only if it changes, because the releases of level 1 reject a command with this field."""
+    quotas: tuple[Quota, ...] | UnsetType = UNSET
+    """Encoded only if they change, for the same reason."""
 
     @staticmethod
     def between(before: Topology, after: Topology) -> "TopologyChange":
@@ -65,6 +68,7 @@ class TopologyChange:
             after.moving,
             after.access if after.access != before.access else None,
             feature_level=UNSET if after.feature_level == before.feature_level else after.feature_level,
+            quotas=UNSET if after.quotas == before.quotas else after.quotas,
         )
 
     def applied_to(self, topology: Topology) -> Topology:
@@ -94,6 +98,7 @@ class TopologyChange:
             system_voters=self.system_voters,
             moving=self.moving,
             access=topology.access if self.access is None else self.access,
+            quotas=topology.quotas if self.quotas is UNSET else self.quotas,
         )
 
 
@@ -166,6 +171,14 @@ def change_access(topology: Topology, operations: Iterable[AccessOperation]) -> 
     """Changes the users, roles and tokens. Raises InvalidAccessRules."""
     access = topology.access.changed(operations)
     return topology if access == topology.access else replace(topology, epoch=topology.epoch + 1, access=access)
+
+
+def with_quota(topology: Topology, prefix: bytes, bytes_max: int | None) -> Topology:
+    """Sets the quota of a prefix, or with None removes it. Raises InvalidTopology."""
+    kept = [quota for quota in topology.quotas if quota.prefix != prefix]
+    added = [] if bytes_max is None else [Quota(prefix, bytes_max)]
+    quotas = tuple(sorted(kept + added, key=attrgetter("prefix")))
+    return topology if quotas == topology.quotas else replace(topology, epoch=topology.epoch + 1, quotas=quotas)
 
 
 def is_node_current(topology: Topology, node: NodeDescriptor) -> bool:

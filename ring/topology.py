@@ -28,6 +28,12 @@ EPOCH_JUMP_MAX = 2**32
 
 FEATURE_LEVEL_MAX = 2**31 - 1
 ROLE_LIMITS_LEVEL = 2
+QUOTAS_LEVEL = 3
+QUOTAS_MAX = 100
+"""Each replica keeps a tally for each quota, and nodes exchange those of their leaders."""
+
+QUOTA_PREFIX_BYTES_MAX = 256
+QUOTA_BYTES_MAX = 2**53 - 1
 NODES_MAX = 4_096
 REPLICATION_FACTOR_MAX = 9
 TEXT_CHARACTERS_MAX = 256
@@ -82,6 +88,18 @@ class NodeRecord(NodeDescriptor):
 
 
 @dataclass(frozen=True, slots=True)
+class Quota:
+    """Records under `prefix` may grow until they have `bytes_max` together. Raises InvalidTopology."""
+
+    prefix: bytes
+    bytes_max: int
+
+    def __post_init__(self) -> None:
+        _check_range("the size of a quota's prefix", len(self.prefix), 0, QUOTA_PREFIX_BYTES_MAX)
+        _check_range("the bytes of a quota", self.bytes_max, 0, QUOTA_BYTES_MAX)
+
+
+@dataclass(frozen=True, slots=True)
 class Topology:
     """One epoch of the topology. `nodes` are in ascending order of their ids.
 
@@ -103,6 +121,8 @@ class Topology:
     system_voters: tuple[str, ...]
     moving: MovingGroups = ()
     access: AccessRules = NO_ACCESS_RULES
+    quotas: tuple[Quota, ...] = ()
+    """In ascending order of their prefixes."""
 
     def __post_init__(self) -> None:
         _check_text("the cluster's name", self.cluster_name, characters_min=1)
@@ -121,6 +141,7 @@ class Topology:
         _check_distinct("a node's name", [node.name for node in self.nodes if node.state is not NodeState.REMOVED])
         if self.feature_level < ROLE_LIMITS_LEVEL and any(role.has_limits for role in self.access.roles):
             raise InvalidTopology(f"the limits of roles need feature level {ROLE_LIMITS_LEVEL}")
+        _check_quotas(self)
         _check_targets(self)
         _check_size(self)
 
@@ -182,6 +203,8 @@ class Topology:
             "system_voters": [position[node_id] for node_id in self.system_voters],
             "moving": [[group, [position[node_id] for node_id in holders]] for group, holders in self.moving],
         }
+        if not self.quotas:  # earlier releases reject the field
+            del document["quotas"]
         return msgspec.json.encode(document, order="sorted")
 
     @staticmethod
@@ -218,6 +241,16 @@ def _check_range(what: str, number: int, lowest: int, highest: int) -> None:
         raise InvalidTopology(f"{what} must be from {lowest} to {highest}, not {number}")
 
 
+def _check_quotas(topology: Topology) -> None:
+    prefixes = [quota.prefix for quota in topology.quotas]
+    if prefixes and topology.feature_level < QUOTAS_LEVEL:
+        raise InvalidTopology(f"quotas need feature level {QUOTAS_LEVEL}")
+    if len(prefixes) > QUOTAS_MAX:
+        raise InvalidTopology(f"a cluster has at most {QUOTAS_MAX} quotas: remove one")
+    if prefixes != sorted(set(prefixes)):
+        raise InvalidTopology("the quotas are not in ascending order of their prefixes, or not unique")
+
+
 def _check_targets(topology: Topology) -> None:
     if len(topology.targets) != topology.partitions:
         raise InvalidTopology(f"{topology.partitions} partitions have {len(topology.targets)} targets")
@@ -248,6 +281,7 @@ def _check_size(topology: Topology) -> None:
     replicas = sum(map(len, topology.targets)) + sum(len(holders) + 3 for _, holders in topology.moving)
     bound = 10_000 + 2 * characters + 200 * len(topology.nodes) + 5 * replicas + 3 * topology.partitions
     bound += topology.access.encoded_bytes
+    bound += sum(100 + 2 * len(quota.prefix) for quota in topology.quotas)
     if bound > TOPOLOGY_BYTES_MAX:
         raise InvalidTopology(f"the topology may take {bound} bytes, at most {TOPOLOGY_BYTES_MAX} are allowed")
 

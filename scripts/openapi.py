@@ -31,6 +31,7 @@ ANSWER_HEADERS = {
     parameters.CLUSTER_ID: "The id of the node's cluster.",
 }
 EXAMPLES = {
+    "ChangeQuota": {"bytes_max": 10_000_000_000},
     "RebuildIndex": {"fields": ["customer", "total:number"]},
     "CreateIndex": {"prefix": "order/", "fields": ["customer", "created:datetime"]},
     "Batch": {

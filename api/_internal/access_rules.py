@@ -31,7 +31,7 @@ class InvalidAccessRules(ValueError):
 
 
 class Right(StrEnum):
-    """What a grant allows. `READ`, `WRITE` and `WATCH` concern keys, `QUERY` and `INDEX` names of indexes."""
+    """What a grant allows. `READ`, `WRITE`, `WATCH` and `QUOTA` concern keys, `QUERY` and `INDEX` index names."""
 
     READ = "read"
     WRITE = "write"
@@ -39,6 +39,8 @@ class Right(StrEnum):
     WATCH = "watch"
     INDEX = "index"
     """Creating and dropping declared indexes."""
+    QUOTA = "quota"
+    """Setting and removing the quotas of prefixes, and seeing how much of them is used."""
     CLUSTER_VIEW = "cluster.view"
     CLUSTER_CHANGE = "cluster.change"
     METRICS = "metrics"
@@ -51,7 +53,7 @@ class Right(StrEnum):
     """That of Enum is a Python function, which each request would call."""
 
 
-SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH, Right.INDEX})
+SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH, Right.INDEX, Right.QUOTA})
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,7 @@ from .commands import (
     scrub,
     top,
     transactions,
+    usage,
     watches,
 )
 from .declarations import Commands, examples, option, with_shared_options
@@ -46,7 +47,7 @@ class Program:
         lines = ("ringhold shell", "ringhold shell --context production -o json", "ringhold shell < commands.txt")
         shell.subcommand("shell", *lines)(self._run_shell)
         for_records = (module.app for module in (records, patches, queries, indexes, transactions, watches, bulk))
-        for_clusters = (module.app for module in (cluster, top, changes, access, backups, scrub, bench))
+        for_clusters = (module.app for module in (cluster, top, usage, changes, access, backups, scrub, bench))
         self._parts = (*for_records, shell, *for_clusters, *further)
         self._parsers: dict[str | None, Any] = {}
         self.app = application(*self._parts)

@@ -31,6 +31,7 @@ from ..errors import (
     InvalidRequest,
     KeyNotFound,
     Overloaded,
+    QuotaExceeded,
     RateLimited,
     Reason,
     RingholdError,
@@ -70,6 +71,7 @@ from ._core.cluster_operations import (
 from ._core.config import ClientConfig
 from ._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from ._core.retry_groups import OperationResult
+from ._core.usage import PrefixUsage, QuotaUsage, Usage
 from ._core.value_codecs import Codec
 from ._transport.tls import Tls
 from .operations import (
@@ -251,7 +253,10 @@ __all__ = [
     "Partition",
     "Patch",
     "PlannedMove",
+    "PrefixUsage",
     "QueryExplanation",
+    "QuotaExceeded",
+    "QuotaUsage",
     "RaiseFeatureLevel",
     "RateLimited",
     "RateLimiter",
@@ -288,6 +293,7 @@ __all__ = [
     "UnhealthyReplica",
     "UnreachableNode",
     "Unsupported",
+    "Usage",
     "User",
     "ValueCount",
     "View",

@@ -222,6 +222,22 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdBackupOverdue"}', value: 1}
 
+  - name: one prefix nears its quota, one has room, and one must not grow at all
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_quota_bytes{job="db", instance="a", prefix="a/"}', values: 100x4}
+      - {series: 'ringhold_quota_used_bytes{job="db", instance="a", prefix="a/"}', values: 80+5x4}
+      - {series: 'ringhold_quota_bytes{job="db", instance="a", prefix="b/"}', values: 100x4}
+      - {series: 'ringhold_quota_used_bytes{job="db", instance="a", prefix="b/"}', values: 50x4}
+      - {series: 'ringhold_quota_bytes{job="db", instance="a", prefix="c/"}', values: 0x4}
+      - {series: 'ringhold_quota_used_bytes{job="db", instance="a", prefix="c/"}', values: 50x4}
+    promql_expr_test:
+      - {eval_time: 2m, expr: *firing}
+      - eval_time: 4m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdQuotaNearlyUsed"}', value: 1}
+
   - name: a restore does not end
     interval: 1m
     input_series:

@@ -174,6 +174,14 @@ groups:
           summary: "A restore of {{ $labels.job }} has been unfinished for an hour."
           runbook: docs/operate/alerts.md#ringholdrestoreunfinished
 
+      - alert: RingholdQuotaNearlyUsed
+        expr: max by (namespace, job, prefix) (ringhold_quota_used_bytes / (ringhold_quota_bytes > 0)) >= 0.9
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The prefix '{{ $labels.prefix }}' of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota."
+          runbook: docs/operate/alerts.md#ringholdquotanearlyused
+
       - alert: RingholdScrubOverdue
         expr: ringhold_scrub_age_seconds > 7 * 24 * 3600
         labels: {severity: info}

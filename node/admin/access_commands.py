@@ -20,7 +20,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ...api.proto.ringhold.v1 import auth_pb2
 from ...gossip.core.member import Member
 from ...ring import changes
-from ...ring.topology import ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
+from ...ring.topology import QUOTAS_LEVEL, ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
 from ..gateway.routing.router import Router
 from ..membership.topology_follower import wait_until_adopted
 from ..rebalance.authors import check_author
@@ -67,6 +67,8 @@ class AccessCommands:
             raise not_enabled(INDEXES_LEVEL, level)  # that release could not read the topology
         if level < BACKUPS_LEVEL and Right.BACKUP in granted:
             raise not_enabled(BACKUPS_LEVEL, level)
+        if level < QUOTAS_LEVEL and Right.QUOTA in granted:
+            raise not_enabled(QUOTAS_LEVEL, level)
 
         async def forward(leader: str, timeout_s: float) -> int:
             forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString(), author=author))

@@ -29,6 +29,7 @@ from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..runtime.log_limit import LogRateLimit
 from .heavy_hitters import HeavyHitters
+from .key_load import KeyLoadSamples
 
 LIMIT_DEFAULT = 20
 LIMIT_MAX = 100
@@ -45,6 +46,7 @@ class ActivityLog:
         self.keys = HeavyHitters[tuple[bytes, bool]](clock.now())
         """Each with whether it was written."""
         self.callers = HeavyHitters[str](clock.now())
+        self.key_load = KeyLoadSamples(clock.now())
         self._node_name = node_name
         self._clock = clock
         self._log = log

@@ -18,6 +18,7 @@ from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 from ..replication.leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK
+from .hot_spots import hot_spot_problems
 
 NAMES_SHOWN_MAX = 8
 """Names or numbers that a message lists. It only counts the others."""
@@ -126,6 +127,8 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from failed_index_problems(report)
     yield from restore_problems(report)
     yield from instant_problems(report)
+    for reason, message in hot_spot_problems(report.topology, report.descriptions):
+        yield HEALTHY, reason, message  # every request is served, and an upgrade must not wait for a program's keys
     if SYSTEM_GROUP not in report.led:
         yield DEGRADED, "NO_SYSTEM_LEADER", "the system group has no leader: the cluster can't be changed"
 

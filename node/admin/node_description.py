@@ -65,7 +65,13 @@ def describe_node(
     failed = find_failed_indexes(groups, led, replication.replica_set.engine)
     return DescribeReply(
         led_groups=[
-            LedGroup(group=group, term=groups.term(group), log_time_ms=groups.log_time_ms(group)) for group in led
+            LedGroup(
+                group=group,
+                term=groups.term(group),
+                log_time_ms=groups.log_time_ms(group),
+                bytes=groups.state_machine(group).state.bytes,
+            )
+            for group in led
         ],
         replicas=len(groups.group_ids),
         keys=sum(state.keys for state in states),

@@ -62,6 +62,8 @@ from .transactions.plans import plan_transaction
 from .transactions.requests import cross_partition, operations_of, transact_response
 from .transactions.resolver import Resolver
 from .turns import Turns
+from .usage.pages import UsagePages
+from .usage.service import UsageCounts
 from .watch.change_feed import ChangeFeed
 from .watch.streams import Watches
 
@@ -156,6 +158,10 @@ class Gateway:
             replica_set=host.replica_set,
             engine=host.engine,
             topology=host.topology,
+        )
+        pages = UsagePages(groups=groups, replica_set=host.replica_set, local_queries=self.local_queries)
+        self.usage = UsageCounts(
+            router=router, pages=pages, topology=host.topology, limits=limits, supervisor=supervisor
         )
         self.routes = RouteCounts()
         self._lookups = UniqueLookups(coverage=self._coverage, local_claims=self.local_claims, routes=self.routes)

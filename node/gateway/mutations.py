@@ -23,6 +23,7 @@ from ..statemachine.encoding import (
     NOT_INDEXABLE,
     NOT_PATCHABLE,
     NUMBER_OUT_OF_RANGE,
+    OVER_QUOTA,
     PATCHES_TOO_LARGE,
     READS_TOO_LARGE,
     OperationResult,
@@ -38,6 +39,7 @@ from ..statemachine.operations import (
     encode_touch,
 )
 from ..statemachine.patches import encode_requested
+from ..statemachine.quotas import quota_error
 from ..statemachine.stored_names import public_name
 
 MutationRequest: TypeAlias = (
@@ -184,6 +186,8 @@ def refusal_of(result: OperationResult, log_time_ms: int, user: Permissions | No
             details["other_key"], other = result.other_key.hex(), f"the record {format_key(result.other_key)}"
         message = f"{other} has this value in the unique index {format_key(index.encode())}"
         return error_for(Reason.DUPLICATE_VALUE, message, details)
+    if result.refusal == OVER_QUOTA:
+        return quota_error(result.message, log_time_ms)
     if result.refusal in EXPLAINED_REFUSALS:
         return error_for(EXPLAINED_REFUSALS[result.refusal], result.message, {"log_time_ms": str(log_time_ms)})
     if result.refusal == READS_TOO_LARGE and result.version:

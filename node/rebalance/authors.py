@@ -8,8 +8,8 @@ from ...api.errors import Reason, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 
 
-def check_author(author: Author | None, right: Right, rules: AccessRules) -> None:
-    """Raises AccessDenied unless the author has the right.
+def check_author(author: Author | None, right: Right, rules: AccessRules, subject: bytes = b"") -> None:
+    """Raises AccessDenied unless the author has the right, for `subject` if it concerns keys.
 
     There is no author if a node has made the change itself, or if a node of release 8549a2d has forwarded it.
     """
@@ -22,7 +22,7 @@ def check_author(author: Author | None, right: Right, rules: AccessRules) -> Non
         raise error_for(Reason.UNAUTHENTICATED, f"user {author.user} has been deleted")
     if author.token_id and all((each.id, each.user) != (author.token_id, author.user) for each in rules.tokens):
         raise error_for(Reason.UNAUTHENTICATED, "the token has been revoked")
-    if not permissions.allows(right):
+    if not permissions.allows(right, subject):
         raise error_for(
             Reason.PERMISSION_DENIED, f"user {author.user} does not have the right {right}", {"right": right}
         )

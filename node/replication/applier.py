@@ -18,6 +18,7 @@ from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
 from .pending import PendingCommand
 from .raft_storage import delete_entries
+from .tallies import Tallies
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +95,7 @@ class Applier:
         self._engine = engine
         self.config = config
         self.state_machines: dict[int, StateMachine] = {}
+        self.tallies = Tallies(engine, self.state_machines)
         self.may_divide_entries = False
         """Whether a slice may end within an entry. Releases without feature level 2 can't continue from there."""
         self.may_divide_ranges = False
@@ -196,6 +198,7 @@ class Applier:
                 reason = f"this version can't read entry {committed.entry.index}: {error}"
                 failures[group] = Failure(reason, is_damage=False)
                 discard_staged(batch, group)
+        self.tallies.add_changes(staged)
         if not failures:
             return applied, []
         return [each for each in applied if each.group not in failures], failed_groups(slice_, failures)

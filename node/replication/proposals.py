@@ -1,7 +1,7 @@
 """How a command gets into the log of a group that this node leads, and why it may be rejected."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -33,6 +33,7 @@ from ..statemachine.operations import (
     with_addition,
     wrap_command,
 )
+from ..statemachine.quotas import FullQuotas
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.rehearsal import PatchingRehearsal, Rehearsal
 from ..statemachine.steps import ENDING_KINDS
@@ -121,6 +122,8 @@ class Proposals:
         self.holds = Holds(replica_set=replica_set, admission=admission, write_loop=write_loop)
         self.lock_queues = LockQueues(replica_set=replica_set, clock=clock)
         self._predictions = Predictions(engine=replica_set.engine, clock=clock)
+        self.full_quotas: FullQuotas | None = None
+        """None while no quota is used up. admin/quota_sums.py keeps it current."""
 
     def propose_request(
         self,
@@ -183,7 +186,8 @@ class Proposals:
         if not keeps_order and group in self.preparations.by_group and isinstance(command, ParsedCommand):
             # A waiting command would meet the locks of a part that overtakes it, and begin anew.
             keeps_order = command.step_kind == "prepare" and self.preparations.names_any(group, wanted_locks(command))
-        if keeps_order or (machine.state.catalog_stamp and command.operations):
+        is_limited = self.full_quotas is not None and self.full_quotas.concern(command)
+        if keeps_order or is_limited or (machine.state.catalog_stamp and command.operations):
             parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
             steps = self._prepare(group, machine, parsed, encoded, after, is_predicted=is_predicted)
             attempt = b"" if parsed.step is None else parsed.step.attempt
@@ -259,6 +263,9 @@ class Proposals:
                 deriver, declared = machine.indexes.derivation(self._replica_set.engine)
                 additions = yield from additions_to(command.operations, deriver, declared)
             operations: Sequence[Operation] = yield from with_additions(command.operations, additions)
+            if self.full_quotas is not None:
+                read = self._expected_rows(group, machine)
+                operations, additions = yield from self.full_quotas.refuse(operations, additions, read)
             size = len(encoded) + sum([len(added) for _, _, added in additions])
             if is_predicted:
                 results, followed, rehearsal = yield from self._rehearse(
@@ -281,6 +288,11 @@ class Proposals:
             self._admission.observe(command_id, self._predictions.complete)
         return outcome
 
+    def _expected_rows(self, group: int, machine: RecordStateMachine) -> Callable[[bytes], bytes]:
+        """See `Predictions.row`."""
+        log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
+        return partial(self._predictions.row, group, log_time_ms, machine.parts.locks)
+
     def _rehearse(
         self,
         group: int,
@@ -295,8 +307,7 @@ class Proposals:
         `operations` are those of the command with their derived entries, and `size` is its size with these.
         """
         predictions, revision = self._predictions, machine.state.revision
-        log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
-        read = partial(predictions.row, group, log_time_ms, machine.parts.locks)
+        read = self._expected_rows(group, machine)
         yield from predictions.renew(group, read, revision)
         if not command.has_patches:
             followed = predictions.followed_among(group, operations)
@@ -310,6 +321,7 @@ class Proposals:
             deriver=deriver,
             value_bytes_max=self._value_bytes_max,
             logged_bytes=size,
+            full_quotas=self.full_quotas,
             step=command.step,
         )
         results = yield from patching.compute(operations)

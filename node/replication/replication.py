@@ -149,6 +149,7 @@ class Replication:
         self._support = support = Support(process.generation, config.timeout_factor)
         self._replicas: dict[int, Replica[PendingCommand]] = {}
         self._applier = Applier(engine, config.applier)
+        self.tallies = self._applier.tallies
         self.loop_lags = Histogram()
         self.command_latency = CommandLatency(clock.now())
         self.admission = make_admission(config, self.command_latency)

@@ -16,11 +16,12 @@ from ...api._internal.wire.filtered import with_plain_match, with_plain_query
 from ...api.errors import Reason
 from ...api.limits import Limits
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
-from ...api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2
+from ...api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
 from ...gossip.cluster_secrets import ClusterSecrets
 from ..admin.access_commands import AccessCommands
 from ..admin.activity import ActivityCollector
 from ..admin.explanation import KeyExplainer
+from ..admin.quota_commands import QuotaCommands
 from ..admin.scrub_reports import ScrubReports
 from ..admin.status import ClusterStatusCollector
 from ..backups.restoring import check_restored_batch
@@ -45,8 +46,9 @@ CLUSTER = "ringhold.v1.Cluster"
 AUTH = "ringhold.v1.Auth"
 INDEXES = "ringhold.v1.Indexes"
 BACKUPS = "ringhold.v1.Backups"
+USAGE = "ringhold.v1.Usage"
 LEGACY = "api.DistributedStorageEngine"
-SERVICES = (KV, TURNS, CLUSTER, AUTH, INDEXES, BACKUPS, LEGACY)
+SERVICES = (KV, TURNS, CLUSTER, AUTH, INDEXES, BACKUPS, USAGE, LEGACY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,6 +64,7 @@ class Backends:
     indexes: IndexService
     backups: BackupService
     scrubs: ScrubReports
+    quotas: QuotaCommands
     secrets: ClusterSecrets
     ip_of: Callable[[str], str] = lambda _: ""
 
@@ -101,7 +104,7 @@ async def describe_user(_request: Message, _deadline: float, user: Permissions |
         return auth_pb2.WhoAmIResponse()
     grants = [Grant(right, prefix) for right, prefixes in user.prefixes.items() for prefix in prefixes]
     if user.allows(Right.ADMIN):  # it includes these rights, which clients of release 8549a2d can't read
-        grants = [grant for grant in grants if grant.right not in (Right.INDEX, Right.BACKUP)]
+        grants = [grant for grant in grants if grant.right not in (Right.INDEX, Right.BACKUP, Right.QUOTA)]
     return auth_pb2.WhoAmIResponse(
         user=user.user,
         grants=grant_messages(grants),
@@ -227,6 +230,14 @@ METHODS: Final = {method.name: method for method in (
     mutation(f"{BACKUPS}/RestoreRecords", backups_pb2.RestoreRecordsRequest, lambda node: node.backups.restore,
              check=needs(Right.ADMIN), lane="batches",
              check_lists=check_restored_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
+
+    # It counts only what the user may read. It has no lane, which would take a long count for overload.
+    Method(f"{USAGE}/CountUsage", usage_pb2.CountUsageRequest, lambda node: node.gateway.usage.count,
+           check=rights.check_usage, takes_user=True),
+    administration(f"{USAGE}/ChangeQuota", usage_pb2.ChangeQuotaRequest, lambda node: node.quotas.change,
+                   kind="change", check=rights.check_quota, is_rate_limited=True),
+    Method(f"{USAGE}/ListQuotas", usage_pb2.ListQuotasRequest, lambda node: node.quotas.list_quotas,
+           check=anybody, takes_user=True),
 
     Method(f"{LEGACY}/Get", legacy_pb2.GetRequest, lambda node: LegacyService(node.gateway).get, check=READS),
     mutation(f"{LEGACY}/Set", legacy_pb2.SetRequest, lambda node: LegacyService(node.gateway).set, check=WRITES),

@@ -33,6 +33,7 @@ from .contract import UnknownCommand
 from .encoding import (
     NOT_INDEXABLE,
     NUMBER_BYTES,
+    OVER_QUOTA,
     PATCHES_TOO_LARGE,
     IndexEntry,
     StoredRecord,
@@ -68,6 +69,9 @@ PREDECESSOR = 5
 """The kinds of additions: derived entries; why a record can't be indexed; see patches.py; why a patch was not computed;
 a command without operations that names the request which must have an outcome first. That one comes last, with the
 number of operations as its position."""
+
+FULL_QUOTA = 6
+"""The addition that refuses an operation, with the quota that it would exceed (quotas.py). From feature level 3 on."""
 
 Addition: TypeAlias = tuple[int, int, bytes]
 """What a leader adds to an operation: (its position in the command, kind, content)."""
@@ -396,6 +400,8 @@ def _merge_additions(operations: list[Operation], encoded: bytes) -> ParsedComma
 def with_addition(operation: Operation, addition: int, added: bytes) -> Operation:
     """A valid operation as replicas apply it with what the leader has added. Raises UnknownCommand."""
     kind, key, rest = operation
+    if addition == FULL_QUOTA and needs_space([operation]):
+        return REFUSE, key, encode_refusal(OVER_QUOTA, added)
     if content := rest if kind == SET else record_content(kind, rest):
         if addition == ENTRIES and is_valid_derived(added):
             return kind, key, rest[: -len(content)] + with_derived(content, added)

@@ -17,6 +17,7 @@ from .encoding import (
     NO_INDEXES,
     NOT_INDEXABLE,
     NOT_PATCHABLE,
+    OVER_QUOTA,
     ROW,
     ROW_HEAD_BYTES,
     encode_derived,
@@ -43,6 +44,7 @@ from .operations import (
     with_addition,
 )
 from .patches import FAILS, HOLDS, VALUE, OtherBase, decode_filtered, decode_relation, decode_requested, encode_result
+from .quotas import FullQuotas
 from .unique_entries import Grants, refusal_by_grants
 
 READ_BYTES_MAX = 8 * MIB
@@ -178,9 +180,11 @@ class PatchingRehearsal(Rehearsal):
         value_bytes_max: int,
         logged_bytes: int,
         step: TransactionStep | None = None,
+        full_quotas: FullQuotas | None = None,
     ) -> None:
         super().__init__(read=read, revision=revision, step=step)
         self._deriver = deriver
+        self._full_quotas = full_quotas
         self._value_bytes_max = value_bytes_max
         self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
         self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
@@ -208,10 +212,18 @@ class PatchingRehearsal(Rehearsal):
             except OtherBase:
                 result = yield from self._result(operation, row)
             if result is not None:
+                result = self._within_quotas(operation, row, result)
                 self._additions.append((position, PATCH_RESULT, result))
                 return self._change(with_addition(operation, PATCH_RESULT, result), row)
         self._additions.append((position, TOO_MUCH, TOO_MUCH_MESSAGE))
         return False
+
+    def _within_quotas(self, operation: Operation, row: bytes, result: bytes) -> bytes:
+        """The result, or a refusal in its place. Like any result, that holds only if the record is the expected one."""
+        if self._full_quotas is None:
+            return result
+        refusal = self._full_quotas.refusal(with_addition(operation, PATCH_RESULT, result), row)
+        return encode_result(row, OVER_QUOTA, refusal) if refusal else result
 
     def _result(self, operation: Operation, row: bytes) -> Sliced[bytes | None]:
         """None if it is beyond the limits of the command, as all further ones are then."""

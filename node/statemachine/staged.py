@@ -72,6 +72,10 @@ class StagedBatch:
             self.bytes_read += len(value)
         return value
 
+    def before(self, key: bytes) -> bytes | None:
+        """Return the value under `key` without the changes of the batch."""
+        return self._cache[key] if key in self._cache else self._reader.get(key)
+
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return [self.get(key) for key in keys]
 

@@ -24,6 +24,7 @@ from ringhold.api.proto.ringhold.v1 import (
     kv_pb2,
     queries_pb2,
     turns_pb2,
+    usage_pb2,
 )
 from ringhold.node.server.methods import METHODS
 
@@ -37,6 +38,7 @@ SERVICES = {
         kv_pb2,
         queries_pb2,
         turns_pb2,
+        usage_pb2,
         distributed_storage_engine_pb2,
     )
     for service in module.DESCRIPTOR.services_by_name.values()

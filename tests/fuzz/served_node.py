@@ -153,6 +153,7 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
     backends = Backends(
         indexes=indexes,
         backups=cast("Any", Unused()),  # targets/backup_calls.py calls those of a whole node
+        quotas=cast("Any", Unused()),  # targets/usage_calls.py calls those of a whole node
         gateway=node.gateway,
         status=cast("Any", None),
         activity=ActivityCollector(

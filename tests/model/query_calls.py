@@ -135,6 +135,40 @@ class DeleteRange(Query):
         return len(keys)
 
 
+@dataclass(frozen=True, repr=False)
+class Usage(QuietQuery):
+    """The model does not know how index values are encoded, so it only says whether there are index bytes."""
+
+    weight = 0.4
+
+    prefix: bytes
+    separators: bytes
+
+    @classmethod
+    def draw(cls, palette: Palette) -> Self:
+        return cls(palette.dice.choice(PREFIXES), palette.dice.choice((b"/", b"/}", b"{1")))
+
+    async def send(self, session: Session) -> Any:
+        def flat(usage: ringhold.PrefixUsage) -> list[Any]:
+            own = usage.prefix, usage.records, usage.bytes, usage.index_bytes > 0
+            return [own, *(each for child in usage.children for each in flat(child))]
+
+        return sorted(flat((await session.client.admin.usage(self.prefix, separators=self.separators)).root))
+
+    def expect(self, model: Model, world: World) -> Any:
+        prefixes = {self.prefix}
+        for key in Keys(self.prefix).of(model):
+            ends = [at + 1 for at in range(len(self.prefix), len(key)) if key[at] in self.separators]
+            prefixes.update(key[:end] for end in ends[:2])
+        indexed = {key for name in (*EXPLICIT_INDEXES, *model.definitions) for _, key in model.index(name)}
+        totals = []
+        for prefix in sorted(prefixes):
+            keys = Keys(prefix).of(model)
+            size = sum(len(key) + len(model.records[key].value) for key in keys)
+            totals.append((prefix, len(keys), size, not indexed.isdisjoint(keys)))
+        return tuple(totals)
+
+
 class Selector(NamedTuple):
     """Selects values of one field."""
 
@@ -531,7 +565,7 @@ def forget_index_watches(model: Model, name: str) -> None:
 
 
 QUERY_CALLS = (
-    *(Scan, Count, DeleteRange),
+    *(Scan, Count, DeleteRange, Usage),
     *(Find, CountMatches, CountByValue, DeleteMatches),
     *(ListIndexes, CreateIndex, RebuildIndex, DropIndex),
     *(Watch, ReadWatches),

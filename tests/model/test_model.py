@@ -10,7 +10,7 @@ from model.worlds import draw_world
 from simulation.planted_bugs import ALL_BUGS
 from simulation.transaction_bugs import write_passes_a_lock
 
-from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS
+from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS, USAGE
 
 SEEDS = range(30)
 LONG_SEEDS = range(30, 130)
@@ -28,6 +28,7 @@ LEFT_OUT = {
     "they concern nodes, and change no record": [
         f"{CLUSTER}/{name}" for name in ("Status", "Activity", "Change", "Scrub")
     ],
+    "the model has no quotas, which lag; the simulator checks them": [f"{USAGE}/ChangeQuota", f"{USAGE}/ListQuotas"],
     "the model has no users": [f"{AUTH}/{name}" for name in ("WhoAmI", "ListAccess", "ChangeAccess")],
     "the model has no instants; the simulator checks backups": [
         *(f"{BACKUPS}/{name}Instant" for name in ("Begin", "Read", "Keep", "End")),

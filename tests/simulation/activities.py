@@ -54,6 +54,7 @@ from .machines import PARTITIONS
 from .membership_nemesis import newest_topology
 from .model_client import ModelClient
 from .patches import patched
+from .quota_workload import QuotaKeeper, check_tallies
 from .record_model import KeyOperation, check_operations
 from .search import SearchAborted
 from .simulator import HEALING_S_MAX, NODES, RunResult, Simulator
@@ -493,6 +494,24 @@ class ListAppends(Activity):
                 yield f"the watcher has the changes of {name} in partition {partition} at {seen}"
 
 
+class Quotas(Activity):
+    """A quota on some of the documents is used up now and then (quota_workload.py)."""
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self.clients = [QuotaKeeper("keeper", cluster.simulator)]
+
+    async def start(self) -> None:
+        await self.clients[0].open()
+
+    async def finish(self) -> None:
+        await self.clients[0].open()
+        await self.clients[0].count()
+
+    def check(self) -> Iterable[str]:
+        return check_tallies(self._simulator)
+
+
 class Bank(Activity):
     """Transfers over partitions, whose total must be right in each consistent read and each backup."""
 
@@ -602,6 +621,7 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "watches": Watches,
     "applications": Applications,
     "record_model": RecordModel,
+    "quotas": Quotas,  # before the documents, whose last writes must succeed
     "documents": Documents,
     "lists": ListAppends,
     "bank": Bank,

@@ -112,7 +112,14 @@ BATCH_MAX = 8
 TAG_COUNTS = (2, 3, 4, 8)
 """A seed writes the keys of so many hash tags. With few, requests meet more often."""
 
-REFUSALS = ("RECORD_NOT_INDEXABLE", "RECORD_NOT_PATCHABLE", "KEY_NOT_FOUND", "DUPLICATE_VALUE", "PATCHES_TOO_LARGE")
+REFUSALS = (
+    "QUOTA_EXCEEDED",
+    "RECORD_NOT_INDEXABLE",
+    "RECORD_NOT_PATCHABLE",
+    "KEY_NOT_FOUND",
+    "DUPLICATE_VALUE",
+    "PATCHES_TOO_LARGE",
+)
 """They are outcomes, so a retry gets them too."""
 
 RETRIES_KEPT_MAX = 30
@@ -466,6 +473,8 @@ class DocumentClient(WorkloadClient):
             is_explained = self.has_small_patch_budget and len(beside) > 1
         elif write is None:
             is_explained = False
+        elif error.reason == "QUOTA_EXCEEDED":
+            is_explained = self._draw.has("quotas") and write.key.startswith(USER_PREFIX) and not write.deletes
         elif isinstance(error, DuplicateValue):
             is_explained = self._has_holder(error, write, together)
         elif "write fewer at a time" in error.message:
@@ -809,7 +818,7 @@ class DocumentRestorer(SteppingClient):
         await self._ask(
             backups_pb2.PrepareRestoreRequest(revisions=backup.revisions, restore_id=self._rng.randbytes(16))
         )
-        counts = await self._ask(backups_pb2.RestoreRecordsRequest(records=records, overwrite=True))
+        counts = await self._ask(backups_pb2.RestoreRecordsRequest(records=records, overwrite=True), "QUOTA_EXCEEDED")
         refused = {each.key for each in counts.failures}
         if counts.restored + counts.renumbered + counts.unchanged + len(refused) != len(records):
             self._ledger.report(f"{len(records)} documents were restored as {[counts]}")

@@ -20,7 +20,7 @@ from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.watch_stream import WatchMultiplexer
 from ringhold.api.client._transport.channels import METHODS
 from ringhold.api.errors import RingholdError, error_for
-from ringhold.api.proto.ringhold.v1 import backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2
+from ringhold.api.proto.ringhold.v1 import backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
 from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
@@ -209,6 +209,9 @@ class ClientService:
             "Batch": (kv_pb2.BatchRequest, gateway.batch),
             "TakeTurn": (turns_pb2.TakeTurnRequest, gateway.turns.take),
             "EndTurn": (turns_pb2.EndTurnRequest, gateway.turns.end),
+            "CountUsage": (usage_pb2.CountUsageRequest, gateway.usage.count),
+            "ChangeQuota": (usage_pb2.ChangeQuotaRequest, node.quotas.change),
+            "ListQuotas": (usage_pb2.ListQuotasRequest, node.quotas.list_quotas),
             "Resolve": (kv_pb2.ResolveRequest, gateway.resolve),
             "Status": (cluster_pb2.StatusRequest, lambda _, deadline: overview.status(deadline)),
             "Topology": (cluster_pb2.TopologyRequest, lambda _, deadline: overview.topology(deadline)),

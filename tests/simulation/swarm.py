@@ -61,6 +61,7 @@ FEATURES: Mapping[str, Feature] = {
     "late_steps": Feature(0.65),
     "moves": Feature(0.6),
     "previous_level": Feature(0.25),
+    "quotas": Feature(0.3, needs=("documents",), excludes=("previous_level",)),
     "raised_level": Feature(0.6, needs=("previous_level",)),
     "rebuilds": Feature(0.5, needs=("documents",)),
     # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).

@@ -54,7 +54,7 @@ class RestNode:
         self.audit: list[tuple[str, Mapping[str, object]]] = []
         self.port = 0
         others = dict.fromkeys(
-            ("status", "activity", "explainer", "admin", "access", "backups", "scrubs"), cast("Any", Unused())
+            ("status", "activity", "explainer", "admin", "access", "backups", "scrubs", "quotas"), cast("Any", Unused())
         )
         others["indexes"] = indexes_at_level_1(cluster.nodes["a"].gateway.router)
         backends = Backends(gateway=cluster.nodes["a"].gateway, secrets=ClusterSecrets([b"secret"]), **others)

@@ -113,9 +113,9 @@ def set_role(
 ) -> None:
     """Create a role, or replace its rights and limits.
 
-    Rights: read, write and watch for keys with a prefix, query for indexes whose name has a prefix, cluster.view,
-    cluster.change, metrics, backup and admin. Without a colon and a prefix, the right is granted for all keys or
-    indexes.
+    Rights: read, write, watch and quota for keys with a prefix, query for indexes whose name has a prefix,
+    cluster.view, cluster.change, metrics, backup and admin. Without a colon and a prefix, the right is granted for all
+    keys or indexes.
     """
     from ..._internal.access_rules import InvalidAccessRules, Role
 

@@ -8,6 +8,7 @@ from ..._internal.access_rules import AccessOperation
 from ..._internal.arguments import Duration, Text, check_int, to_bytes, wrong_type
 from ...proto.ringhold.v1.auth_pb2 import ListAccessRequest
 from ...proto.ringhold.v1.cluster_pb2 import ActivityRequest, ExplainRequest, StatusRequest, TopologyRequest
+from ...proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest, ListQuotasRequest
 from .._core import wire
 from .._core.access import (
     AccessChange,
@@ -29,6 +30,7 @@ from .._core.cluster_operations import (
     SetReplicationFactor,
     UncordonNode,
 )
+from .._core.usage import QuotaUsage, Usage, count_request, quota_request, quotas_of
 from ..results import ClusterActivity, ClusterChange, ClusterStatus, ClusterTopology, Explanation
 from .run import Run
 
@@ -125,6 +127,44 @@ class Admin:
         """Returns where `key` is stored and the size of its record. Succeeds if the key does not exist."""
         request = ExplainRequest(key=to_bytes("key", key))
         return wire.explanation_of(request.key, self._run(self._core.bulk_read(request, timeout)))
+
+    def usage(
+        self,
+        prefix: Text = b"",
+        *,
+        depth: int = 2,
+        limit: int | None = None,
+        separators: Text = b"/:",
+        partition: int | None = None,
+        max_age: Duration = 0,
+        timeout: Duration | None = None,
+    ) -> Usage:
+        """Returns records, bytes and index bytes under `prefix` as a tree, for the keys that the user may read.
+
+        Each byte of `separators` ends a prefix. The tree has `depth` levels, and the `limit` largest children of each
+        prefix, by default 20. The cluster reads all these records, unless the node has a count that is younger than
+        `max_age`. `timeout` holds for each stretch without progress. Raises Incomplete if a partition does not answer.
+        """
+        request = count_request(
+            prefix, depth=depth, limit=limit, separators=separators, partition=partition, max_age=max_age
+        )
+        return self._run(self._core.usage(request, timeout))
+
+    def set_quota(self, prefix: Text, bytes_max: int, *, timeout: Duration | None = None) -> None:
+        """Limits the bytes and index bytes under a prefix. Then writes that make a record larger raise QuotaExceeded.
+
+        It may take effect some seconds late. See `change` for errors.
+        """
+        self._run(self._core.repeatable_change(quota_request(prefix, bytes_max), timeout))
+
+    def remove_quota(self, prefix: Text, *, timeout: Duration | None = None) -> None:
+        """Removes the quota of a prefix, if it has one."""
+        request = ChangeQuotaRequest(prefix=to_bytes("prefix", prefix), remove=True)
+        self._run(self._core.repeatable_change(request, timeout))
+
+    def quotas(self, *, timeout: Duration | None = None) -> list[QuotaUsage]:
+        """Returns the quotas of the prefixes that the user may read or limit, and how much of each is used."""
+        return quotas_of(self._run(self._core.bulk_read(ListQuotasRequest(), timeout)))
 
     def list_access(self, *, timeout: Duration | None = None) -> AccessList:
         """Returns all users, roles and tokens. Only administrators may call it."""

@@ -27,7 +27,7 @@ from ..._internal.host.system import asks_for_traces
 from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
 from ..._internal.wire.transactions import keys_of_transaction
 from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, usage_pb2
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
 from ..results import ClusterActivity, ClusterChange, Record, Resolution, TransactionResult, WithPrevious
 from . import wire
@@ -50,6 +50,7 @@ from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState
 from .routing import Routing
 from .split_batch import SplitBatch
+from .usage import Usage, UsageCall, usage_of
 from .watch_stream import WatchMultiplexer, WatchStreamCall
 
 if TYPE_CHECKING:
@@ -199,6 +200,12 @@ class ClientCore:
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         parse = partial(wire.result_of, ClusterActivity)
         return AnyReleaseCall(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
+
+    def usage(self, request: usage_pb2.CountUsageRequest, timeout: Duration | None) -> Call[Usage]:
+        request.count_id = self._request_id(None)
+        timeout_s = self.call_timeout_s(timeout)
+        attempt_s = min(self.config.bulk_attempt_timeout_s, timeout_s / 2)  # progress must be known before the deadline
+        return UsageCall(self._context, None, timeout_s, request, usage_of, attempt_timeout_s=attempt_s)
 
     def page(self, pages: Pages, timeout: Duration | None) -> Call[list[Any]] | None:
         """The call that fetches the next page of a query. None if there is none."""

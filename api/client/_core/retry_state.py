@@ -31,6 +31,7 @@ LOGGED_REFUSALS = frozenset(
         Reason.REQUEST_ABORTED,
         Reason.CONDITION_NOT_MET,
         Reason.DUPLICATE_VALUE,
+        Reason.QUOTA_EXCEEDED,
         Reason.NOT_A_NUMBER,
         Reason.RECORD_NOT_INDEXABLE,
         Reason.RECORD_NOT_PATCHABLE,

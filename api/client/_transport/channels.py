@@ -10,7 +10,16 @@ from google.protobuf.message_factory import GetMessageClass
 
 from ..._internal.host import system
 from ..._internal.wire.channels import keepalive, reconnection
-from ...proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, queries_pb2, turns_pb2
+from ...proto.ringhold.v1 import (
+    auth_pb2,
+    backups_pb2,
+    cluster_pb2,
+    indexes_pb2,
+    kv_pb2,
+    queries_pb2,
+    turns_pb2,
+    usage_pb2,
+)
 from .._core.config import ClientConfig
 
 Stubs: TypeAlias = Mapping[type[Message], Callable[..., Any]]
@@ -30,7 +39,7 @@ METHODS: Final[Mapping[type[Message], RemoteMethod]] = {
     GetMessageClass(method.input_type): RemoteMethod(
         f"/{service.full_name}/{method.name}", GetMessageClass(method.output_type), method.client_streaming
     )
-    for contract in (kv_pb2, cluster_pb2, auth_pb2, indexes_pb2, backups_pb2, turns_pb2, queries_pb2)
+    for contract in (kv_pb2, cluster_pb2, auth_pb2, indexes_pb2, backups_pb2, turns_pb2, usage_pb2, queries_pb2)
     for service in contract.DESCRIPTOR.services_by_name.values()
     for method in service.methods
     if method.client_streaming == method.server_streaming

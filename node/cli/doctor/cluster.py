@@ -8,6 +8,7 @@ from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus
 from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, RingholdError, Unsupported, format_key
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
+from .usage import check_usage
 
 HEALTH_ADVICE = {
     "NO_LEADER": "Start the missing nodes. If they are gone, see `ringhold recover`.",
@@ -28,6 +29,8 @@ HEALTH_ADVICE = {
     "INSTANT_ABANDONED": "Repeat the backup or the export with `--resume`, or wait until its instant ends.",
     "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
     "INDEX_REBUILD_FAILED": "Correct the records that `ringhold index list` names and rebuild again, or cancel it.",
+    "PARTITION_LARGE": "More nodes do not help, because a partition is never divided.",
+    "PARTITION_BUSY": "More nodes do not help, because one leader serves a partition.",
     "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
 }
 
@@ -40,6 +43,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
         with options.connect() as client:
             status = client.admin.status()
             of_indexes = list(check_index_rules(client)) if status.health != "NOT_SERVING" else []
+            of_usage = list(check_usage(client, status)) if status.health != "NOT_SERVING" else []
             try:
                 activities = {node.name: node for node in client.admin.activity(limit=1).nodes}
             except RingholdError as error:  # an earlier release, or an outage
@@ -57,6 +61,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     yield from check_health(status)
     yield check_versions(status, [each for each in nodes if each.reachable])
     yield from of_indexes
+    yield from of_usage
     problems = connection_problems([at for each in nodes for at in (each.node.grpc_address, each.node.http_address)])
     for each in nodes:
         findings = check_node(each, activities.get(each.node.name), problems, silence)

@@ -12,9 +12,10 @@ from typing import Any, TypeAlias
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.wire.transactions import keys_of_transaction
 from ....api.errors import Reason, RingholdError, error_for, format_key
-from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2, turns_pb2
+from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2, turns_pb2, usage_pb2
 from ...gateway.delete_matches import affected_prefixes
 from ...gateway.queries.scan import RangeRequest, selected_keys
+from ...gateway.usage.service import readable_scopes
 from ...storage.keyspace import keys_with_prefix
 
 Check: TypeAlias = Callable[[Permissions, Any], None]
@@ -127,6 +128,15 @@ def check_delete_matches(permissions: Permissions, request: kv_pb2.DeleteMatches
     for prefix in affected_prefixes(permissions, request.key_prefix) or (request.key_prefix,):
         require(permissions, Right.READ, prefix)
         require(permissions, Right.WRITE, prefix)
+
+
+def check_usage(permissions: Permissions, request: usage_pb2.CountUsageRequest) -> None:
+    """The user must be allowed to read some of the keys. Only those are counted."""
+    readable_scopes(request.prefix, permissions)
+
+
+def check_quota(permissions: Permissions, request: usage_pb2.ChangeQuotaRequest) -> None:
+    require(permissions, Right.QUOTA, request.prefix)
 
 
 def check_watch(permissions: Permissions, request: kv_pb2.WatchRequest) -> None:

@@ -3,7 +3,8 @@
 Names end with their unit (`_seconds`, `_bytes`, `_ratio`). Counters are served with `_total`.
 
 Every series exists from the start. Prometheus computes a rate from two samples, so it misses the errors with which a
-series begins, and these may be all of an outage. Values of labels come from the code, or are the names of nodes.
+series begins, and these may be all of an outage. Values of labels come from the code, or are the names of nodes
+and the prefixes of quotas.
 """
 
 import asyncio
@@ -80,7 +81,7 @@ class NodeCollector:
         sections = (
             (self._requests(), self._load(), self._durations(), self._release(), self._backups(described)),
             (self._partitions(survey), self._groups(described), self._gossip(), self._storage(described)),
-            (self._transactions(described.transactions),),
+            (self._transactions(described.transactions), self._quotas()),
         )
         for section in sections:
             await asyncio.sleep(0)
@@ -230,6 +231,14 @@ class NodeCollector:
         yield counter("ringhold_lock_waits", "Commands that have had to wait for locked keys.", waits)
         yield gauge("ringhold_unique_claims", "Claims of unique values in the partitions led.", counts.claims)
 
+    def _quotas(self) -> Iterable[Family]:
+        uses = {prefix_label(each.quota.prefix): each for each in self._node.quota_sums.uses()}
+        limits = {prefix: each.quota.bytes_max for prefix, each in uses.items()}
+        yield gauge("ringhold_quota_bytes", "The quota of a prefix.", limits, labels=["prefix"])
+        used = {prefix: each.used_bytes for prefix, each in uses.items()}
+        meaning = "Bytes and index bytes under a prefix with a quota, in the whole cluster."
+        yield gauge("ringhold_quota_used_bytes", meaning, used, labels=["prefix"])
+
     def _sessions(self) -> Iterable[Family]:
         """Sessions with other nodes, by the stream that they carry."""
         peering = self._node.peering
@@ -331,6 +340,15 @@ class NodeCollector:
         yield gauge("ringhold_unfinished_restores", restores, len(described.unfinished_restores))
         instants = "Instants of backups or exports whose lease nobody renews, in the partitions that the node leads."
         yield gauge("ringhold_abandoned_instants", instants, len(described.abandoned_instants))
+
+
+def prefix_label(prefix: bytes) -> str:
+    r"""A text that no other prefix has.
+
+    >>> print(prefix_label("Köln/".encode()), prefix_label(b"\xff"), prefix_label(rb"\xff"))
+    Köln/ \xff \\xff
+    """
+    return prefix.replace(b"\\", b"\\\\").decode(errors="backslashreplace")
 
 
 async def collect_process(process: ProcessCollector) -> AsyncIterator[Family]:

@@ -13,7 +13,7 @@ from ...node import RunningNode
 from ...peers.exchange import RequestServer
 from ...peers.unauthenticated_callers import host_of
 from ..access.caller import Caller
-from ..methods import BACKUPS, TURNS, Method
+from ..methods import BACKUPS, TURNS, USAGE, Method
 
 KEY_BYTES_MAX = 256
 
@@ -31,8 +31,8 @@ to use only some of them."""
 NOTED_SHARE = 0.1
 """A read or command is divided into stages if it takes this share of the threshold."""
 
-SLOW_ON_PURPOSE = frozenset({f"{BACKUPS}/ReadInstant", f"{TURNS}/TakeTurn"})
-"""The pages of one backup, or the waits for one contended key, would displace all other slow requests."""
+SLOW_ON_PURPOSE = frozenset({f"{BACKUPS}/ReadInstant", f"{TURNS}/TakeTurn", f"{USAGE}/CountUsage"})
+"""The pages of one backup, long counts, or the waits for one contended key, would displace all other slow requests."""
 
 
 class EndedRequest(NamedTuple):
@@ -56,6 +56,7 @@ class RequestObserver:
         self._log = node.administration.activity_log
         self._journeys = node.gateway.router.journeys
         self._clock = node.gateway.router.clock
+        self._store = node.topology_store
         self._name_of = node.topology_store.node_name
         self._slow_s = slow_s or inf
         self.ended_from_s = self._slow_s
@@ -85,12 +86,16 @@ class RequestObserver:
         operations = operations_in(message)
         self._log.callers.add(shown_name(caller), len(operations) or 1, weight, now)
         if key := getattr(message, "key", None):
-            self._log.keys.add((key[:KEY_BYTES_MAX], method.mutates), 1, weight, now)
+            self._count_key(key, method.mutates, weight, now)
         step = -(-len(operations) // OPERATIONS_PER_SAMPLE_MAX) or 1
         for at in range(int(self._phase * step), len(operations), step):
             if kind := operations[at].WhichOneof("kind"):
-                key = getattr(operations[at], kind).key[:KEY_BYTES_MAX]
-                self._log.keys.add((key, kind != "get"), 1, weight * step, now)
+                self._count_key(getattr(operations[at], kind).key, kind != "get", weight * step, now)
+
+    def _count_key(self, key: bytes, is_write: bool, weight: int, now: float) -> None:
+        self._log.keys.add((key[:KEY_BYTES_MAX], is_write), 1, weight, now)
+        if (topology := self._store.current) is not None:
+            self._log.key_load.add(key, topology.partitions, weight, now)
 
     def end(self, ended: EndedRequest) -> None:
         self._record_if_slow(ended, *self._stages_of(ended))

@@ -43,6 +43,7 @@ STATUS_BY_REASON: Final[Mapping[str, int]] = {
     Reason.CLUSTER_MISMATCH: 421,
     Reason.TIMED_OUT: 503,  # nothing was applied, unlike with 504
     Reason.DISK_FULL: 507,
+    Reason.QUOTA_EXCEEDED: 507,
 }
 """The reasons for which HTTP has a more precise status than that of their code."""
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from . import batches, definitions, events, queries, records
+from . import batches, definitions, events, queries, records, usage
 from .call import JSON_TYPE, RestCall, Route
 from .models import AnswerModel
 from .parameters import Parameters
@@ -55,6 +55,7 @@ ROUTES: Final = (
     *queries.ROUTES,
     *events.ROUTES,
     *definitions.ROUTES,
+    *usage.ROUTES,
     Route("GET", OPENAPI_PATH, "", openapi),
     Route("GET", "/", "", about),
 )

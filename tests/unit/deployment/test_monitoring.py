@@ -2,6 +2,7 @@
 
 import re
 
+from simulation.test_quotas import limit
 from support.monitoring import ALERT_TESTS, ROOT, documented_configuration, panel_queries, rules
 from support.scrapes import samples_of
 from support.simulated_cluster import cluster
@@ -39,6 +40,7 @@ def test_the_manual_loads_the_rules() -> None:
 async def test_rules_and_panels_use_series_that_a_new_node_has() -> None:
     """Also the reasons that they select. A query with a wrong name returns nothing, and its alert never fires."""
     async with cluster(2) as made:
+        await limit(made.node(0), b"a/", 1)  # the series of a quota begin with it
         series = await samples_of(made.machines[0])
     queries = " ".join([*(rule["expr"] for rule in rules()), *(query for _, query in panel_queries())])
     queries += (ROOT / RUNBOOK).read_text()

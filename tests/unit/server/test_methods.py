@@ -11,12 +11,23 @@ from ringhold.api.proto.ringhold.v1 import (
     kv_pb2,
     queries_pb2,
     turns_pb2,
+    usage_pb2,
 )
 from ringhold.node.server.methods import METHODS, OPERATIONS, SERVICES
 
 DESCRIBED = {
     f"{service.full_name}/{method.name}": method
-    for module in (kv_pb2, cluster_pb2, auth_pb2, indexes_pb2, backups_pb2, turns_pb2, queries_pb2, legacy_pb2)
+    for module in (
+        kv_pb2,
+        cluster_pb2,
+        auth_pb2,
+        indexes_pb2,
+        backups_pb2,
+        turns_pb2,
+        usage_pb2,
+        queries_pb2,
+        legacy_pb2,
+    )
     for service in module.DESCRIPTOR.services_by_name.values()
     for method in service.methods
 }

@@ -19,6 +19,7 @@ class Right(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RIGHT_WATCH: _ClassVar[Right]
     RIGHT_INDEX: _ClassVar[Right]
     RIGHT_BACKUP: _ClassVar[Right]
+    RIGHT_QUOTA: _ClassVar[Right]
 RIGHT_UNSPECIFIED: Right
 RIGHT_READ: Right
 RIGHT_WRITE: Right
@@ -30,6 +31,7 @@ RIGHT_ADMIN: Right
 RIGHT_WATCH: Right
 RIGHT_INDEX: Right
 RIGHT_BACKUP: Right
+RIGHT_QUOTA: Right
 
 class Grant(_message.Message):
     __slots__ = ("right", "prefix")

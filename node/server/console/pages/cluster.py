@@ -33,6 +33,8 @@ ADVICE: Final = {
     "INSTANT_ABANDONED": "Repeat the backup or the export with `--resume`, or wait until its instant ends.",
     "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
     "INDEX_REBUILD_FAILED": "Correct the records that `ringhold index list` names and rebuild again, or cancel it.",
+    "PARTITION_LARGE": "More nodes do not help, because a partition is never divided.",
+    "PARTITION_BUSY": "More nodes do not help, because one leader serves a partition.",
     "NAME_TAKEN": "Stop the new node, unless it is meant to replace the other.",
     Reason.NO_HEALTHY_REPLICA: "Bring a disk back, or recover with `ringhold recover`.",
     "NO_LEADER": "This is normal for two seconds after a failure. If it lasts, start the missing nodes.",

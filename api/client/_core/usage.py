@@ -1,0 +1,135 @@
+"""The requests and results of `Admin.usage` and of quotas. See docs/operate/usage.md."""
+
+from dataclasses import dataclass
+from math import ceil
+
+from ..._internal.arguments import Duration, Text, check_int, check_seconds, to_bytes
+from ...errors import InvalidRequest, Reason, RingholdError, number_in
+from ...proto.ringhold.v1 import usage_pb2
+from .calls import AnyReleaseCall, Effect
+
+NUMBER_MAX = 2**32 - 1
+BYTES_MAX = 2**53 - 1
+AGE_S_MAX = 10**9
+
+
+@dataclass(frozen=True, slots=True)
+class PrefixUsage:
+    """The totals of all records whose keys start with `prefix`. Each counts once, whatever the replication factor.
+
+    `bytes` are those of keys and values. `children` are the largest of the prefixes that end at the next separator,
+    the largest first, and `children_omitted` is the number of the others.
+    """
+
+    prefix: bytes
+    records: int
+    bytes: int
+    index_bytes: int
+    children: "tuple[PrefixUsage, ...]" = ()
+    children_omitted: int = 0
+
+    @property
+    def total_bytes(self) -> int:
+        """What a quota counts: the bytes and the index bytes."""
+        return self.bytes + self.index_bytes
+
+
+@dataclass(frozen=True, slots=True)
+class Usage:
+    """A tree of prefixes, whose count began `age_s` ago.
+
+    If it `is_restricted`, the user may read only some keys under the `root`, and only those are counted.
+    """
+
+    root: PrefixUsage
+    age_s: float
+    is_restricted: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class QuotaUsage:
+    """A quota, and the bytes and index bytes under its prefix.
+
+    `age_s` is that of the oldest figure of a partition. It is None while one has not been counted yet.
+    """
+
+    prefix: bytes
+    bytes_max: int
+    used_bytes: int
+    age_s: float | None
+
+    @property
+    def is_full(self) -> bool:
+        """Whether writes that make a record larger are refused."""
+        return self.used_bytes >= self.bytes_max
+
+
+class UsageCall(AnyReleaseCall[Usage]):
+    """It stays with the node that counts, and has its whole timeout again whenever the count has advanced."""
+
+    _counted = -1
+    _counter = ""
+
+    def _handle_error(self, error: RingholdError, now: float) -> Effect[Usage]:
+        counted = number_in(error.details, "counted") if error.reason == Reason.INCOMPLETE else None
+        if counted is None or (self._address == self._counter and counted <= self._counted):
+            self._counter = ""
+            return super()._handle_error(error, now)
+        if counted > self._counted:
+            self._deadline = now + self._timeout_s
+        self._counted = counted
+        self._counter = self._address
+        self._retries.record_error(error)
+        return self._attempt_if_time_left(now)
+
+    def _choose_endpoint(self, partition: int | None, now: float) -> str:
+        return self._counter or super()._choose_endpoint(partition, now)
+
+
+def count_request(
+    prefix: Text, *, depth: int, limit: int | None, separators: Text, partition: int | None, max_age: Duration
+) -> usage_pb2.CountUsageRequest:
+    """Raises InvalidRequest and TypeError."""
+    request = usage_pb2.CountUsageRequest(
+        prefix=to_bytes("prefix", prefix),
+        separators=to_bytes("separators", separators),
+        depth=within("depth", depth, 0, NUMBER_MAX),
+        limit=0 if limit is None else within("limit", limit, 1, NUMBER_MAX),
+        partition=None if partition is None else within("partition", partition, 0, NUMBER_MAX),
+        max_age_ms=ceil(1000 * min(max(0.0, check_seconds("max_age", max_age)), AGE_S_MAX)),
+    )
+    if not request.separators:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "give at least one separator; for the totals alone, depth 0")
+    return request
+
+
+def quota_request(prefix: Text, bytes_max: int) -> usage_pb2.ChangeQuotaRequest:
+    """Raises InvalidRequest and TypeError."""
+    limit = within("bytes_max", bytes_max, 0, BYTES_MAX)
+    return usage_pb2.ChangeQuotaRequest(prefix=to_bytes("prefix", prefix), bytes_max=limit)
+
+
+def within(name: str, number: int, lowest: int, highest: int) -> int:
+    if not lowest <= check_int(name, number) <= highest:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"{name} must be from {lowest} to {highest}, not {number}")
+    return number
+
+
+def usage_of(response: usage_pb2.CountUsageResponse) -> Usage:
+    return Usage(prefix_usage_of(response.root), response.age_ms / 1000, response.is_restricted)
+
+
+def prefix_usage_of(message: usage_pb2.PrefixUsage) -> PrefixUsage:
+    children = tuple(map(prefix_usage_of, message.children))
+    return PrefixUsage(
+        message.prefix, message.records, message.bytes, message.index_bytes, children, message.children_omitted
+    )
+
+
+def quotas_of(response: usage_pb2.ListQuotasResponse) -> list[QuotaUsage]:
+    return [
+        QuotaUsage(
+            each.prefix, each.bytes_max, each.used_bytes, each.age_ms / 1000 if each.HasField("age_ms") else None
+        )
+        for each in response.quotas
+    ]

@@ -1,0 +1,151 @@
+"""Sums the tallies of all leaders for each quota, and tells this node's leaders which quotas are used up.
+
+See docs/internals/usage.md.
+"""
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from ...api.proto.ringhold.internal.v1.peer_pb2 import QuotaTalliesReply, QuotaTally, Reply, Request
+from ...ring.topology import SYSTEM_GROUP, NodeState, Quota, Topology
+from ..context import NodeContext
+from ..gateway.routing.router import Router
+from ..gateway.routing.scatter import ask_nodes
+from ..replication.replication import Replication
+from ..statemachine.quotas import FullQuotas
+
+BUSY_INTERVAL_S = 1.0
+IDLE_INTERVAL_S = 3.0
+"""The pause between two rounds, if the last one has found a change, and if not."""
+
+NODES_PER_INTERVAL = 16
+"""A round asks every node, so the pauses of a larger cluster grow with it."""
+
+ANSWER_S_MAX = 1.0
+
+FRESH_S = 0.25
+"""A listing begins a round unless one has ended this recently."""
+
+
+class QuotaUse(NamedTuple):
+    """`age_s` is that of the oldest figure of a partition; None if one has not been counted yet."""
+
+    quota: Quota
+    used_bytes: int
+    age_s: float | None
+
+
+@dataclass(slots=True)
+class Figures:
+    """What is known of one prefix, by group. `counted_at` has only the groups whose figures were complete."""
+
+    used_bytes: dict[int, int] = field(default_factory=dict)
+    counted_at: dict[int, float] = field(default_factory=dict)
+
+    def update(self, groups: list[int], tally: QuotaTally, asked_at: float) -> None:
+        """A replica that is still counting knows less than the leader before it did."""
+        used = dict(zip(groups, tally.used_bytes, strict=True))
+        for group in tally.uncounted_groups:
+            if group in used:
+                self.used_bytes[group] = max(used.pop(group), self.used_bytes.get(group, 0))
+        self.used_bytes.update(used)
+        self.counted_at.update(dict.fromkeys(used, asked_at))
+
+
+class QuotaSums:
+    """The use of each quota, as this node knows it. A partition without a leader keeps its last figure."""
+
+    def __init__(self, *, context: NodeContext, replication: Replication, router: Router) -> None:
+        self._store = context.topology_store
+        self._clock = context.clock
+        self._answer_s_max = ANSWER_S_MAX * context.settings.timeout_factor
+        self._replication = replication
+        self._router = router
+        self._quotas: tuple[Quota, ...] = ()
+        self._figures: dict[bytes, Figures] = {}
+        self._have_changed = asyncio.Event()
+        self._round = asyncio.Lock()
+        self._round_ended_at: float | None = None
+
+    def adopt(self, topology: Topology) -> None:
+        """A new limit holds at once, because the figures stay."""
+        if topology.quotas != self._quotas:
+            self._quotas = topology.quotas
+            self._figures = {each.prefix: self._figures.get(each.prefix) or Figures() for each in self._quotas}
+            self._replication.tallies.set_prefixes(self._figures)
+            self._round_ended_at = None
+            self._have_changed.set()
+            self._enforce()
+
+    def uses(self) -> list[QuotaUse]:
+        now = self._clock.now()
+        uses = []
+        for quota in self._quotas:
+            figures = self._figures[quota.prefix]
+            is_counted = len(figures.counted_at) == self._store.topology.partitions
+            age_s = now - min(figures.counted_at.values()) if is_counted else None
+            uses.append(QuotaUse(quota, sum(figures.used_bytes.values()), age_s))
+        return uses
+
+    def serve(self, _request: Request | None = None) -> Reply:
+        """The tallies of the partitions that this node leads."""
+        tallies = self._replication.tallies
+        tallies.follow_replicas()
+        groups = [group for group in self._replication.groups.led_groups if group != SYSTEM_GROUP]
+        reply = QuotaTalliesReply(groups=groups)
+        for prefix in tallies.prefixes:
+            found = [tallies.of(group, prefix) for group in groups]
+            reply.tallies.add(
+                prefix=prefix,
+                used_bytes=[max(0, each.used_bytes) for each in found],  # a row may have been damaged since it was read
+                uncounted_groups=[group for group, each in zip(groups, found, strict=True) if not each.is_complete],
+            )
+        return Reply(quota_tallies=reply)
+
+    async def run(self) -> None:
+        """Keep the figures current, until cancelled. Without quotas it only waits."""
+        while True:
+            self._have_changed.clear()
+            pause_s = None
+            if self._quotas:
+                before = [each.used_bytes for each in self.uses()]
+                await self.refresh()
+                uses = self.uses()
+                is_idle = before == [each.used_bytes for each in uses if each.age_s is not None]
+                pause_s = IDLE_INTERVAL_S if is_idle else BUSY_INTERVAL_S
+                pause_s *= max(1.0, len(self._node_ids()) / NODES_PER_INTERVAL)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await self._have_changed.wait()
+
+    async def refresh(self) -> None:
+        """Ask all nodes for their tallies, unless that has just been done."""
+        async with self._round:
+            asked_at = self._clock.now()
+            if self._round_ended_at is not None and asked_at - self._round_ended_at < FRESH_S:
+                return
+            quotas = self._quotas
+            request = Request(quota_tallies=True)
+            replies = await ask_nodes(self._router, self._node_ids(), request, self.serve, self._answer_s_max)
+            for reply in replies.values():
+                self._take(reply.quota_tallies, asked_at)
+            self._enforce()
+            if quotas is self._quotas:
+                self._round_ended_at = self._clock.now()
+
+    def _node_ids(self) -> list[str]:
+        return [node.id for node in self._store.topology.nodes if node.state is not NodeState.REMOVED]
+
+    def _take(self, reply: QuotaTalliesReply, asked_at: float) -> None:
+        groups = list(reply.groups)
+        if not all(SYSTEM_GROUP < group <= self._store.topology.partitions for group in groups):
+            return  # no node sends that (P11)
+        for tally in reply.tallies:
+            if tally.prefix in self._figures and len(tally.used_bytes) == len(groups):
+                self._figures[tally.prefix].update(groups, tally, asked_at)
+
+    def _enforce(self) -> None:
+        full = [each.quota for each in self.uses() if each.used_bytes >= each.quota.bytes_max]
+        self._replication.proposals.full_quotas = FullQuotas(full) if full else None

@@ -1,0 +1,121 @@
+"""Keeps, for each replica and each prefix with a quota, the bytes of its records. See docs/internals/usage.md.
+
+A replica reads the rows of a prefix once, and from then on adds what each batch changes. Followers do so too, so a new
+leader has its figures at once. Tallies are only in memory: no stored byte and no outcome depends on them.
+"""
+
+import asyncio
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from ...api.limits import KIB
+from ...ring.topology import SYSTEM_GROUP
+from ..runtime.event_loop import next_slice
+from ..statemachine.contract import StateMachine
+from ..statemachine.sizes import stored_size
+from ..statemachine.staged import StagedBatch
+from ..storage.engine import Reader
+from ..storage.keyspace import PREFIX_BYTES, Kind, keys_with_prefix, row_key, row_ranges
+
+ROWS_PER_SLICE = 512
+BYTES_PER_SLICE = 256 * KIB
+
+_ROW = int(Kind.ROW)
+
+
+@dataclass(slots=True)
+class Tally:
+    """`used_bytes` are those of the rows before the stored key `position`, which reaches `end` when all are read.
+
+    `machine` stands for the rows: a snapshot replaces both.
+    """
+
+    machine: StateMachine
+    position: bytes
+    end: bytes
+    used_bytes: int = 0
+
+    @property
+    def is_complete(self) -> bool:
+        return self.position == self.end
+
+
+class Tallies:
+    """The tallies of a node. `machines` has the state machines of its healthy replicas."""
+
+    def __init__(self, engine: Reader, machines: Mapping[int, StateMachine]) -> None:
+        self.prefixes: tuple[bytes, ...] = ()
+        self._engine = engine
+        self._machines = machines
+        self._tallies: dict[bytes, Tally] = {}
+        """By the stored key with which their rows begin."""
+        self._lengths: list[int] = []
+        """Of those keys, ascending."""
+        self._tallied: dict[int, StateMachine] = {}
+        self._has_work = asyncio.Event()
+
+    def set_prefixes(self, prefixes: Iterable[bytes]) -> None:
+        """Keep tallies of just these prefixes."""
+        if (wanted := tuple(prefixes)) != self.prefixes:
+            self.prefixes = wanted
+            self._lengths = sorted({PREFIX_BYTES + len(prefix) for prefix in wanted})
+            self._renew()
+
+    def follow_replicas(self) -> None:
+        """Begin to count the replicas that are new or replaced, and forget those that are gone."""
+        if self.prefixes and self._tallied != self._machines:
+            self._renew()
+
+    def of(self, group: int, prefix: bytes) -> Tally:
+        """That of a healthy replica of a partition. Call `follow_replicas` after the last await."""
+        tally = self._tallies[row_key(group, prefix)]
+        assert tally.machine is self._machines[group], "the tally is of rows that have been replaced"
+        return tally
+
+    def _renew(self) -> None:
+        self._tallied = dict(self._machines)
+        tallies: dict[bytes, Tally] = {}
+        for group, machine in self._tallied.items():
+            for prefix in self.prefixes if group != SYSTEM_GROUP else ():
+                start = row_key(group, prefix)
+                tally = self._tallies.get(start)
+                if tally is None or tally.machine is not machine:
+                    tally = Tally(machine, *row_ranges([group], keys_with_prefix(prefix))[0])
+                tallies[start] = tally
+        self._tallies = tallies
+        self._has_work.set()
+
+    def add_changes(self, staged: StagedBatch) -> None:
+        """Count a batch of applied entries. It must be written before the next await, or `run` would miss rows."""
+        if not self._tallies:
+            return
+        find = self._tallies.get
+        lengths = self._lengths
+        for stored_key, new in staged.changes.items():
+            if stored_key[0] != _ROW:
+                continue
+            key_bytes = len(stored_key) - PREFIX_BYTES
+            for length in lengths:
+                tally = find(stored_key[:length])
+                # A shorter key would find its own tally again with each further length.
+                if tally is not None and stored_key < tally.position and length - PREFIX_BYTES <= key_bytes:
+                    old = staged.before(stored_key)
+                    tally.used_bytes += stored_size(key_bytes, new) - stored_size(key_bytes, old)
+
+    async def run(self) -> None:
+        """Read the rows of new tallies, until cancelled. They take turns, so a large prefix delays no small one."""
+        while True:
+            await self._has_work.wait()
+            self._has_work.clear()
+            while unread := [(start, each) for start, each in self._tallies.items() if not each.is_complete]:
+                for start, tally in unread:
+                    await next_slice()
+                    self.follow_replicas()
+                    if self._tallies.get(start) is tally:
+                        self._read_slice(tally)
+
+    def _read_slice(self, tally: Tally) -> None:
+        rows = self._engine.scan(tally.position, tally.end, limit=ROWS_PER_SLICE, bytes_max=BYTES_PER_SLICE)
+        tally.used_bytes += sum([stored_size(len(key) - PREFIX_BYTES, stored) for key, stored in rows])
+        is_cut = len(rows) == ROWS_PER_SLICE or sum([len(stored) for _, stored in rows]) >= BYTES_PER_SLICE
+        tally.position = rows[-1][0] + b"\x00" if is_cut else tally.end

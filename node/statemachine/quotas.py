@@ -1,0 +1,103 @@
+"""Decides which operations a leader refuses because their prefix has used up its quota. See docs/internals/usage.md.
+
+The leader logs the refusal in the place of the operation, as it does for a record that can't be indexed. So replicas
+know no quota, the other operations of a batch go on, and a request that has an outcome already keeps it (P3).
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from ...api._internal.slicing import Sliced
+from ...api.errors import Reason, RingholdError, bytes_in, error_for, format_key
+from ...ring.topology import Quota
+from .cost import ROW_WORK, parsing_work
+from .encoding import ROW_HEAD_BYTES
+from .evaluation import Refused, to_plain_operation
+from .operations import (
+    FULL_QUOTA,
+    PATCH_KINDS,
+    REFUSE,
+    SET,
+    Addition,
+    Command,
+    Operation,
+    ParsedCommand,
+    key_of,
+    needs_space,
+    parse_operations,
+    with_addition,
+    without_condition,
+)
+from .sizes import sizes_of
+
+
+class FullQuotas:
+    """The quotas that are used up."""
+
+    def __init__(self, quotas: Iterable[Quota]) -> None:
+        self.quotas = tuple(quotas)
+        self._prefixes = tuple(quota.prefix for quota in self.quotas)
+
+    def concern(self, command: Command | ParsedCommand) -> bool:
+        """Whether a command may make a record larger under one of the prefixes."""
+        if isinstance(command, ParsedCommand):
+            operations = command.operations
+        elif command.operation_count == 1 and command.step is None and command.operations.startswith(_SET):
+            return key_of(command.operations).startswith(self._prefixes)  # as below, but faster
+        else:
+            operations = parse_operations(command.operations)
+        for operation in operations:  # noqa: SIM110 - `any` would cost each Set a generator
+            if operation[1].startswith(self._prefixes) and needs_space([operation]):
+                return True
+        return False
+
+    def refuse(
+        self, operations: Sequence[Operation], additions: Sequence[Addition], read: Callable[[bytes], bytes]
+    ) -> Sliced[tuple[list[Operation], list[Addition]]]:
+        """The operations, which have their additions, and these additions, with a refusal for each that grows a record.
+
+        Each is compared with the record before the command, which `read` returns. So those that pass leave no record
+        larger, whichever conditions hold. Patches are left to their rehearsal. Raises Damaged.
+        """
+        checked = list(operations)
+        by_position = {addition[0]: addition for addition in additions}
+        for position, operation in enumerate(operations):
+            kind, key, rest = operation
+            is_limited = key.startswith(self._prefixes) and needs_space([operation])
+            if not is_limited or kind == REFUSE or kind in PATCH_KINDS:
+                continue
+            row = read(key)
+            if refusal := self.refusal(operation, row):
+                by_position[position] = position, FULL_QUOTA, refusal
+                checked[position] = with_addition(operation, FULL_QUOTA, refusal)
+            yield ROW_WORK + parsing_work(row) + parsing_work(rest)
+        return checked, sorted(by_position.values())
+
+    def refusal(self, operation: Operation, row: bytes) -> bytes:
+        """The message for `quota_error` if an operation makes a row larger under a full quota; else no bytes."""
+        kind, key, rest = without_condition(operation)
+        if not key.startswith(self._prefixes):
+            return b""
+        try:
+            plain = to_plain_operation(kind, rest, row)
+        except Refused:
+            return b""  # the replicas will refuse it for that reason
+        if plain is None or plain.kind != SET:
+            return b""
+        if row and sum(sizes_of(len(key), plain.content)) <= sum(sizes_of(len(key), row[ROW_HEAD_BYTES:])):
+            return b""
+        quota = next(each for each in self.quotas if key.startswith(each.prefix))
+        return f"{quota.bytes_max} {quota.prefix.hex()}".encode()
+
+
+_SET = bytes([SET])
+
+
+def quota_error(refusal: str, log_time_ms: int) -> RingholdError:
+    """It does not say how much is used, because the user may have rights on only a part of the prefix."""
+    limit, _, prefix = refusal.partition(" ")
+    details = {"prefix": prefix, "limit": limit, "log_time_ms": str(log_time_ms)}
+    message = (
+        f"the prefix {format_key(bytes_in(details, 'prefix'))} has used up its quota of {limit} bytes, and this write "
+        "would add to it: delete records there, or have the quota raised"
+    )
+    return error_for(Reason.QUOTA_EXCEEDED, message, details)

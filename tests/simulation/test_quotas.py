@@ -1,0 +1,220 @@
+"""A prefix that has used up its quota can't grow by any kind of write, and all else goes on."""
+
+from dataclasses import replace
+
+import pytest
+from simulation.test_index_builds import soon
+from simulation.test_unique_builds import built
+from simulation.test_usage import du, store
+from support.simulated_cluster import cluster, put, remove, value_of
+from support.virtual_time import eventually, pass_time, virtual_time
+
+from ringhold.api._internal.access_rules import Grant, Right, Role, User
+from ringhold.api._internal.wire.access import message_of
+from ringhold.api.errors import AccessDenied, ChangeRefused, InvalidRequest, KeyNotFound, QuotaExceeded, Unsupported
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
+from ringhold.api.proto.ringhold.v1 import backups_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
+from ringhold.api.proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest
+from ringhold.node.admin.quota_sums import IDLE_INTERVAL_S
+from ringhold.node.replication import tallies
+from ringhold.ring import changes, topology
+from ringhold.ring.hashing import partition_of
+from ringhold.ring.topology import Topology, group_of_partition
+
+LAG_S = IDLE_INTERVAL_S + 1
+
+
+async def limit(node, prefix, bytes_max, user=""):
+    change = {"remove": True} if bytes_max is None else {"bytes_max": bytes_max}
+    await node.quotas.change(ChangeQuotaRequest(prefix=prefix, **change), soon(node), Author(user=user))
+
+
+async def used(node, user=None):
+    response = await node.quotas.list_quotas(None, soon(node), user and node.access_rules.permissions()[user])
+    return {each.prefix: each.used_bytes for each in response.quotas}
+
+
+async def mutate(node, request):
+    return await node.gateway.mutate(request, soon(node))
+
+
+async def reasons_of(node, *operations):
+    response = await node.gateway.batch(kv_pb2.BatchRequest(operations=operations), soon(node))
+    return [each.error.reason for each in response.results]
+
+
+def setting(key, value):
+    return {"set": {"key": key, "value": value}}
+
+
+@virtual_time
+async def test_every_write_that_grows_a_record_is_refused_and_changes_nothing():
+    records = {b"q/text": b"12345", b"q/count": b"9", b"q/json": b'{"a":"xx"}'}
+    async with cluster() as made:
+        await store(made.node(0), records)
+        await limit(made.node(1), b"q/", 10)
+        await pass_time(LAG_S)
+        before = await du(made.node(0))
+        for node in map(made.node, range(3)):
+            for request in (
+                kv_pb2.SetRequest(key=b"q/new", value=b""),
+                kv_pb2.SetRequest(key=b"q/text", value=b"123456", return_previous=True),
+                kv_pb2.SetRequest(key=b"q/text", value=b"12345", indexes=[{"name": "i", "value": b"v"}]),
+                kv_pb2.SetRequest(key=b"q/new", value=b"v", ttl_ms=1_000, condition={"absent": True}),
+                kv_pb2.IncrementRequest(key=b"q/count", delta=1),
+                kv_pb2.IncrementRequest(key=b"q/other", delta=1),
+                kv_pb2.PatchRequest(key=b"q/json", merge=b'{"a":"xxx"}'),
+                kv_pb2.PatchRequest(key=b"q/other", merge=b'{"a":1}', upsert=True, return_record=True),
+            ):
+                with pytest.raises(QuotaExceeded) as caught:
+                    await mutate(node, request)
+                assert (caught.value.prefix, caught.value.bytes_max) == (b"q/", 10)
+            others = [setting(b"free/%d" % number, b"v") for number in range(8)]
+            for operations in ([setting(b"q/new", b"v"), *others], [*others, setting(b"q/new", b"v")]):
+                with pytest.raises(QuotaExceeded):
+                    await node.gateway.transact(kv_pb2.TransactRequest(then=operations), soon(node))
+        restored = {"key": b"q/restored", "value": b"v", "version": 1, "create_version": 1}
+        with pytest.raises(QuotaExceeded):
+            await node.backups.restore(backups_pb2.RestoreRecordsRequest(records=[restored]), soon(node))
+        assert await du(node) == before
+
+
+@virtual_time
+async def test_deletes_writes_that_do_not_grow_and_other_prefixes_go_on_also_in_one_command():
+    async with cluster() as made:
+        node = made.node(0)
+        await store(node, {b"q/{t}text": b"12345", b"q/{t}count": b"5", b"q/{t}json": b'{"a":"xx"}', b"q/{t}old": b"v"})
+        await limit(node, b"q/", 0)
+        assert await reasons_of(
+            node,
+            setting(b"q/{t}new", b"v"),
+            setting(b"free/{t}", b"v"),
+            setting(b"q/{t}text", b"54321"),
+            {"patch": {"key": b"q/{t}json", "merge": b'{"b":1}'}},
+            {"patch": {"key": b"q/{t}json", "merge": b'{"a":"y"}'}},
+            {"increment": {"key": b"q/{t}count", "delta": 1}},
+            {"touch": {"key": b"q/{t}text", "ttl_ms": 60_000}},
+            {"delete": {"key": b"q/{t}old"}},
+        ) == ["QUOTA_EXCEEDED", "", "", "QUOTA_EXCEEDED", "", "", "", ""]
+        assert await value_of(node, b"q/{t}json") == b'{"a":"y"}'
+        for key in (b"q/new", b"q/{t}new"):  # only the branch that is taken can be refused
+            request = kv_pb2.TransactRequest(then=[setting(b"free/{t}", b"w")], otherwise=[setting(key, b"v")])
+            assert (await node.gateway.transact(request, soon(node))).succeeded
+
+
+@virtual_time
+async def test_a_refused_write_takes_no_unique_value_and_derived_entries_count():
+    async with cluster() as made:
+        node = made.node(0)
+        await store(node, {b"q/1": b'{"a":"x"}', b"q/2": b'{"b":"x"}'})
+        await limit(node, b"q/", 0)
+        await built(node)  # no quota stops a build
+        for key in (b"q/2", b"q/3"):
+            with pytest.raises(QuotaExceeded):
+                await put(node, key, b'{"a":"y"}')
+        await put(node, b"q/1", b'{"a":"z"}')
+        await put(node, b"free", b'{"a":"y"}')
+        await pass_time(LAG_S)
+        assert await used(node) == {b"q/": (await du(node, prefix=b"q/")).total_bytes}
+
+
+@virtual_time
+async def test_a_repeated_request_that_was_applied_keeps_its_outcome_also_after_a_failover():
+    """P3. The record is gone by then, so the request would be refused if it were new."""
+    async with cluster() as made:
+        node, key = made.node(0), made.key_of(1)
+        group = group_of_partition(partition_of(key, node.topology_store.topology.partitions))
+        request = kv_pb2.SetRequest(key=key, request_id=b"once", anchor=max(1, made.node(1).groups.log_time_ms(group)))
+        first = await mutate(node, request)
+        await remove(node, key)
+        await limit(node, b"key:", 0)
+        assert (await mutate(node, request)).version == first.version
+        made.machines[1].crash(0.0, silently=True)
+        assert (await mutate(node, request)).version == first.version
+        with pytest.raises(QuotaExceeded):
+            await put(node, key)
+        with pytest.raises(KeyNotFound):
+            await value_of(node, key)
+
+
+@virtual_time
+async def test_the_quota_follows_the_records_within_seconds_and_reads_none_of_them_again(monkeypatch):
+    """Neither after writes nor after a failover. Nested prefixes have a figure each."""
+    monkeypatch.setattr(tallies, "ROWS_PER_SLICE", 3)
+    async with cluster() as made:
+        node = made.node(0)
+        await store(node, {b"q/old/%02d" % number: bytes(12) for number in range(40)} | {b"q/": b"v"})
+        for prefix, bytes_max in ((b"q/", 1_000), (b"q/old/", 10**6), (b"", 10**6)):
+            await limit(node, prefix, bytes_max)
+        await pass_time(LAG_S)
+        assert await used(node) == {b"": 803, b"q/": 803, b"q/old/": 800}
+        monkeypatch.setattr(tallies.Tallies, "_read_slice", lambda *_: pytest.fail("the records are read again"))
+
+        await store(node, {b"q/big": bytes(195), b"q/": b"vv"}, ttl_ms=30_000)
+        made.machines[1].crash(0.0, silently=True)
+        await pass_time(2 * LAG_S)
+        assert await used(made.node(2)) == {b"": 1_004, b"q/": 1_004, b"q/old/": 800}
+        with pytest.raises(QuotaExceeded, match="'q/'"):
+            await put(made.node(2), b"q/old/more")
+        await pass_time(30 + LAG_S)  # two records expire
+        await put(made.node(2), b"q/old/more")
+        await reasons_of(node, *({"delete": {"key": b"q/old/0%d" % number}} for number in range(10)))
+        await pass_time(1)
+        assert set((await used(node)).values()) == {611}
+
+
+@virtual_time
+async def test_a_quota_holds_after_a_restart_of_all_nodes_until_it_is_raised_or_removed():
+    async with cluster() as made:
+        await store(made.node(0), {b"q/1": bytes(100)})
+        await limit(made.node(0), b"q/", 50)
+        for machine in made.machines:
+            machine.crash(0.0, silently=True)
+        for machine in made.machines:
+            machine.boot()
+        await eventually(lambda: all(machine.is_ready for machine in made.machines))
+        await pass_time(LAG_S)
+        for bytes_max in (1_000, None):
+            with pytest.raises(QuotaExceeded):
+                await put(made.node(0), b"q/new")
+            await limit(made.node(1), b"q/", bytes_max)
+            await put(made.node(0), b"q/%r" % bytes_max)
+            await limit(made.node(1), b"q/", 0)
+
+
+@virtual_time
+async def test_a_quota_needs_its_right_and_shows_only_to_those_who_may_read_or_limit_all_of_it():
+    grants = {"keeper": Grant(Right.QUOTA, b"q/"), "reader": Grant(Right.READ, b"q/a/")}
+    operations = [User("root", ("admin",))]
+    operations += [each for name, grant in grants.items() for each in (Role(name, (grant,)), User(name, (name,)))]
+    async with cluster() as made:
+        node = made.node(0)
+        request = ChangeAccessRequest(operations=map(message_of, operations))
+        await node.administration.access_commands.change_access(request, soon(node), None)
+        for user, prefix in (("root", b""), ("keeper", b"q/"), ("keeper", b"q/a/")):
+            await limit(node, prefix, 100, user)
+        for user, prefix in (("keeper", b"q"), ("reader", b"q/a/")):
+            with pytest.raises(AccessDenied):
+                await limit(made.node(1), prefix, None, user)
+        assert [list(await used(node, user)) for user in grants] == [[b"q/", b"q/a/"], [b"q/a/"]]
+
+
+@virtual_time
+async def test_invalid_quotas_are_refused_and_earlier_releases_never_see_one(monkeypatch):
+    monkeypatch.setattr(topology, "QUOTAS_MAX", 1)
+    async with cluster(1) as made:
+        node = made.node(0)
+        for fields in ({}, {"remove": False}, {"bytes_max": 2**60}, {"prefix": bytes(257), "bytes_max": 1}):
+            with pytest.raises(InvalidRequest):
+                await node.quotas.change(ChangeQuotaRequest(**fields), soon(node))
+        plain = node.topology_store.topology
+        await limit(node, b"\xff", 1)
+        with pytest.raises(ChangeRefused, match="at most 1 quotas"):
+            await limit(node, b"b", 1)
+        limited = node.topology_store.topology
+        assert Topology.from_json(limited.to_json()) == limited
+        assert b"quotas" not in changes.with_quota(limited, b"\xff", None).to_json()
+        node.topology_store._current = replace(plain, feature_level=2)
+        with pytest.raises(Unsupported, match="cluster upgrade"):
+            await limit(node, b"b", 1)
