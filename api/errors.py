@@ -86,6 +86,8 @@ class Reason(StrEnum):
     """An index query, a range of keys or a watch is invalid; correct it as the message says."""
     FILTER_INVALID = "FILTER_INVALID"
     """A filter is not valid JSON, has an unknown operator, or is too large; correct it as the message says."""
+    INDEX_NEEDED = "INDEX_NEEDED"
+    """No index serves the filter or the order of a query; create the one with these `fields`, or allow a scan."""
     CONSISTENCY_INVALID = "CONSISTENCY_INVALID"
     """The node does not know the consistency level of a read; ask for a linearizable or a stale read."""
     MESSAGE_TOO_LARGE = "MESSAGE_TOO_LARGE"
@@ -488,6 +490,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.PAGE_LIMIT_TOO_LARGE: InvalidRequest,
     Reason.QUERY_INVALID: InvalidRequest,
     Reason.FILTER_INVALID: InvalidRequest,
+    Reason.INDEX_NEEDED: InvalidRequest,
     Reason.CONSISTENCY_INVALID: InvalidRequest,
     Reason.MESSAGE_TOO_LARGE: InvalidRequest,
     Reason.MESSAGE_MALFORMED: InvalidRequest,

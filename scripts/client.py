@@ -46,6 +46,7 @@ CLASSES = (
     "Lock",
     "Matches",
     "PageMigration",
+    "Query",
     "RateLimiter",
     "Results",
     "Run",

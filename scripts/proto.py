@@ -48,8 +48,13 @@ def generate(python: Path, target: Path) -> list[Path]:
     sources = sorted(PROTO.rglob("*.proto"))
     names = [f"{PACKAGE}/{source.relative_to(PROTO)}" for source in sources]
     outputs = [f"--{kind}_out={target}" for kind in ("python", "pyi", "grpc_python")]
-    command = [str(python), "-m", "grpc_tools.protoc", f"-I{PACKAGE}={PROTO}", *outputs, *names]
-    subprocess.run(command, check=True)
+    with tempfile.TemporaryDirectory() as copies:
+        # Contracts import each other as other languages compile them. A Python stub needs the path of its module.
+        for source, name in zip(sources, names, strict=True):
+            copy = Path(copies, name)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_text(source.read_text().replace('import "ringhold/', f'import "{PACKAGE}/ringhold/'))
+        subprocess.run([str(python), "-m", "grpc_tools.protoc", f"-I{copies}", *outputs, *names], check=True)
     produced = [path for path in (target / PACKAGE).rglob("*.py*") if path.is_file()]
     return [path for path in produced if not is_empty_service(path)]
 

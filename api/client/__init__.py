@@ -44,6 +44,7 @@ from . import deprecated
 from ._async.admin import AsyncAdmin
 from ._async.client import AsyncClient
 from ._async.iterators import AsyncMatches, AsyncResults
+from ._async.queries import AsyncQuery
 from ._async.recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
 from ._async.transact import AsyncTransaction
 from ._async.view import AsyncView, AsyncViewTransaction
@@ -52,6 +53,7 @@ from ._blocking.admin import Admin
 from ._blocking.client import Client
 from ._blocking.iterators import Matches, Results
 from ._blocking.mapping import RecordMapping
+from ._blocking.queries import Query
 from ._blocking.recipes import Counter, Election, Lock, RateLimiter
 from ._blocking.transact import Transaction
 from ._blocking.view import View, ViewTransaction
@@ -178,6 +180,7 @@ __all__ = [
     "AsyncElection",
     "AsyncLock",
     "AsyncMatches",
+    "AsyncQuery",
     "AsyncRateLimiter",
     "AsyncResults",
     "AsyncTransaction",
@@ -254,6 +257,7 @@ __all__ = [
     "Patch",
     "PlannedMove",
     "PrefixUsage",
+    "Query",
     "QueryExplanation",
     "QuotaExceeded",
     "QuotaUsage",

@@ -4,7 +4,7 @@ An operation names its protobuf request in `_request_type` and writes it in `_fi
 batch or a transaction. Pickles of programs name this module, so it keeps its path.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from decimal import Decimal
 from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict
@@ -47,6 +47,9 @@ Sums: TypeAlias = Mapping[str, int | float | Decimal]
 
 Filter: TypeAlias = Mapping[str, Any] | str
 """Conditions on the fields of JSON records in MongoDB's notation, such as {"age": {"$gte": 18}}, or their JSON text."""
+
+OrderBy: TypeAlias = str | Sequence[str]
+"""The fields that a query is sorted by, such as "name", or ["-year", "-title"] for a descending order."""
 
 Written_co = TypeVar("Written_co", default=Text, covariant=True)
 """The type of a value in an operation: bytes or str, unless a view encodes it."""
@@ -550,3 +553,18 @@ class FindOptions(MatchOptions, total=False):
     page_size: int
     page_token: str | None
     consistency: Consistency
+
+
+class QueryOptions(TypedDict, total=False):
+    """The options of `Client.query`."""
+
+    prefix: Text
+    order_by: OrderBy | None
+    limit: int | None
+    allow_scan: bool
+    hash_tag: Text | None
+    fields: Iterable[str] | None
+    page_size: int
+    page_token: str | None
+    consistency: Consistency
+    timeout: Duration | None

@@ -142,6 +142,8 @@ class QueryExplanation:
     `fields` are those of a declared index. Each of `partitions` has read `ranges` of index values. The gateway has
     waited `gather_ms` for the `nodes`, and built the page in `merge_ms`. For a user who may not read all keys, `nodes`
     is empty, and `examined` and the times are 0.
+
+    `index` is the one that `query` has chosen, and empty if it scans. `advice` may say how it could read less.
     """
 
     fields: tuple[str, ...]
@@ -153,6 +155,8 @@ class QueryExplanation:
     gather_ms: float
     merge_ms: float
     route: str = "ALL_PARTITIONS"
+    index: str = ""
+    advice: str = ""
 
 
 class RequestOutcome(Enum):

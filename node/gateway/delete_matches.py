@@ -230,6 +230,7 @@ class MatchDeletes:
         query.CopyFrom(request.query)
         for option in ("descending", "page_token", "with_records", "allow_partial", "consistency", "explain"):
             query.ClearField(option)
+        query.start_at = b""
         query.stored_format = query.shares = 0
         answer = partial(self._page, request, query, topology, deadline, user)
         return await self._planner.run(query, topology, deadline, answer, user)

@@ -18,7 +18,7 @@ from ...api._internal.wire.commands import REQUEST_ID_BYTES
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import keys_of_transaction
 from ...api.limits import KIB, Limits
-from ...api.proto.ringhold.v1 import kv_pb2
+from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..peers.exchange import Exchange
@@ -48,7 +48,9 @@ from .queries.counts import Counts
 from .queries.coverage import Coverage
 from .queries.filters import filter_of
 from .queries.index_query import index_page
+from .queries.planner import QueryPlanner
 from .queries.plans import Planner
+from .queries.query_pages import QueryPages
 from .queries.routes import RouteCounts
 from .queries.scan import scan_page
 from .queries.shares import offers_shares
@@ -165,6 +167,14 @@ class Gateway:
         )
         self.routes = RouteCounts()
         self._lookups = UniqueLookups(coverage=self._coverage, local_claims=self.local_claims, routes=self.routes)
+        self._query_planner = QueryPlanner(self._coverage)
+        self._query_pages = QueryPages(
+            coverage=self._coverage,
+            planner=self._query_planner,
+            lookups=self._lookups,
+            counts=self._counts,
+            routes=self.routes,
+        )
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
 
@@ -283,6 +293,12 @@ class Gateway:
         response = await self._planner.run(request, topology, deadline, routed, user)
         response.offers_shares = is_offered
         return response
+
+    async def query(
+        self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None = None
+    ) -> queries_pb2.QueryResponse:
+        """Return one page of the records that match a filter, or their number. Raises as `get_by_index`."""
+        return await self._query_pages.page(request, self._topology(), deadline, user)
 
     async def scan(
         self, request: kv_pb2.ScanRequest, deadline: float, user: Permissions | None = None

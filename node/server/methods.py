@@ -16,7 +16,16 @@ from ...api._internal.wire.filtered import with_plain_match, with_plain_query
 from ...api.errors import Reason
 from ...api.limits import Limits
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
-from ...api.proto.ringhold.v1 import auth_pb2, backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
+from ...api.proto.ringhold.v1 import (
+    auth_pb2,
+    backups_pb2,
+    cluster_pb2,
+    indexes_pb2,
+    kv_pb2,
+    queries_pb2,
+    turns_pb2,
+    usage_pb2,
+)
 from ...gossip.cluster_secrets import ClusterSecrets
 from ..admin.access_commands import AccessCommands
 from ..admin.activity import ActivityCollector
@@ -28,6 +37,7 @@ from ..backups.restoring import check_restored_batch
 from ..backups.service import BackupService
 from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
+from ..gateway.queries.query_pages import check_query_lists
 from ..gateway.queries.selections import check_lengths
 from ..gateway.transactions.requests import check_transaction_size
 from ..gateway.turns import check_key_count
@@ -41,6 +51,7 @@ from .admission.request_limits import check_access_change, check_cluster_change
 from .legacy import LegacyService
 
 KV = "ringhold.v1.KV"
+QUERIES = "ringhold.v1.Queries"
 TURNS = "ringhold.v1.Turns"
 CLUSTER = "ringhold.v1.Cluster"
 AUTH = "ringhold.v1.Auth"
@@ -48,7 +59,7 @@ INDEXES = "ringhold.v1.Indexes"
 BACKUPS = "ringhold.v1.Backups"
 USAGE = "ringhold.v1.Usage"
 LEGACY = "api.DistributedStorageEngine"
-SERVICES = (KV, TURNS, CLUSTER, AUTH, INDEXES, BACKUPS, USAGE, LEGACY)
+SERVICES = (KV, QUERIES, TURNS, CLUSTER, AUTH, INDEXES, BACKUPS, USAGE, LEGACY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -167,6 +178,11 @@ METHODS: Final = {method.name: method for method in (
     # A watch is checked again while it runs, and is limited by `watches_max`.
     Method(f"{KV}/Watch", kv_pb2.WatchRequest, lambda node: node.gateway.watches,
            kind="watch", check=rights.check_watch, is_rate_limited=False),
+
+    Method(f"{QUERIES}/Query", queries_pb2.QueryRequest,
+           lambda node: with_encrypted_tokens(node.gateway.query, node.secrets),
+           check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
+           check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID),
 
     # Their number depends on the rivals of a user, and a ticket whose end was refused would hold those up.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,

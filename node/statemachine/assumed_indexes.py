@@ -94,3 +94,13 @@ def _read_catalog(view: EngineView, group: int) -> tuple[GroupCatalog, Mapping[s
 def _decoded(stored: bytes | None) -> tuple[GroupCatalog, Mapping[str, LocalIndex]]:
     catalog = GroupCatalog() if stored is None else decode_catalog(verify_checksum(stored))
     return catalog, declared_in(catalog)
+
+
+def check_not_outdated(view: EngineView, group: int, spec: QuerySpec) -> None:
+    """Raises CatalogDiffers if the gateway has chosen among other indexes than there are now, and RowsDamaged.
+
+    One group can tell for all: an index that was ready before the query is in every catalog.
+    """
+    catalog, _ = _read_catalog(view, group)
+    if catalog.catalog.version >= spec.outdated_from:
+        raise CatalogDiffers(catalog)

@@ -14,6 +14,7 @@ from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, trun
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, bounds_after, escape, row_key
 from .encoding import value_in_row
+from .merged_ranges import first_merged_pairs
 from .queries import (
     BYTES_PER_SLICE,
     NO_TTL,
@@ -27,6 +28,7 @@ from .queries import (
     ReadTimes,
     count_in_slices,
     first_pairs,
+    has_hash_tag,
     is_first_entry,
     meets,
     projected,
@@ -98,7 +100,7 @@ class Examination:
             work += len(row) + RECORD_WORK
             if group in times:
                 row = times[group].as_read(pair.partition(END)[2] if spec.index else pair, row)
-            if row is not None and (not spec.where or self._has_entries(pair, group, row)):
+            if row is not None and (not (spec.where or spec.hash_tag) or self._is_selected(pair, group, row)):
                 value = value_in_row(row)
                 document = read_at_once(value)
                 steps = self._filter.matches_sliced(value) if document is None else test_document(document)
@@ -120,9 +122,11 @@ class Examination:
         self.examined += tested
         return tested, matches
 
-    def _has_entries(self, pair: bytes, group: int, row: bytes) -> bool:
+    def _is_selected(self, pair: bytes, group: int, row: bytes) -> bool:
         spec = self._spec
-        if not meets(group, row, spec.where):
+        if spec.hash_tag and not spec.index and not has_hash_tag(pair, spec.hash_tag):
+            return False
+        if spec.where and not meets(group, row, spec.where):
             return False
         return not spec.once or is_first_entry(bytes(PREFIX_BYTES) + escape(spec.index.encode()) + pair, row, spec)
 
@@ -170,12 +174,13 @@ def _index_matches(
     The keys that the query skips are never tested, so nothing in the answer depends on their values.
     """
     entries = replace(spec, filter=None, where=(), once=False)
+    next_pairs = first_merged_pairs if spec.merged_fields else first_pairs
     found: list[Match] = []
     size = skipped = 0
     while True:
         limit = min(examination.expected(len(found)), PAIRS_PER_SLICE)
         entries = replace(entries, limit=limit, examined_max=spec.examined_max - examination.examined - skipped)
-        pairs, keys_read, until = yield from first_pairs(view, groups, entries)
+        pairs, keys_read, until = yield from next_pairs(view, groups, entries)
         is_last = not until and len(pairs) <= limit
         examination.work += keys_read * KEY_WORK
         if spec.key_prefixes or spec.hash_tag:

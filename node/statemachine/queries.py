@@ -32,6 +32,7 @@ from ..storage.keyspace import (
     escape,
     index_ranges,
     kind_range,
+    leading_fields,
     row_key,
     row_ranges,
     split_component,
@@ -126,6 +127,10 @@ class QuerySpec(Struct, frozen=True):
     Records are cut to `fields`. With `once` a record matches only with its first entry in the last item of `where`.
     A query with a `filter` on the values of records is answered by filtered_queries.py.
 
+    `once_last` takes the last of these entries instead. With `merged_fields`, that many leading fields are no part of
+    the pairs and their order (merged_ranges.py). A group whose catalog has the version `outdated_from`, or a later one,
+    sends that instead of an answer.
+
     It is a struct because each layer narrows it, and `dataclasses.replace` would be a twentieth of a small query.
     """
 
@@ -147,6 +152,9 @@ class QuerySpec(Struct, frozen=True):
     fields: Sequence[str] = ()
     once: bool = False
     filter: Filter | None = None
+    once_last: bool = False
+    merged_fields: int = 0
+    outdated_from: int = 0
 
     def parts(self) -> list["QuerySpec"]:
         """One query for each of the ranges that are within the bounds, in the order of the matches."""
@@ -216,6 +224,7 @@ def query_in_slices(
     """
     assert spec.limit > 0, "a query for nothing"
     assert spec.filter is None, "the filter would be ignored"
+    assert not spec.merged_fields, "only a query with a filter merges ranges"
     if len(groups) == 1 and spec.with_records and not spec.index and not _has_expired_rows(groups[0], times):
         return (yield from _first_records(view, groups[0], spec, times))
     found, examined, read_until = yield from (_first_pairs_of_ranges if spec.ranges else _first_pairs)(
@@ -359,7 +368,7 @@ def count_in_slices(
                 if spec.all_indexes:
                     indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
                 else:
-                    tagged = _with_hash_tag(keys, skip, spec.hash_tag) if spec.hash_tag else keys
+                    tagged = _selected_by_key(keys, skip, spec) if spec.hash_tag or spec.key_prefixes else keys
                     tested, live, size = yield from matching(group, tagged, tested_bytes)
                     if len(tested) < len(tagged):
                         keys = keys[: keys.index(tested[-1]) + 1]
@@ -432,9 +441,7 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
             first_scans = None
             for group, scanned in compress(zip(some, scans, strict=True), scans):  # with few matches, most are empty
                 examined += len(scanned)
-                visible = [key for key in scanned if has_key_prefix(key[skip:], prefixes)] if prefixes else scanned
-                if spec.hash_tag:
-                    visible = _with_hash_tag(visible, skip, spec.hash_tag)
+                visible = _selected_by_key(scanned, skip, spec) if prefixes or spec.hash_tag else scanned
                 hidden += len(scanned) - len(visible)
                 tested = live = visible
                 if spec.where or group in times:
@@ -487,9 +494,18 @@ def _first_pairs_of_ranges(
     return found, examined, b""
 
 
-def _with_hash_tag(keys: list[bytes], skip: int, tag: bytes) -> list[bytes]:
-    """The index keys of those records whose keys have the tag. A key that only equals it has none."""
-    return [each for each in keys if hashed_part(key := each[skip:].partition(END)[2]) == tag != key]
+def _selected_by_key(keys: list[bytes], skip: int, spec: QuerySpec) -> list[bytes]:
+    """The stored keys of those records whose own keys have one of the prefixes of the query, and its hash tag."""
+    if spec.key_prefixes:
+        keys = [each for each in keys if has_key_prefix(each[skip:], spec.key_prefixes)]
+    if spec.hash_tag and spec.index:  # the filter of a scan tests the tag
+        keys = [each for each in keys if has_hash_tag(each[skip:].partition(END)[2], spec.hash_tag)]
+    return keys
+
+
+def has_hash_tag(key: bytes, tag: bytes) -> bool:
+    """A key that only equals the tag has none."""
+    return hashed_part(key) == tag != key
 
 
 def _counted_values(group: int, keys: Sequence[bytes], spec: QuerySpec) -> Iterator[bytes]:
@@ -556,7 +572,11 @@ def meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
 def is_first_entry(key: bytes, row: bytes, spec: QuerySpec) -> bool:
     """Whether a stored index key is that of the first selected entry of its row."""
     entries = [entry for entry in split_indexes(row[ROW_HEAD_BYTES:]) if bisect_right(spec.where[-1], entry) % 2]
-    return key.startswith(min(entries, default=b""), PREFIX_BYTES)
+    if spec.merged_fields:
+        name = key[PREFIX_BYTES : spec.pair_offset()]
+        values = [entry[len(name) :] for entry in entries]
+        entries = [name + value.removeprefix(leading_fields(value, spec.merged_fields)) for value in values]
+    return key.startswith((max if spec.once_last else min)(entries, default=b""), PREFIX_BYTES)
 
 
 def _slices_of(groups: Sequence[int]) -> Sequence[Sequence[int]]:

@@ -35,6 +35,7 @@ For example, the index entry city = Paris of the key user:1 in group 7 is:
 A *pair* is the part of an index key after its prefix: the escaped value and the raw key. For a scan it is the raw key.
 """
 
+import re
 from collections.abc import Iterable
 from enum import IntEnum
 from functools import lru_cache
@@ -78,6 +79,9 @@ AFTER_END = b"\x00\x02"
 
 GROUP_SETS_CACHED_MAX = 64
 """Most queries of a node are for the same groups: those that it leads."""
+
+_ESCAPED_FIELD = re.compile(rb"\x00\xff\x00\xff|(?:[^\x00]++|\x00\xff\xff)*+\x00\xff\x01")
+"""A field of a compound value (api/_internal/indexes/index_values.py) within a pair: null, or any other."""
 
 _NODE = bytes([Kind.NODE])
 _STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA, _HISTORY, _CATALOG, _PRESERVED = (
@@ -235,6 +239,19 @@ split_pair = split_component
 """(value, key) of a pair. Raises ValueError if it is not one."""
 
 
+def leading_fields(pair: bytes, count: int) -> bytes:
+    r"""The beginning of a pair that has the first fields of its compound value, as far as there are any.
+
+    >>> leading_fields(make_pair(b"\xfdann\x00\x01\x00\x00", b"key"), 1)
+    b'\xfdann\x00\xff\x01'
+    """
+    end = 1
+    for _ in range(count):
+        if field := _ESCAPED_FIELD.match(pair, end):
+            end = field.end()
+    return pair[:end]
+
+
 def equals_bounds(value: bytes) -> Bounds:
     """The pairs whose value is `value`."""
     escaped = value.replace(b"\x00", b"\x00\xff")
@@ -279,6 +296,13 @@ def bounds_after(bounds: Bounds, last: bytes, *, descending: bool) -> Bounds:
     if not descending:
         return Bounds(max(bounds.start, last + b"\x00"), bounds.end)
     return Bounds(bounds.start, min(bounds.end, last) if bounds.end else last)
+
+
+def bounds_from(bounds: Bounds, first: bytes, *, descending: bool) -> Bounds:
+    """The rest of `bounds` from the pair `first` on. All of them if that is empty."""
+    if descending and first:
+        return bounds_after(bounds, first + b"\x00", descending=True)
+    return Bounds(max(bounds.start, first), bounds.end)
 
 
 def index_range(group: int, name: str, bounds: Bounds) -> Bounds:

@@ -20,7 +20,15 @@ from ringhold.api.client._core.config import ClientConfig
 from ringhold.api.client._core.watch_stream import WatchMultiplexer
 from ringhold.api.client._transport.channels import METHODS
 from ringhold.api.errors import RingholdError, error_for
-from ringhold.api.proto.ringhold.v1 import backups_pb2, cluster_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
+from ringhold.api.proto.ringhold.v1 import (
+    backups_pb2,
+    cluster_pb2,
+    indexes_pb2,
+    kv_pb2,
+    queries_pb2,
+    turns_pb2,
+    usage_pb2,
+)
 from ringhold.gossip.config import BODY_BYTES_MAX
 from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
@@ -192,6 +200,7 @@ class ClientService:
             "Touch": (kv_pb2.TouchRequest, gateway.mutate),
             "Transact": (kv_pb2.TransactRequest, gateway.transact),
             "Scan": (kv_pb2.ScanRequest, gateway.scan),
+            "Query": (queries_pb2.QueryRequest, gateway.query),
             "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
             "DeleteMatches": (kv_pb2.DeleteMatchesRequest, gateway.delete_matches),
             "CreateIndex": (indexes_pb2.CreateIndexRequest, node.indexes.create),

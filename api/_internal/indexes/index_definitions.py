@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Self
 
 from ...errors import InvalidRequest, Reason, format_key
+from ..filters.parsing import Filter
 from .index_fields import IndexField, invalid_definition
 
 DEFINITIONS_MAX = 32
@@ -37,6 +38,7 @@ class IndexDefinition:
     rules: int = LATEST_RULES
     stored_suffix: str = ""
     """What follows the name in the entries of an index that a rebuild has made. Only nodes know it."""
+    filter: Filter | None = None
 
     @property
     def stored_name(self) -> str:

@@ -3,7 +3,7 @@
 See docs/internals/pages.md.
 """
 
-from ...proto.ringhold.v1 import kv_pb2
+from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..keys import prefix_end
 
 
@@ -27,6 +27,11 @@ def tagged_key(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bytes 
     if shared is None or not keys.range.HasField("end") or keys.range.end > prefix_end(shared):
         return None
     return shared
+
+
+def tag_of(criteria: queries_pb2.Criteria) -> bytes | None:
+    """`tagged_key` for the records that meet some criteria."""
+    return b"{%b}" % criteria.hash_tag if criteria.hash_tag else _up_to_end_of_tag(criteria.prefix)
 
 
 def _up_to_end_of_tag(key_prefix: bytes) -> bytes | None:

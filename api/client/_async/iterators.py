@@ -53,6 +53,14 @@ class AsyncResults(AsyncIterator[Item]):
         """
         return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
 
+    @property
+    def previous_page_token(self) -> str | None:
+        """The `page_token` for the `limit` results that precede the first of this iterator. None if there can be none.
+
+        It is known once the iterator has been read.
+        """
+        return self._pages.token_of_previous()
+
     def _converted(self, convert: Callable[[Any], Any]) -> "AsyncResults[Any]":
         """From now on returns what `convert` makes of each result. Views use it.
 

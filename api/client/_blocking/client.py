@@ -84,6 +84,7 @@ from ..operations import (
     IndexSelection,
     MatchOptions,
     Operation,
+    OrderBy,
     Patch,
     PatchOptions,
     ScanOptions,
@@ -107,6 +108,7 @@ from .admin import Admin
 from .connections import BlockingConnections
 from .iterators import Matches, Results
 from .mapping import RecordMapping
+from .queries import Query
 from .recipes import Counter, Election, Lock, RateLimiter
 from .run import Result
 from .transact import Transaction
@@ -685,6 +687,7 @@ class Client:
         With `fields`, such as ["name", "address.city"], the value of each record is a JSON object with only these.
 
         `page_token` continues the same query after the `next_page_token` of an iterator, also in another process.
+        With its `previous_page_token` the result has the `limit` matches before those of that iterator.
         """
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
@@ -704,6 +707,37 @@ class Client:
         if where:
             matches._after_empty_page(lambda: self._explain_no_matches(where))
         return matches
+
+    def query(
+        self,
+        filter: Filter | None = None,
+        *,
+        prefix: Text = b"",
+        order_by: OrderBy | None = None,
+        limit: int | None = None,
+        allow_scan: bool = False,
+        hash_tag: Text | None = None,
+        fields: Iterable[str] | None = None,
+        page_size: int = 200,
+        page_token: str | None = None,
+        consistency: Consistency = "linearizable",
+        timeout: Duration | None = None,
+    ) -> Query[Record]:
+        """Returns the records under `prefix` that match `filter`, each once. The cluster chooses a declared index.
+
+        `order_by` is a field such as "name", "-created" for a descending order, or a list of these. Without it the
+        order depends on the index. If no index serves the filter or gives the order, the iterator raises InvalidRequest
+        (INDEX_NEEDED), which says what to create. With `allow_scan` and without an order, all records are read instead.
+
+        The result can also `count` and `explain`. See `find` for the other options.
+        """
+        from .._core.query_pages import QueryPages, criteria_of, query_request
+
+        self._connections.check_usable()
+        request = query_request(criteria_of(filter, prefix, hash_tag, allow_scan), order_by, fields)
+        pages = QueryPages(query=request, page_size=page_size, limit=limit, consistency=consistency)
+        timeout_s = self._core.call_timeout_s(timeout)
+        return Query(pages, page_token, lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)))
 
     @cached_property
     def _suspicions(self) -> "Suspicions":

@@ -27,7 +27,7 @@ from ..._internal.host.system import asks_for_traces
 from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
 from ..._internal.wire.transactions import keys_of_transaction
 from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, usage_pb2
+from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, queries_pb2, usage_pb2
 from ..operations import Consistency, Mutation, Operation, Patch, check_operations, consistency_of, fill_condition
 from ..results import ClusterActivity, ClusterChange, Record, Resolution, TransactionResult, WithPrevious
 from . import wire
@@ -215,6 +215,12 @@ class ClientCore:
     def count(self, request: wire.PageRequest, timeout: Duration | None) -> Call[Any]:
         """The call that fetches the response with one page of a count."""
         return self._page_call(request, timeout, lambda response, _matches=(): response)
+
+    def query(self, request: queries_pb2.QueryRequest, timeout_s: float, accept: Callable[..., Any]) -> Call[Any]:
+        """The call that fetches one page of a query by a filter."""
+        from .page_routes import query_call
+
+        return query_call(self._context, request, timeout_s, accept)
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
         return _page_call_maker()(self._context, request, self.call_timeout_s(timeout), accept)

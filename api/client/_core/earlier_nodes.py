@@ -29,8 +29,8 @@ LAST_FIELD_OF_FIRST_RELEASE: dict[type[Message], int] = {
 }
 """The highest field number that release 21e0793 knows, by message. It refuses other requests itself."""
 
-HARMLESS_FIELDS = frozenset({"stored_format", "infer_types", "floats"})
-"""Without declared indexes, a node that ignores these gives the same matches."""
+HARMLESS_FIELDS = frozenset({"stored_format", "infer_types", "floats", "start_at"})
+"""Without declared indexes, a node that ignores these gives the same matches, or further ones that the client drops."""
 
 HOW_TO_UPGRADE = "upgrade all nodes, then run `ringhold cluster upgrade`"
 RIGHTS_OF_LEVEL_2 = frozenset({RIGHT_NUMBERS[Right.INDEX], RIGHT_NUMBERS[Right.BACKUP]})
@@ -83,7 +83,8 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
     """Names the cause if a node of release 8549a2d has refused a part that it lacks. Returns other errors."""
     if error.reason == Reason.CROSS_PARTITION and "ringhold cluster upgrade" not in error.message:
         return error_for(error.reason, f"{error.message}; or {HOW_TO_UPGRADE}", error.details)
-    if has_refused_filter(error, request):
+    is_unknown_method = error.reason == Reason.UNIMPLEMENTED and hasattr(request, "criteria")
+    if is_unknown_method or has_refused_filter(error, request):
         message = f"a filter needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
     needing = refused_part(error, request) or refused_change(error, request)

@@ -6,6 +6,9 @@
 A node's token only points to the start of a page, but a program may stop within one. Then the position is that of the
 first result that it has not got. The page is fetched again, and what lies before the position is left out. A count of
 results would not do: records may have come or gone since. See docs/guide/queries.md.
+
+The token of a previous page has another format, and the position of the first result after that page. The query is read
+in the opposite direction from there.
 """
 
 from collections.abc import Sequence
@@ -19,6 +22,7 @@ from xxhash import xxh32_digest
 
 from ..._internal.arguments import check_bool, check_int, check_str
 from ..._internal.documents.json_forms import parse_token, token_text
+from ..._internal.wire.merge import VALUE_END
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Consistency, consistency_of
@@ -29,6 +33,7 @@ Position: TypeAlias = tuple[bytes, bytes]
 """(index value, key). Results are in this order. Those of a scan have an empty index value."""
 
 FORMAT = b"\x02"
+PREVIOUS_FORMAT = b"\x03"
 """The tokens of nodes begin with 1."""
 
 PAGE_SIZE_MAX = 2**32 - 1
@@ -48,10 +53,13 @@ class Pages:
     it is unknown for one of them.
     """
 
+    _is_start_exact = False
+    """Whether every node leaves out the items before `start_at`. For find and scan, an earlier release does not."""
+
     def __init__(
         self,
         *,
-        query: wire.PageRequest,
+        query: Any,
         page_size: int,
         limit: int | None = None,
         consistency: Consistency = "linearizable",
@@ -74,6 +82,14 @@ class Pages:
         self._first: Position | None = None
         """Items before this one are left out of the next page."""
         self._has_ended = False
+        self._first_page_token = b""
+        """The node's token that continues at any position."""
+        self._has_previous = False
+        self._front: Position | None = None
+        """That of the first item, if others may precede it."""
+        self._earlier: list[Any] | None = None
+        """While a previous page is read backwards: its items so far, the last one first. It ends before `_front`."""
+        self._given_token: str | None = None
         self.missing_partitions: tuple[int, ...] = ()
         self.stale = False
         self.behind_ms: int | None = 0
@@ -83,8 +99,10 @@ class Pages:
 
     def __str__(self) -> str:
         state = "complete" if self._is_complete else "not yet complete"
-        what = f"index {self._query.index!r}" if isinstance(self._query, kv_pb2.GetByIndexRequest) else "a scan"
-        return f"of {what}: {self._fetched} fetched, {state}"
+        return f"of {self._subject()}: {self._fetched} fetched, {state}"
+
+    def _subject(self) -> str:
+        return f"index {self._query.index!r}" if isinstance(self._query, kv_pb2.GetByIndexRequest) else "a scan"
 
     @property
     def _is_complete(self) -> bool:
@@ -93,33 +111,49 @@ class Pages:
     def begin(self, token: str | None, key_prefix: bytes = b"") -> None:
         """Begins at a token, if there is one, and keeps only the keys with a prefix. Raises InvalidRequest."""
         self._key_prefix = key_prefix
-        if token is not None and check_str("page_token", token):
-            self._query.page_token, self._first = decode_token(token, self._checksum())
+        if token is None or not check_str("page_token", token):
+            return
+        self._query.page_token, self._first = decode_token(token, self._checksum())
+        self._has_previous = bool(self._query.page_token) or self._first is not None
+        if parse_token(token, Reason.BAD_PAGE_TOKEN).startswith(PREVIOUS_FORMAT):
+            if not self._left:
+                raise InvalidRequest(Reason.QUERY_INVALID, "the token of a previous page needs a limit: its size")
+            self._given_token = token
+            self._front = self._first
+            self._earlier = []
+            self._turn()
 
-    def next_request(self) -> wire.PageRequest | None:
+    def next_request(self) -> Any:
         """The request for the next page. None if there is none."""
         if self._is_complete:
             return None
-        if self._left is None or self._first is not None or self._key_prefix:
-            self._query.limit = self._page_size
+        query = self._query
+        if self._left is None or self._key_prefix or (self._first is not None and not self._is_start_exact):
+            query.limit = self._page_size
         else:
-            self._query.limit = min(self._page_size, self._left)
-        return self._query
+            # Going back, it also reads the item at `_front`, and one that shows whether there are more.
+            query.limit = min(self._page_size, self._left + (0 if self._earlier is None else 2))
+        if self._first is None:
+            query.ClearField("start_at")
+        else:
+            value, key = self._first
+            is_scan = isinstance(query, kv_pb2.ScanRequest)
+            query.start_at = key if is_scan else value.replace(b"\x00", b"\x00\xff") + VALUE_END + key
+        return query
 
-    def accept(self, page: wire.PageResponse, merged: Sequence[tuple[bytes, bytes]] | None = None) -> list[Any]:
+    def accept(self, page: Any, merged: Sequence[tuple[bytes, bytes]] | None = None) -> list[Any]:
         """Records a page and returns its items. `merged` has its matches if the client has merged them itself."""
-        stored_pages = _stored_pages()
-        if merged is None and page.HasField("stored"):
-            merged = stored_pages.matches_in(page.stored)
-        items = self._wanted(
-            wire.items_of(self._query, page) if merged is None else stored_pages.stored_items(self._query, page, merged)
-        )
+        items = self._wanted(self._items_in(page, merged))
         self._last_page_token = self._query.page_token
-        if self._left is not None and len(items) > self._left:
+        if self._earlier is not None:
+            items = self._accept_earlier(self._earlier, items, page.next_page_token)
+        elif self._left is not None and len(items) > self._left:
             self._first, items = position_of(items[self._left]), items[: self._left]
         else:
             self._first = None if items else self._first
             self._query.page_token, self._has_ended = page.next_page_token, not page.next_page_token
+        if items and self._has_previous and not self._fetched:
+            self._front = position_of(items[0])
         self._left = None if self._left is None else self._left - len(items)
         self._fetched += len(items)
         self.examined += page.examined
@@ -129,9 +163,48 @@ class Pages:
             behind_ms = wire.behind_ms_of(page)
             is_known = self.behind_ms is not None and behind_ms is not None
             self.behind_ms = max(self.behind_ms or 0, behind_ms or 0) if is_known else None
-        if missing := page.missing_partitions:
+        if missing := getattr(page, "missing_partitions", ()):
             self.missing_partitions = tuple(sorted({*self.missing_partitions, *missing}))
         return items
+
+    def _items_in(self, page: Any, merged: Sequence[tuple[bytes, bytes]] | None) -> list[Any]:
+        stored_pages = _stored_pages()
+        if merged is None and page.HasField("stored"):
+            merged = stored_pages.matches_in(page.stored)
+        if merged is None:
+            return wire.items_of(self._query, page)
+        items: list[Any] = stored_pages.stored_items(self._query, page, merged)
+        return items
+
+    def _accept_earlier(self, earlier: list[Any], items: list[Any], next_token: bytes) -> list[Any]:
+        """Returns nothing until it has the whole previous page. Then the query goes forward again, from its end."""
+        assert self._left, "a previous page has a size"
+        earlier += [each for each in items if position_of(each) != self._front]
+        if next_token and len(earlier) <= self._left:
+            self._first = None if items else self._first
+            self._query.page_token = next_token
+            return []
+        self._turn()
+        self._earlier = None
+        self._has_previous = len(earlier) > self._left
+        self._query.page_token = self._last_page_token = self._first_page_token
+        self._first = self._front
+        self._has_ended = self._front is None
+        found = earlier[: self._left][::-1]
+        self._left = len(found)
+        return found
+
+    def _is_descending(self) -> bool:
+        return bool(self._query.descending)
+
+    def _turn(self) -> None:
+        self._query.descending = not self._query.descending
+
+    def token_of_previous(self) -> str | None:
+        """The token of the page before the first item. After a last page without items, that ends with the query."""
+        if not self._has_previous or self._earlier is not None or not (self._fetched or self._has_ended):
+            return None
+        return encode_token(self._checksum(), self._first_page_token, self._front, PREVIOUS_FORMAT)
 
     def token_at(self, item: Any) -> str:
         """The token that continues with an item of the last page."""
@@ -139,6 +212,8 @@ class Pages:
 
     def token_after_page(self) -> str | None:
         """The token that continues after all items so far. None if no page follows."""
+        if self._earlier is not None:
+            return self._given_token
         return None if self._has_ended else encode_token(self._checksum(), self._query.page_token, self._first)
 
     def _wanted(self, items: list[Any]) -> list[Any]:
@@ -146,7 +221,7 @@ class Pages:
             items = [each for each in items if each.key.startswith(self._key_prefix)]
         if (first := self._first) is None:
             return items
-        is_before = first.__lt__ if self._query.descending else first.__gt__
+        is_before = first.__lt__ if self._is_descending() else first.__gt__
         return list(dropwhile(lambda each: is_before(position_of(each)), items))
 
     def _checksum(self) -> bytes:
@@ -171,8 +246,8 @@ def position_of(item: Match[Any] | Record | bytes) -> Position:
     return b"", item if isinstance(item, bytes) else item.key
 
 
-def encode_token(checksum: bytes, node_token: bytes, first: Position | None) -> str:
-    body = FORMAT + checksum + sized(node_token) + (b"" if first is None else sized(first[0]) + first[1])
+def encode_token(checksum: bytes, node_token: bytes, first: Position | None, kind: bytes = FORMAT) -> str:
+    body = kind + checksum + sized(node_token) + (b"" if first is None else sized(first[0]) + first[1])
     return token_text(body + xxh32_digest(body))
 
 
@@ -184,12 +259,16 @@ def decode_token(text: str, checksum: bytes) -> tuple[bytes, Position | None]:
     """
     token = parse_token(text, Reason.BAD_PAGE_TOKEN)
     body = token[:-NUMBER_BYTES]
-    if token_text(token) != text or token[-NUMBER_BYTES:] != xxh32_digest(body) or not body.startswith(FORMAT):
-        raise InvalidRequest(Reason.BAD_PAGE_TOKEN, "the page token is damaged, or is not one of `find` or `scan`")
-    if not body.startswith(FORMAT + checksum):
+    if (
+        token_text(token) != text
+        or token[-NUMBER_BYTES:] != xxh32_digest(body)
+        or body[:1] not in (FORMAT, PREVIOUS_FORMAT)
+    ):
+        raise InvalidRequest(Reason.BAD_PAGE_TOKEN, "the page token is damaged, or is not one of this client")
+    if not body.startswith(checksum, len(FORMAT)):
         message = "the page token belongs to another query: use the same index, selection, order and namespace"
         raise InvalidRequest(Reason.BAD_PAGE_TOKEN, message)
-    node_token, position = split_sized(body.removeprefix(FORMAT + checksum))
+    node_token, position = split_sized(body[len(FORMAT + checksum) :])
     return node_token, split_sized(position) if position else None
 
 

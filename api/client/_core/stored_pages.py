@@ -62,8 +62,8 @@ def stored_items(query: wire.PageRequest, page: wire.PageResponse, matches: Iter
     """The keys, records or matches of a page, as `wire.items_of` returns them. Raises RingholdError."""
     stale, behind_ms = page.stale, wire.behind_ms_of(page)
     try:
-        if isinstance(query, kv_pb2.GetByIndexRequest):
-            return _matches_of(matches, query.with_records, stale, behind_ms)
+        if not isinstance(query, kv_pb2.ScanRequest):
+            return _matches_of(matches, getattr(query, "with_records", True), stale, behind_ms)
         if query.keys_only:
             return [key for key, _ in matches]
         return [_record_of(key, row, stale, behind_ms) for key, row in matches]

@@ -24,6 +24,7 @@ from ...statemachine.assumed_indexes import (
     assumptions_of,
     catalog_digests,
     check_assumed,
+    check_not_outdated,
     with_public_names,
 )
 from ...statemachine.filtered_queries import filtered_count, filtered_query
@@ -298,6 +299,8 @@ class LocalQueries:
         try:
             if groups and (spec.declared or (spec.index and viewed.has_catalogs)):
                 self._check_catalogs(view, viewed, spec)
+            if groups and spec.outdated_from:
+                check_not_outdated(view, groups[0], spec)
             steps = steps_of(view, groups, spec, viewed.times)
             while groups:
                 next(steps)

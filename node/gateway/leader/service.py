@@ -229,12 +229,16 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         request.all_indexes and (request.index or request.filter or not request.count_only)
     ):
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
-    if request.key_prefixes and (request.count_only or not request.index):
-        raise RingholdError("UNKNOWN_REQUEST", "only the matches of an index query are selected by prefixes of keys")
+    if request.key_prefixes and not request.index:
+        raise RingholdError("UNKNOWN_REQUEST", "only the entries of an index are selected by prefixes of keys")
     if len(request.ranges) > RANGES_MAX or request.counted_fields > FIELDS_MAX:
         raise RingholdError("UNKNOWN_REQUEST", "the query has too many ranges or fields")
-    if not request.index and (request.ranges or request.hash_tag or request.counted_fields):
+    if not request.index and (request.ranges or (request.hash_tag and not request.filter) or request.counted_fields):
         raise RingholdError("UNKNOWN_REQUEST", "a scan has no ranges, hash tag or fields")
+    if request.merged_fields and (
+        request.merged_fields >= FIELDS_MAX or not request.ranges or not request.filter or request.count_only
+    ):
+        raise RingholdError("UNKNOWN_REQUEST", "the query can't merge these ranges")
     if len(request.fields) > PATHS_MAX or any(len(path) > PATH_BYTES_MAX for path in request.fields):
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid paths")
     return QuerySpec(
@@ -252,6 +256,9 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         counted_fields=request.counted_fields,
         fields=tuple(request.fields),
         once=request.once,
+        once_last=request.once_last,
+        merged_fields=request.merged_fields,
+        outdated_from=request.outdated_from,
         filter=parse_filter(request.filter) if request.filter else None,
         examined_max=request.examined_max,
         all_indexes=request.all_indexes,

@@ -209,6 +209,10 @@ class PageQuestion(Question):
             query.hash_tag, query.counted_fields = spec.hash_tag, spec.counted_fields
         if spec.filter is not None:
             query.filter = spec.filter.text
+            query.once_last = spec.once_last
+            query.merged_fields = spec.merged_fields
+        if spec.outdated_from:
+            query.outdated_from = spec.outdated_from
         return Request(query=query)
 
     def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:

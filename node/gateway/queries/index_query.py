@@ -49,6 +49,8 @@ async def index_page(
     if request.page_token:
         last = page_token.decode(request.page_token, checksum)
         bounds = keyspace.bounds_after(bounds, last, descending=request.descending)
+    if request.start_at:
+        bounds = keyspace.bounds_from(bounds, request.start_at, descending=request.descending)
     spec = replace(
         plan.spec,
         bounds=bounds,

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.index_definitions import LATEST_RULES_LEVEL, IndexDefinition
-from ....api._internal.indexes.index_fields import parse_path
 from ....api._internal.indexes.selections import SELECTION_LEVEL
 from ....api._internal.wire.page_token import check_intact
 from ....api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
@@ -29,7 +28,7 @@ from ...storage.keyspace import Bounds, entry_range
 from ..records import is_stale
 from .coverage import Coverage
 from .filters import filter_identity, filter_of
-from .selections import check_combinations, check_lengths, invalid, selected_ranges
+from .selections import check_combinations, check_lengths, check_paths, invalid, selected_ranges
 
 Answer = TypeVar("Answer")
 
@@ -173,11 +172,8 @@ class Planner:
         needs_select = request.hash_tag or request.count_by_value or request.fields or request.explain
         if needs_select and not request.HasField("select"):
             raise invalid("hash_tag, count_by_value, fields and explain need `select`")
+        check_paths(request.fields)
         for path in request.fields:
-            try:
-                parse_path(path)
-            except InvalidRequest as error:
-                raise invalid(error.message) from error
             if (
                 "\\" in path and topology.feature_level < LATEST_RULES_LEVEL
             ):  # an older leader would leave the field out
@@ -246,7 +242,7 @@ def shape_key(request: kv_pb2.GetByIndexRequest, topology: Topology) -> tuple[by
 
     It has all other fields, so whatever `Planner._check` has accepted for one of them holds for all.
     """
-    if not request.HasField("equals") or request.page_token or request.filter:
+    if not request.HasField("equals") or request.page_token or request.filter or request.start_at:
         return None
     value = request.equals
     request.equals = b""

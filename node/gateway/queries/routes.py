@@ -17,7 +17,8 @@ class RouteCounts:
         """Count a page that was read from the partitions of its records."""
         if request.shares:
             self.pages["share"] += 1
-        elif tagged_key(request) is None:
-            self.pages["all_partitions"] += 1
         else:
-            self.pages["one_partition"] += 1
+            self.add_read(has_tag=tagged_key(request) is not None)
+
+    def add_read(self, *, has_tag: bool) -> None:
+        self.pages["one_partition" if has_tag else "all_partitions"] += 1

@@ -17,7 +17,7 @@ from ....ring.topology import Topology, group_of_partition
 from ...runtime.event_loop import next_slice
 from ...statemachine.encoding import decode_row
 from ...statemachine.queries import QuerySpec
-from ...storage.keyspace import Bounds, bounds_after, keys_between, keys_with_prefix
+from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_between, keys_with_prefix
 from ..records import fill_record, incomplete_error
 from .coverage import Coverage, PageRequest
 from .filters import filter_identity, filter_of
@@ -48,7 +48,7 @@ async def scan_page(
         bounds = bounds_after(bounds, last, descending=request.descending)
     spec = QuerySpec(
         index=NO_INDEX,
-        bounds=bounds,
+        bounds=bounds_from(bounds, request.start_at, descending=request.descending),
         descending=request.descending,
         limit=page_limit(request.limit, limits),
         bytes_max=limits.page_bytes_max,

@@ -9,7 +9,7 @@ from typing import TypeAlias
 from ....api._internal.documents.json_forms import TypeName, parse_index_value
 from ....api._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
-from ....api._internal.indexes.index_fields import IndexField
+from ....api._internal.indexes.index_fields import IndexField, parse_path
 from ....api._internal.indexes.index_values import (
     COMPOUND,
     TYPED_START,
@@ -54,6 +54,15 @@ def check_lengths(request: kv_pb2.GetByIndexRequest, _limits: Limits) -> None:
             raise invalid(f"an index has at most {FIELDS_MAX} fields, the query has {len(fields)}")
         for field in fields:
             check_combinations(len(field.any_of.values))
+
+
+def check_paths(paths: Sequence[str]) -> None:
+    """Of the fields to which records are cut."""
+    for path in paths:
+        try:
+            parse_path(path)
+        except InvalidRequest as error:
+            raise invalid(error.message) from error
 
 
 def check_combinations(count: int) -> None:
@@ -102,7 +111,7 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
     given = fields_of(request, definition)
     choices, ranges = _choices(request, given, definition, limits)
     if definition and len(definition.fields) > 1:
-        return sorted(_compound_bounds(leading, *each) for leading in product(*choices) for each in ranges)
+        return sorted(compound_bounds(leading, *each) for leading in product(*choices) for each in ranges)
     if choices:
         return sorted(keyspace.equals_bounds(value or b"") for value in choices[0])
     if given and given[0].HasField("prefix"):
@@ -176,7 +185,7 @@ def _with_floats(start: bytes | None, end: bytes | None, in_json: Mapping[bytes,
     return start, end
 
 
-def _compound_bounds(leading: Sequence[bytes | None], start: bytes | None, end: bytes | None) -> Bounds:
+def compound_bounds(leading: Sequence[bytes | None], start: bytes | None, end: bytes | None) -> Bounds:
     if start is None and end is None:
         return keyspace.prefix_bounds(join_fields(leading))
     low = join_fields([*leading, start or b""])  # null sorts before it, and is in no range

@@ -59,7 +59,7 @@ class UniqueLookups:
         fields = len(plan.definition.fields) if plan.definition else 1
         response = None
         if has_claims and not request.shares and not plan.spec.ranges and whole_values(request, fields) is not None:
-            response = await self._look_up(request, topology, deadline, user, plan)
+            response = await self.look_up(request, topology, deadline, user, plan)
         if response is None:
             response = await ask_partitions(plan)
             self._routes.add(request)
@@ -70,7 +70,7 @@ class UniqueLookups:
             response.claims.fields = fields
         return response
 
-    async def _look_up(
+    async def look_up(
         self,
         request: kv_pb2.GetByIndexRequest,
         topology: Topology,

@@ -83,6 +83,12 @@ def needs_for_range(*rights: Right) -> Check:
     return check
 
 
+def needs_for_criteria(*rights: Right) -> Check:
+    """The check of a method whose request has `criteria`. The planner uses only indexes that the user may query."""
+    check = needs_for_range(*rights)
+    return lambda permissions, request: check(permissions, kv_pb2.ScanRequest(prefix=request.criteria.prefix))
+
+
 def check_write(permissions: Permissions, request: kv_pb2.SetRequest | kv_pb2.DeleteRequest) -> None:
     require(permissions, Right.WRITE, request.key)
     if request.return_previous:

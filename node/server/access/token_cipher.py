@@ -19,6 +19,8 @@ from ....gossip.cluster_secrets import ClusterSecrets, prove
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
+TOKEN_FIELDS = ("next_page_token", "previous_page_token", "first_page_token")
+
 
 def with_encrypted_tokens(
     handler: Callable[[Any, float, Permissions | None], Awaitable[Any]], secrets: ClusterSecrets
@@ -30,8 +32,9 @@ def with_encrypted_tokens(
             request = copy(request)  # REST keeps its request, and shows the token in it
             request.page_token = decrypt_token(request.page_token, secrets)
         response = await handler(request, deadline, user)
-        if user is not None and response.next_page_token:
-            response.next_page_token = encrypt_token(response.next_page_token, secrets)
+        for name in TOKEN_FIELDS if user is not None else ():
+            if token := getattr(response, name, b""):
+                setattr(response, name, encrypt_token(token, secrets))
         return response
 
     return handle

@@ -305,7 +305,7 @@ class FieldValue(_message.Message):
     def __init__(self, value: _Optional[bytes] = ...) -> None: ...
 
 class FieldSelection(_message.Message):
-    __slots__ = ("any_of", "prefix", "range")
+    __slots__ = ("any_of", "prefix", "range", "range_after")
     class AnyOf(_message.Message):
         __slots__ = ("values",)
         VALUES_FIELD_NUMBER: _ClassVar[int]
@@ -314,10 +314,12 @@ class FieldSelection(_message.Message):
     ANY_OF_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
+    RANGE_AFTER_FIELD_NUMBER: _ClassVar[int]
     any_of: FieldSelection.AnyOf
     prefix: bytes
     range: Range
-    def __init__(self, any_of: _Optional[_Union[FieldSelection.AnyOf, _Mapping]] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ...) -> None: ...
+    range_after: Range
+    def __init__(self, any_of: _Optional[_Union[FieldSelection.AnyOf, _Mapping]] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., range_after: _Optional[_Union[Range, _Mapping]] = ...) -> None: ...
 
 class Selection(_message.Message):
     __slots__ = ("fields",)
@@ -344,7 +346,7 @@ class IndexFilter(_message.Message):
     def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ...) -> None: ...
 
 class GetByIndexRequest(_message.Message):
-    __slots__ = ("index", "equals", "prefix", "range", "select", "filtered", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "floats", "hash_tag", "count_by_value", "fields", "explain", "filter", "stored_format", "shares")
+    __slots__ = ("index", "equals", "prefix", "range", "select", "filtered", "descending", "limit", "page_token", "with_records", "allow_partial", "consistency", "where", "count_only", "infer_types", "floats", "hash_tag", "count_by_value", "fields", "explain", "filter", "stored_format", "shares", "start_at")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EQUALS_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -368,6 +370,7 @@ class GetByIndexRequest(_message.Message):
     FILTER_FIELD_NUMBER: _ClassVar[int]
     STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
     SHARES_FIELD_NUMBER: _ClassVar[int]
+    START_AT_FIELD_NUMBER: _ClassVar[int]
     index: str
     equals: bytes
     prefix: bytes
@@ -391,7 +394,8 @@ class GetByIndexRequest(_message.Message):
     filter: str
     stored_format: int
     shares: int
-    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., filtered: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ..., filter: _Optional[str] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
+    start_at: bytes
+    def __init__(self, index: _Optional[str] = ..., equals: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., select: _Optional[_Union[Selection, _Mapping]] = ..., filtered: _Optional[_Union[Selection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., with_records: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., where: _Optional[_Iterable[_Union[IndexFilter, _Mapping]]] = ..., count_only: bool = ..., infer_types: bool = ..., floats: _Optional[_Iterable[float]] = ..., hash_tag: _Optional[bytes] = ..., count_by_value: bool = ..., fields: _Optional[_Iterable[str]] = ..., explain: bool = ..., filter: _Optional[str] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ..., start_at: _Optional[bytes] = ...) -> None: ...
 
 class Match(_message.Message):
     __slots__ = ("key", "index_value", "record")
@@ -454,7 +458,7 @@ class IndexClaims(_message.Message):
     def __init__(self, name: _Optional[str] = ..., fields: _Optional[int] = ...) -> None: ...
 
 class QueryExplanation(_message.Message):
-    __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms", "route")
+    __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms", "route", "index", "advice")
     class Route(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         ROUTE_UNSPECIFIED: _ClassVar[QueryExplanation.Route]
@@ -485,6 +489,8 @@ class QueryExplanation(_message.Message):
     GATHER_MS_FIELD_NUMBER: _ClassVar[int]
     MERGE_MS_FIELD_NUMBER: _ClassVar[int]
     ROUTE_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    ADVICE_FIELD_NUMBER: _ClassVar[int]
     fields: _containers.RepeatedScalarFieldContainer[str]
     ranges: int
     partitions: int
@@ -492,7 +498,9 @@ class QueryExplanation(_message.Message):
     gather_ms: float
     merge_ms: float
     route: QueryExplanation.Route
-    def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ..., route: _Optional[_Union[QueryExplanation.Route, str]] = ...) -> None: ...
+    index: str
+    advice: str
+    def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ..., route: _Optional[_Union[QueryExplanation.Route, str]] = ..., index: _Optional[str] = ..., advice: _Optional[str] = ...) -> None: ...
 
 class DeleteMatchesRequest(_message.Message):
     __slots__ = ("query", "key_prefix", "page_token", "dry_run", "whole_index")
@@ -533,7 +541,7 @@ class KeySelection(_message.Message):
     def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ...) -> None: ...
 
 class ScanRequest(_message.Message):
-    __slots__ = ("prefix", "range", "filtered", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency", "segment", "filter", "stored_format", "shares")
+    __slots__ = ("prefix", "range", "filtered", "descending", "limit", "page_token", "keys_only", "count_only", "allow_partial", "consistency", "segment", "filter", "stored_format", "shares", "start_at")
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     RANGE_FIELD_NUMBER: _ClassVar[int]
     FILTERED_FIELD_NUMBER: _ClassVar[int]
@@ -548,6 +556,7 @@ class ScanRequest(_message.Message):
     FILTER_FIELD_NUMBER: _ClassVar[int]
     STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
     SHARES_FIELD_NUMBER: _ClassVar[int]
+    START_AT_FIELD_NUMBER: _ClassVar[int]
     prefix: bytes
     range: Range
     filtered: KeySelection
@@ -562,7 +571,8 @@ class ScanRequest(_message.Message):
     filter: str
     stored_format: int
     shares: int
-    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., segment: _Optional[_Union[Segment, _Mapping]] = ..., filter: _Optional[str] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ...) -> None: ...
+    start_at: bytes
+    def __init__(self, prefix: _Optional[bytes] = ..., range: _Optional[_Union[Range, _Mapping]] = ..., filtered: _Optional[_Union[KeySelection, _Mapping]] = ..., descending: bool = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., keys_only: bool = ..., count_only: bool = ..., allow_partial: bool = ..., consistency: _Optional[_Union[Consistency, str]] = ..., segment: _Optional[_Union[Segment, _Mapping]] = ..., filter: _Optional[str] = ..., stored_format: _Optional[int] = ..., shares: _Optional[int] = ..., start_at: _Optional[bytes] = ...) -> None: ...
 
 class ScanResponse(_message.Message):
     __slots__ = ("records", "count", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "examined", "stored", "offers_shares", "share")

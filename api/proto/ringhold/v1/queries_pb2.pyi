@@ -1,6 +1,8 @@
+from ringhold.api.proto.ringhold.v1 import kv_pb2 as _kv_pb2
+from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
-from typing import ClassVar as _ClassVar, Optional as _Optional
+from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
@@ -15,3 +17,55 @@ class Criteria(_message.Message):
     hash_tag: bytes
     allow_scan: bool
     def __init__(self, filter: _Optional[str] = ..., prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., allow_scan: bool = ...) -> None: ...
+
+class QueryRequest(_message.Message):
+    __slots__ = ("criteria", "order_by", "limit", "page_token", "count_only", "explain", "consistency", "fields", "stored_format", "start_at", "reversed")
+    CRITERIA_FIELD_NUMBER: _ClassVar[int]
+    ORDER_BY_FIELD_NUMBER: _ClassVar[int]
+    LIMIT_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    COUNT_ONLY_FIELD_NUMBER: _ClassVar[int]
+    EXPLAIN_FIELD_NUMBER: _ClassVar[int]
+    CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
+    START_AT_FIELD_NUMBER: _ClassVar[int]
+    REVERSED_FIELD_NUMBER: _ClassVar[int]
+    criteria: Criteria
+    order_by: _containers.RepeatedScalarFieldContainer[str]
+    limit: int
+    page_token: bytes
+    count_only: bool
+    explain: bool
+    consistency: _kv_pb2.Consistency
+    fields: _containers.RepeatedScalarFieldContainer[str]
+    stored_format: int
+    start_at: bytes
+    reversed: bool
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., count_only: bool = ..., explain: bool = ..., consistency: _Optional[_Union[_kv_pb2.Consistency, str]] = ..., fields: _Optional[_Iterable[str]] = ..., stored_format: _Optional[int] = ..., start_at: _Optional[bytes] = ..., reversed: bool = ...) -> None: ...
+
+class QueryResponse(_message.Message):
+    __slots__ = ("records", "count", "next_page_token", "previous_page_token", "examined", "explanation", "topology_epoch", "stale", "behind_ms", "stored", "first_page_token")
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    PREVIOUS_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    EXAMINED_FIELD_NUMBER: _ClassVar[int]
+    EXPLANATION_FIELD_NUMBER: _ClassVar[int]
+    TOPOLOGY_EPOCH_FIELD_NUMBER: _ClassVar[int]
+    STALE_FIELD_NUMBER: _ClassVar[int]
+    BEHIND_MS_FIELD_NUMBER: _ClassVar[int]
+    STORED_FIELD_NUMBER: _ClassVar[int]
+    FIRST_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    records: _containers.RepeatedCompositeFieldContainer[_kv_pb2.Record]
+    count: int
+    next_page_token: bytes
+    previous_page_token: bytes
+    examined: int
+    explanation: _kv_pb2.QueryExplanation
+    topology_epoch: int
+    stale: bool
+    behind_ms: int
+    stored: _kv_pb2.StoredMatches
+    first_page_token: bytes
+    def __init__(self, records: _Optional[_Iterable[_Union[_kv_pb2.Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., previous_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ..., explanation: _Optional[_Union[_kv_pb2.QueryExplanation, _Mapping]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., stored: _Optional[_Union[_kv_pb2.StoredMatches, _Mapping]] = ..., first_page_token: _Optional[bytes] = ...) -> None: ...

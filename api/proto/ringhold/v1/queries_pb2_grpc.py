@@ -2,6 +2,7 @@
 """Client and server classes corresponding to protobuf-defined services."""
 import grpc
 
+from ringhold.api.proto.ringhold.v1 import queries_pb2 as ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2
 
 
 class QueriesStub(object):
@@ -14,15 +15,33 @@ class QueriesStub(object):
         Args:
             channel: A grpc.Channel.
         """
+        self.Query = channel.unary_unary(
+                '/ringhold.v1.Queries/Query',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryResponse.FromString,
+                )
 
 
 class QueriesServicer(object):
     """Queries works on the records that match a filter, whichever index finds them.
     """
 
+    def Query(self, request, context):
+        """Query returns one page of the records that meet the criteria, each once, or their number. It fails with INDEX_NEEDED
+        if no index serves the filter or gives the order.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_QueriesServicer_to_server(servicer, server):
     rpc_method_handlers = {
+            'Query': grpc.unary_unary_rpc_method_handler(
+                    servicer.Query,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryResponse.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'ringhold.v1.Queries', rpc_method_handlers)
@@ -33,3 +52,20 @@ def add_QueriesServicer_to_server(servicer, server):
 class Queries(object):
     """Queries works on the records that match a filter, whichever index finds them.
     """
+
+    @staticmethod
+    def Query(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Queries/Query',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

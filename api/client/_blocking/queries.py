@@ -1,0 +1,70 @@
+# Written by `make client` from _async/queries.py: change that module instead.
+"""The iterator of a query whose index the cluster chooses. See docs/guide/filters.md."""
+
+from collections.abc import Callable
+from copy import copy
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from ..results import QueryExplanation
+from .iterators import Item, Results
+
+if TYPE_CHECKING:
+    from .._core.query_pages import QueryPages
+
+Send: TypeAlias = Callable[[QueryRequest, Callable[[Any], Any]], Any]
+"""Sends a request, and returns what a function makes of the response."""
+
+
+class Query(Results[Item]):
+    """An iterator over the records that match a filter. It can also count them, and say how it finds them."""
+
+    def __init__(self, pages: "QueryPages", page_token: str | None, send: Send) -> None:
+        super().__init__(pages, partial(fetch_page, send, pages))
+        self._convert = lambda match: match.record
+        self._query_pages = pages
+        self._request = copy(pages.request)
+        self._page_token = page_token
+        self._send = send
+        pages.begin(page_token)
+
+    def count(self) -> int:
+        """Returns the number of all records that match, whatever the order, the limit and the page token.
+
+        The nodes count them page by page, and send no records.
+        """
+        request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
+        count = 0
+        while True:
+            page = self._send(request, lambda response: response)
+            count += page.count
+            if not page.next_page_token:
+                return count
+            request.page_token = page.next_page_token
+
+    def explain(self) -> QueryExplanation:
+        """Runs the query up to its `limit`, or else for `page_size` results, and returns how they were found."""
+        pages = self._query_pages.explaining(copy(self._request))
+        pages.begin(self._page_token)
+        while fetch_page(self._send, pages) is not None:
+            pass
+        assert pages.explanation is not None, "there is always a first page"
+        return pages.explanation
+
+    def _of_records(self, convert: Callable[[Any], Any]) -> "Query[Any]":
+        """From now on returns what `convert` makes of each record, unless that is None. Views use it."""
+        self._convert = lambda match: convert(match.record)
+        return self
+
+    def _sent_through(self, wrapper: Callable[..., Any]) -> None:
+        """From now on calls `wrapper` with the function that sends, and with its arguments. Collections use it."""
+        self._send = partial(wrapper, self._send)
+        self._fetch = partial(fetch_page, self._send, self._query_pages)
+
+
+def fetch_page(send: Send, pages: "QueryPages") -> list[Any] | None:
+    if pages.next_request() is None:
+        return None
+    items: list[Any] = send(pages.request, pages.accept)
+    return items

@@ -1,0 +1,101 @@
+"""The requests of `query`, and the state between its pages. See docs/guide/filters.md."""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from xxhash import xxh32_digest
+
+from ..._internal.arguments import Text, check_bool, check_str, to_bytes, wrong_type
+from ..._internal.filters.parsing import filter_text, parse_filter
+from ..._internal.wire.stored_rows import STORED_FORMAT
+from ...errors import InvalidRequest, Reason
+from ...proto.ringhold.v1 import kv_pb2, queries_pb2
+from ..operations import Filter, OrderBy
+from ..results import QueryExplanation
+from . import wire
+from .pages import Pages
+
+
+def criteria_of(
+    filter: Filter | None, prefix: Text = b"", hash_tag: Text | None = None, allow_scan: bool = False
+) -> queries_pb2.Criteria:
+    """Raises InvalidRequest for a filter that a node would refuse."""
+    criteria = queries_pb2.Criteria(prefix=to_bytes("prefix", prefix), allow_scan=check_bool("allow_scan", allow_scan))
+    if filter is not None:
+        criteria.filter = parse_filter(filter_text(filter)).text
+    if hash_tag is not None:
+        criteria.hash_tag = to_bytes("hash_tag", hash_tag)
+        if not criteria.hash_tag:
+            raise InvalidRequest(Reason.QUERY_INVALID, "hash_tag is empty")
+    return criteria
+
+
+def order_fields(order_by: OrderBy | None) -> list[str]:
+    if order_by is None or isinstance(order_by, str):
+        return [] if order_by is None else [order_by]
+    if isinstance(order_by, bytes) or not isinstance(order_by, Sequence):
+        raise wrong_type("order_by", 'a field like "-created", or a list of them', order_by)
+    return [check_str("a field in order_by", each) for each in order_by]
+
+
+def query_request(
+    criteria: queries_pb2.Criteria, order_by: OrderBy | None, fields: Iterable[str] | None
+) -> queries_pb2.QueryRequest:
+    request = queries_pb2.QueryRequest(criteria=criteria, order_by=order_fields(order_by), stored_format=STORED_FORMAT)
+    if fields is not None:
+        request.fields.extend(wire.with_fields(kv_pb2.GetByIndexRequest(), fields).fields)
+    return request
+
+
+class QueryPages(Pages):
+    """The pages of a `QueryRequest`. Its items are matches, whose index values only say where they stand."""
+
+    _is_start_exact = True
+
+    def __init__(self, *, query: queries_pb2.QueryRequest, **options: Any) -> None:
+        self.request = query
+        self._options = options
+        super().__init__(query=query, **options)
+        self.explanation: QueryExplanation | None = None
+        """Of all pages so far, if the request has `explain`."""
+
+    def explaining(self, request: queries_pb2.QueryRequest) -> "QueryPages":
+        """The pages of the same query from its beginning, which end with the limit or else with one page's size."""
+        limit = self._options["limit"] or self._options["page_size"]
+        return QueryPages(query=request, **{**self._options, "limit": limit, "explain": True})
+
+    def _subject(self) -> str:
+        return "a query"
+
+    def _items_in(self, page: Any, merged: Sequence[tuple[bytes, bytes]] | None) -> list[Any]:
+        items = super()._items_in(page, merged)
+        # The token of the first page lacks the index. A position in it would be read in another one, if that is new.
+        self._query.page_token = self._query.page_token or page.first_page_token
+        self._first_page_token = page.first_page_token
+        if page.HasField("explanation"):
+            explained = wire.result_of(QueryExplanation, page.explanation, matches=len(items), examined=page.examined)
+            self.explanation = added(self.explanation, explained) if self.explanation else explained
+        return items
+
+    def _is_descending(self) -> bool:
+        return any(each.startswith("-") for each in self.request.order_by) != self.request.reversed
+
+    def _turn(self) -> None:
+        self.request.reversed = not self.request.reversed
+
+    def _checksum(self) -> bytes:
+        selection = queries_pb2.QueryRequest(criteria=self.request.criteria, order_by=self.request.order_by)
+        selection.criteria.ClearField("allow_scan")
+        return xxh32_digest(b"query" + selection.SerializeToString(deterministic=True))
+
+
+def added(earlier: QueryExplanation, later: QueryExplanation) -> QueryExplanation:
+    return replace(
+        earlier,
+        matches=earlier.matches + later.matches,
+        examined=earlier.examined + later.examined,
+        nodes=earlier.nodes + later.nodes,
+        gather_ms=earlier.gather_ms + later.gather_ms,
+        merge_ms=earlier.merge_ms + later.merge_ms,
+    )

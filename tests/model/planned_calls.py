@@ -1,0 +1,106 @@
+"""The calls of `query`, for which the cluster chooses the index. The model only scans (P19)."""
+
+import json
+from dataclasses import dataclass
+from typing import Any, Self
+
+from . import filters
+from .calls import Session
+from .query_calls import QuietQuery
+from .reference import Model, Refused, rank
+from .worlds import PREFIXES, Palette, World
+
+INDEXED_CONDITIONS = (
+    {"u": "a"},
+    {"u": "b", "n": 2},
+    {"u": {"$in": ["a", "ab", 1]}, "n": {"$gt": 1}},
+    {"u": "a", "n": None},
+    {"n": {"$gte": 1, "$lt": 2.5}},
+    {"t": {"$in": ["a", "b"]}},
+    {"o.x": 2, "o.y": "a"},
+    {"o": {"$elemMatch": {"x": 1, "y": "a"}}},
+)
+"""Some of the DEFINITIONS serve each of them."""
+
+
+async def read_pages(query: Any, size: int) -> list[Any]:
+    """All results, by a new iterator for each `size` of them. The last two pages must also follow each other back."""
+    pages, token = [], None
+    while len(pages) < 100:  # more than any query has, so that one without an end fails
+        results = query(limit=size, page_token=token)
+        pages.append([(record.key, record) async for record in results])
+        if (token := results.next_page_token) is None:
+            break
+    if len(pages) > 1:
+        earlier = query(limit=size, page_token=results.previous_page_token)
+        pages[-2] = [(record.key, record) async for record in earlier]
+    return [each for page in pages for each in page]
+
+
+@dataclass(frozen=True, repr=False)
+class PlannedQuery(QuietQuery):
+    weight = 2
+
+    filter: str
+    prefix: bytes
+    size: int
+    hash_tag: bytes | None = None
+
+    @classmethod
+    def draw(cls, palette: Palette) -> Self:
+        dice = palette.dice
+        parts = dice.few([dice.choice(INDEXED_CONDITIONS), filters.draw_filter(dice)], 1, 2)
+        return cls(json.dumps({"$and": parts}), dice.choice(PREFIXES), dice.choice((1, 2, 20)), dice.maybe(0.1, [b"a"]))
+
+    async def send(self, session: Session) -> Any:
+        def query(**paging: Any) -> Any:
+            options = {"prefix": self.prefix, "hash_tag": self.hash_tag, "allow_scan": True}
+            return session.client.query(self.filter, **options, **paging)
+
+        return sorted(await read_pages(query, self.size), key=lambda each: each[0]), await query().count()
+
+    def expect(self, model: Model, world: World) -> Any:
+        keys = [
+            key
+            for key, record in sorted(model.records.items())
+            if key.startswith(self.prefix)
+            and (self.hash_tag is None or b"{%s}" % self.hash_tag in key)
+            and filters.matches(self.filter, record.value)
+        ]
+        return tuple((key, model.get(key)) for key in keys), len(keys)
+
+
+@dataclass(frozen=True, repr=False)
+class OrderedQuery(QuietQuery):
+    """Several values of `u` in the order of `n`, which only an index on both gives."""
+
+    values: tuple[str, ...]
+    order: str
+    size: int
+
+    @classmethod
+    def draw(cls, palette: Palette) -> Self:
+        dice = palette.dice
+        return cls(tuple(dice.few(("a", "ab", "b"), 1, 3)), dice.choice(("n", "-n")), dice.choice((1, 2, 20)))
+
+    @property
+    def filter(self) -> dict[str, Any]:
+        return {"u": {"$in": list(self.values)}}
+
+    async def send(self, session: Session) -> Any:
+        def query(**paging: Any) -> Any:
+            return session.client.query(self.filter, prefix="r/", order_by=self.order, **paging)
+
+        return await read_pages(query, self.size)
+
+    def expect(self, model: Model, world: World) -> Any:
+        names = [name for name, each in model.definitions.items() if each.fields == ("u", "n")]
+        if not names:
+            raise Refused("INDEX_NEEDED")
+        wanted = set(map(rank, self.values))
+        places = [(n, key) for (u, n), key in model.index(names[0]) if u in wanted and key.startswith(b"r/")]
+        keys = dict.fromkeys(key for _, key in sorted(places, reverse=self.order == "-n"))
+        return tuple((key, model.get(key)) for key in keys if filters.matches(self.filter, model.records[key].value))
+
+
+PLANNED_CALLS = (PlannedQuery, OrderedQuery)

@@ -1,0 +1,268 @@
+"""`query` on whole nodes gives what a scan with the filter gives, whichever indexes there are (P19)."""
+
+import json
+from collections import Counter
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import partial
+
+import pytest
+from model.cluster import Cluster
+from model.worlds import World, draw_world
+from simulation.loop import simulate
+from support.planner_cases import Cases, entries_of
+from support.virtual_time import virtual_time
+
+from ringhold import Conflict, InvalidRequest, Set
+from ringhold.api._internal.indexes.index_derivation import Deriver
+
+KEYS = [f"{table}/{tag}{number}".encode() for table in "rs" for tag in ("", "{a}", "{b}") for number in range(7)]
+
+
+@asynccontextmanager
+async def client_of(nodes=1, seed=0, **limits):
+    cluster = Cluster(World(seed, nodes, has_slow_disks=False, limits=limits, constants={}, client={}))
+    with cluster.installed():
+        await cluster.start()
+        async with cluster.client() as client:
+            yield client
+    assert not cluster.failures
+
+
+async def keys_of(results):
+    return [record.key async for record in results]
+
+
+async def store(client, documents):
+    await client.batch([Set(key, json.dumps(document)) for key, document in documents.items()])
+
+
+async def by_pages(query, size):
+    """The pages from the first to the last by their tokens, and then the same from the last to the first."""
+    pages, token = [], None
+    while True:
+        results = query(limit=size, page_token=token)
+        pages.append(await keys_of(results))
+        if (token := results.next_page_token) is None:
+            break
+    back = [pages[-1]]
+    while (token := results.previous_page_token) is not None:
+        results = query(limit=size, page_token=token)
+        back.append(await keys_of(results))
+        assert len(back) <= len(pages) + 1
+    return [key for page in pages for key in page], [key for page in reversed(back) for key in page]
+
+
+async def fill(client, cases):
+    definitions = [cases.definition(f"i{number}", cases.dice.choice((b"", b"r/"))) for number in range(3)]
+    deriver = Deriver(definitions)
+    documents = {key: cases.document() for key in KEYS}
+    documents = {key: value for key, value in documents.items() if entries_of(deriver, key, value) is not None}
+    await client.batch([Set(key, value) for key, value in {**documents, b"r/text": b"no JSON"}.items()])
+    for each in definitions:
+        await client.create_index(each.name, prefix=each.prefix, fields=list(map(str, each.fields)))
+    return definitions, documents
+
+
+def assert_sorted(keys, field, documents, *, descending):
+    """A record with several values may stand at any of them, so some choice of one for each must be in order."""
+    deriver = Deriver([replace(field, prefix=b"")])
+    last = b""
+    for key in keys[::-1] if descending else keys:
+        values = [b"+" + each for each in entries_of(deriver, key, documents[key])]
+        has_null = not values or any(word in documents[key] for word in (b"[", b"null", b"NaN"))
+        last = min(each for each in [*values, *[b""] * has_null] if each >= last)
+
+
+async def check_seed(seed, seen):
+    cases = Cases(seed)
+    dice = cases.dice
+    limits = {name: size for name, size in draw_world(seed).limits.items() if name.startswith("page_")}
+    async with client_of(dice.choice((1, 1, 3)), seed, **limits) as client:
+        definitions, documents = await fill(client, cases)
+        for _ in range(25):
+            definition = dice.choice(definitions)
+            wanted = cases.filter_for(definition)
+            prefix = dice.choice((definition.prefix, b"r/", b"r/", b"r/{a}", b"r/1"))
+            tag = dice.choice((None, None, None, b"a"))
+            field = dice.choice((None, *definition.fields, definition.fields[-1]))
+            sign = dice.choice("+-")
+            options = {"prefix": prefix, "hash_tag": tag, "page_size": dice.choice((1, 3, 200))}
+            options |= {"order_by": sign + str(field)} if field else {"allow_scan": True}
+
+            def query(wanted=wanted, options=options, **more):
+                return client.query(wanted, **options, **more)
+
+            try:
+                found = await keys_of(query())
+            except InvalidRequest as error:
+                is_ambiguous = "in different ways" in error.message
+                assert field and (error.reason == "INDEX_NEEDED" or is_ambiguous)  # noqa: PT017, PT018
+                continue
+            scanned = await keys_of(client.scan(prefix=prefix, filter=wanted))
+            assert sorted(found) == [key for key in scanned if not tag or b"{a}" in key], (wanted, options)
+            if not field:
+                assert await query().count() == len(found)
+            explained = await query().explain()
+            if field and (used := definitions[int(explained.index[1:])]) is definition:
+                assert_sorted(found, replace(used, fields=(field,)), documents, descending=sign == "-")
+            if len(found) > 1:
+                assert await by_pages(query, dice.choice((2, 5))) == (found, found)
+                seen["scan" if not explained.index else "ordered" if field else "index"] += 1
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        range(5),
+        pytest.param(range(5, 20), marks=pytest.mark.long),
+        pytest.param(range(20, 200), marks=pytest.mark.exhaustive),
+    ],
+)
+def test_random_queries_give_what_a_scan_gives(seeds):
+    seen = Counter()
+    for seed in seeds:
+        simulate(check_seed(seed, seen))
+    assert seen.keys() == {"scan", "index", "ordered"}
+
+
+@pytest.mark.parametrize("limits", [{}, {"page_examined_max": 2, "page_bytes_max": 300}])
+@virtual_time
+async def test_several_leading_values_merge_into_one_order(limits):
+    """A record with several of the values comes once, and one without the ordered field comes first."""
+    tags = (["a"], ["b"], ["a", "b"], ["c"], ["b", "d", "a\0"], [])
+    documents = {f"r/{n:02}".encode(): {"tags": tags[n % 6], "n": n * 7 % 31, "even": n % 2 == 0} for n in range(31)}
+    documents[b"r/none"] = {"tags": "a", "even": True}
+    async with client_of(3, **limits) as client:
+        await store(client, documents)
+        await client.create_index("by_tag", prefix="r/", fields=["tags", "n"])
+        for more, prefix in (({}, b"r/"), ({"even": True}, b"r/"), ({}, b"r/1")):
+            wanted = {"tags": {"$in": ["a", "b", "a\0", "d"]}, **more}
+            matching = await keys_of(client.scan(prefix=prefix, filter=wanted))
+            expected = sorted(matching, key=lambda key: documents[key].get("n", -1))
+            for order, keys in (("n", expected), ("-n", expected[::-1])):
+                query = partial(client.query, wanted, prefix=prefix, order_by=order)
+                assert await by_pages(query, 4) == (keys, keys)
+        explained = await client.query({"tags": {"$in": ["a", "c"]}}, prefix="r/", order_by="-n", limit=3).explain()
+        assert (explained.index, explained.ranges, explained.matches) == ("by_tag", 2, 3)
+
+
+@virtual_time
+async def test_a_record_with_several_values_stands_at_the_first_in_each_direction():
+    async with client_of() as client:
+        await store(client, {"wide": {"n": [1, 9]}, "middle": {"n": 5}})
+        await client.create_index("n", fields=["n"])
+        for order in ("n", "-n"):
+            query = partial(client.query, {"n": {"$gte": 0}}, order_by=order)
+            assert await by_pages(query, 1) == ([b"wide", b"middle"],) * 2
+
+
+@virtual_time
+async def test_the_rule_chooses_unique_then_equalities_and_sees_each_new_index():
+    wanted = {"email": "3@x", "city": "Paris", "age": 3}
+    async with client_of(3) as client:
+        await store(
+            client, {f"u/{{{n % 2}}}{n}": {"email": f"{n}@x", "city": "Paris", "age": n % 4} for n in range(12)}
+        )
+
+        async def plan(**options):
+            explained = await client.query(wanted, **{"prefix": "u/", **options}).explain()
+            return explained.index, explained.route, explained.examined, explained.matches
+
+        assert await plan(allow_scan=True) == ("", "ALL_PARTITIONS", 12, 1)
+        assert await plan(prefix="u/{1}") == ("", "ONE_PARTITION", 6, 1)
+        await client.create_index("city", prefix="u/", fields=["city"])
+        assert await plan(allow_scan=True) == ("city", "ALL_PARTITIONS", 12, 1)
+        await client.create_index("city_age", prefix="u/", fields=["city", "age"])
+        assert await plan() == ("city_age", "ALL_PARTITIONS", 3, 1)
+        await client.create_index("email", fields=["email"], unique=True)
+        assert await plan() == ("email", "CLAIM", 1, 1)
+        assert await plan(hash_tag="1") == ("email", "ONE_PARTITION", 1, 1)
+        assert await plan(prefix="v/") == ("email", "CLAIM", 1, 0)
+        assert await client.query(wanted, prefix="u/").count() == 1
+        assert await keys_of(client.query({**wanted, "age": 2}, prefix="u/")) == []
+        assert [each.value async for each in client.query(wanted, fields=["age"])] == [b'{"age":3}']
+        await client.drop_index("email")
+        assert await plan() == ("city_age", "ALL_PARTITIONS", 3, 1)
+
+
+@virtual_time
+async def test_a_token_keeps_its_index_also_through_a_rebuild():
+    wanted = {"city": "Paris", "age": {"$gte": 0}}
+    async with client_of() as client:
+        await store(client, {f"u/{n}": {"city": "Paris", "age": 9 - n} for n in range(6)})
+        await client.create_index("city", fields=["city"])
+        first = client.query(wanted)
+        assert (await anext(first)).key == b"u/0"
+        await client.create_index("city_age", fields=["city", "age"])
+        await client.rebuild_index("city")
+        assert (await anext(client.query(wanted))).key == b"u/5"
+        rest = partial(client.query, wanted, page_token=first.next_page_token)
+        assert await keys_of(rest()) == [b"u/%d" % n for n in range(1, 6)]
+        with pytest.raises(InvalidRequest, match="another query"):
+            client.query({"city": "Rome"}, page_token=first.next_page_token)
+        await client.drop_index("city")
+        with pytest.raises(InvalidRequest, match="begin the query again"):
+            await keys_of(rest())
+
+
+@virtual_time
+async def test_an_index_that_is_not_ready_is_left_out():
+    async with client_of() as client:
+        await store(client, {"good": {"a": 1, "b": 1}, "bad": {"a": 1, "b": {"an": "object"}}})
+        with pytest.raises(Conflict):
+            await client.create_index("failed", fields=["a", "b"])
+        with pytest.raises(Conflict, match="'failed' is FAILED"):
+            await keys_of(client.query({"a": 1}))
+        assert await keys_of(client.query({"a": 1}, allow_scan=True)) == [b"bad", b"good"]
+        await client.create_index("new", fields=["a"], wait=False)
+        assert await keys_of(client.query({"a": 1}, allow_scan=True)) == [b"bad", b"good"]
+        await client.create_index("new", fields=["a"])
+        assert (await client.query({"a": 1, "b": 1}).explain()).index == "new"
+
+
+@virtual_time
+async def test_a_refusal_says_what_to_do():
+    async with client_of() as client:
+        await client.create_index("old", prefix="u/", fields=["old"], rules=1)
+        await client.create_index("by_age", prefix="u/", fields=["age"])
+        await client.create_index("plain", prefix="u/", fields=["city", "total"])
+        await client.create_index("converted", prefix="u/", fields=["city", "total:number"])
+        since = {"$gte": {"$date": "2026-01-01T00:00:00Z"}}
+        for wanted, options, message in (
+            ({"name": "A", "at": since}, {}, "index create by_name_at --prefix u/ --field name --field at:datetime"),
+            ({"name": "A"}, {"order_by": "-age", "allow_scan": True}, "Index 'by_age' is in that order"),
+            ({"name": "A"}, {"order_by": "-at"}, "--field name --field at$"),
+            ({}, {"order_by": "at"}, "--field at. An index has no entry"),
+            ({"age": {"$ne": None}}, {"order_by": "age"}, "give age a value or a range"),
+            ({"age": None}, {}, "all records under 'u/'. To read them all, give allow_scan"),
+            ({"age": 1}, {"prefix": ""}, "only the keys under 'u/': give that prefix"),
+            ({"old": 1}, {}, "ringhold index rebuild"),
+            ({"city": "A"}, {"order_by": "total"}, "name one: total or total:number"),
+            ({"age": 1}, {"order_by": ["age", "-city"]}, "both ascending and descending"),
+            ({"age": 1}, {"order_by": "a..b"}, "in the order, the path"),
+        ):
+            with pytest.raises(InvalidRequest, match=message):
+                await keys_of(client.query(wanted, **{"prefix": "u/", **options}))
+        explained = await client.query({"age": {"$gt": 1, "$lt": 5}}, prefix="u/").explain()
+        assert explained.advice.endswith('add {"age.0": {"$exists": false}}')
+
+
+@pytest.mark.parametrize("descending", [False, True])
+@virtual_time
+async def test_find_and_scan_have_previous_pages(descending):
+    async with client_of(3) as client:
+        await store(client, {f"{table}/{n}": {"n": n % 4} for table in "ab" for n in range(9)})
+        await client.create_index("n", fields=["n"])
+        for query in (client.scan, partial(client.find, "n"), partial(client.namespace("a/").find, "n")):
+            keys = await keys_of(query(descending=descending))
+            assert await by_pages(partial(query, descending=descending, page_size=3), 4) == (keys, keys)
+        first = client.scan(limit=4)
+        keys = await keys_of(first)
+        second = client.scan(limit=4, page_token=first.next_page_token)
+        later = await keys_of(second)
+        back = client.scan(limit=3, page_token=second.previous_page_token)
+        assert await keys_of(back) == keys[1:]
+        assert await keys_of(client.scan(limit=4, page_token=back.next_page_token)) == later
+        with pytest.raises(InvalidRequest, match="needs a limit"):
+            client.scan(page_token=second.previous_page_token)
