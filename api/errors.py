@@ -136,6 +136,10 @@ class Reason(StrEnum):
     """The patch does not fit the stored value, or makes it too large, and nothing was changed; see the message."""
     PATCHES_TOO_LARGE = "PATCHES_TOO_LARGE"
     """The patches of a request are too much for one partition, and this one changed nothing; send fewer at a time."""
+    RECORD_NOT_AGGREGATABLE = "RECORD_NOT_AGGREGATABLE"
+    """The record with `key` has a value that the aggregate can't use; convert it, filter it out, or skip it."""
+    TOO_MANY_GROUPS = "TOO_MANY_GROUPS"
+    """The aggregate has more groups than `limit`; narrow its filter, group by less, or raise `groups_max`."""
     COMPACTED = "COMPACTED"
     """The changes after the watch token are no longer kept; start a new watch, then read the records again."""
     LOCK_LOST = "LOCK_LOST"
@@ -516,6 +520,8 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.RECORD_NOT_PATCHABLE: Conflict,
     Reason.PATCHES_TOO_LARGE: InvalidRequest,
     Reason.NUMBER_OUT_OF_RANGE: Conflict,
+    Reason.RECORD_NOT_AGGREGATABLE: Conflict,
+    Reason.TOO_MANY_GROUPS: InvalidRequest,
     Reason.COMPACTED: Compacted,
     Reason.LOCK_LOST: Conflict,
     Reason.INSTANT_LOST: Conflict,

@@ -32,6 +32,12 @@ ANSWER_HEADERS = {
 }
 EXAMPLES = {
     "ChangeQuota": {"bytes_max": 10_000_000_000},
+    "Aggregate": {
+        "prefix": "order/",
+        "allow_scan": True,
+        "group_by": ["country"],
+        "measures": {"revenue": {"$sum": "total:number"}},
+    },
     "RebuildIndex": {"fields": ["customer", "total:number"]},
     "CreateIndex": {"prefix": "order/", "fields": ["customer", "created:datetime"]},
     "Batch": {

@@ -15,6 +15,7 @@ import typer
 
 from .commands import (
     access,
+    aggregates,
     backups,
     bench,
     bulk,
@@ -46,7 +47,8 @@ class Program:
         shell = Commands(records.PANEL)
         lines = ("ringhold shell", "ringhold shell --context production -o json", "ringhold shell < commands.txt")
         shell.subcommand("shell", *lines)(self._run_shell)
-        for_records = (module.app for module in (records, patches, queries, indexes, transactions, watches, bulk))
+        with_records = (records, patches, queries, aggregates, indexes, transactions, watches, bulk)
+        for_records = (module.app for module in with_records)
         for_clusters = (module.app for module in (cluster, top, usage, changes, access, backups, scrub, bench))
         self._parts = (*for_records, shell, *for_clusters, *further)
         self._parsers: dict[str | None, Any] = {}

@@ -133,6 +133,7 @@ from .results import (
 )
 
 if TYPE_CHECKING:
+    from .._internal.aggregates.results import Aggregate, AggregateGroup
     from ._async.collection import AsyncCollection
     from ._async.transactions import AsyncTransactionScope
     from ._blocking.collection import Collection
@@ -145,9 +146,10 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> type:
-        """Loads the code for models and for `transaction` on first use: a program without them starts faster."""
+        """Loads the code for models, aggregates and `transaction` on first use: other programs start faster."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from .._internal.aggregates.results import Aggregate, AggregateGroup
         from ._async.collection import AsyncCollection
         from ._async.transactions import AsyncTransactionScope
         from ._blocking.collection import Collection
@@ -160,6 +162,7 @@ else:
         kinds = (
             *(AsyncCollection, Collection, Index, MigrationProgress, ModelMismatch, RecordProblem),
             *(AsyncTransactionScope, TransactionScope),
+            *(Aggregate, AggregateGroup),
         )
         loaded = {kind.__name__: kind for kind in kinds}
         globals().update(loaded)
@@ -172,6 +175,8 @@ __all__ = [
     "AccessList",
     "AddNodes",
     "Admin",
+    "Aggregate",
+    "AggregateGroup",
     "AnyOf",
     "AsyncAdmin",
     "AsyncClient",

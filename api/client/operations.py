@@ -555,6 +555,19 @@ class FindOptions(MatchOptions, total=False):
     consistency: Consistency
 
 
+class AggregateOptions(TypedDict, total=False):
+    """The options of `Client.aggregate`."""
+
+    filter: Filter | None
+    prefix: Text
+    group_by: str | Sequence[str]
+    allow_scan: bool
+    hash_tag: Text | None
+    skip_invalid: bool
+    groups_max: int | None
+    timeout: Duration | None
+
+
 class QueryOptions(TypedDict, total=False):
     """The options of `Client.query`."""
 

@@ -44,6 +44,7 @@ from .leader.local_query import LocalQueries
 from .leader.service import LeaderService
 from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from .outcomes import applied_outcome, check_answered, read_outcome
+from .queries.aggregates import Aggregates
 from .queries.counts import Counts
 from .queries.coverage import Coverage
 from .queries.filters import filter_of
@@ -175,6 +176,7 @@ class Gateway:
             counts=self._counts,
             routes=self.routes,
         )
+        self._aggregates = Aggregates(coverage=self._coverage, planner=self._query_planner, routes=self.routes)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
 
@@ -299,6 +301,12 @@ class Gateway:
     ) -> queries_pb2.QueryResponse:
         """Return one page of the records that match a filter, or their number. Raises as `get_by_index`."""
         return await self._query_pages.page(request, self._topology(), deadline, user)
+
+    async def aggregate(
+        self, request: queries_pb2.AggregateRequest, deadline: float, user: Permissions | None = None
+    ) -> queries_pb2.AggregateResponse:
+        """Add up the next records that match a filter. Raises RECORD_NOT_AGGREGATABLE, and as `query`."""
+        return await self._aggregates.page(request, self._topology(), deadline, user)
 
     async def scan(
         self, request: kv_pb2.ScanRequest, deadline: float, user: Permissions | None = None

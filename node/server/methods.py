@@ -37,6 +37,7 @@ from ..backups.restoring import check_restored_batch
 from ..backups.service import BackupService
 from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
+from ..gateway.queries.aggregates import check_aggregation_lists
 from ..gateway.queries.query_pages import check_query_lists
 from ..gateway.queries.selections import check_lengths
 from ..gateway.transactions.requests import check_transaction_size
@@ -183,6 +184,10 @@ METHODS: Final = {method.name: method for method in (
            lambda node: with_encrypted_tokens(node.gateway.query, node.secrets),
            check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
            check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID),
+    # Its tokens need no cipher: they have only keys with the prefix.
+    Method(f"{QUERIES}/Aggregate", queries_pb2.AggregateRequest, lambda node: node.gateway.aggregate,
+           check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
+           check_lists=check_aggregation_lists, long_list_reason=Reason.QUERY_INVALID),
 
     # Their number depends on the rivals of a user, and a ticket whose end was refused would hold those up.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,

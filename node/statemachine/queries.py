@@ -18,6 +18,7 @@ from typing import NamedTuple, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
+from ...api._internal.aggregates.aggregations import Aggregation
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
@@ -112,6 +113,15 @@ class RowsDamaged(Exception):
         self.reason = reason
 
 
+class AggregateSpec(NamedTuple):
+    """Adds up the records whose keys have `prefix` and `hash_tag`. In some groups, only those `after` a key."""
+
+    aggregation: Aggregation
+    prefix: bytes
+    hash_tag: bytes
+    after: Mapping[int, bytes]
+
+
 class QuerySpec(Struct, frozen=True):
     """An index query or a scan: the first `limit` pairs within `bounds` (storage/keyspace.py).
 
@@ -125,7 +135,8 @@ class QuerySpec(Struct, frozen=True):
     If there are `ranges`, only these parts of `bounds` are read. `declared` has the ids that the gateway has assumed
     for declared indexes. `counted_fields` makes a count by that many leading fields, or by the WHOLE_VALUE.
     Records are cut to `fields`. With `once` a record matches only with its first entry in the last item of `where`.
-    A query with a `filter` on the values of records is answered by filtered_queries.py.
+    A query with a `filter` on the values of records is answered by filtered_queries.py, and a count with an
+    `aggregate` by aggregates.py.
 
     `once_last` takes the last of these entries instead. With `merged_fields`, that many leading fields are no part of
     the pairs and their order (merged_ranges.py). A group whose catalog has the version `outdated_from`, or a later one,
@@ -155,6 +166,7 @@ class QuerySpec(Struct, frozen=True):
     once_last: bool = False
     merged_fields: int = 0
     outdated_from: int = 0
+    aggregate: AggregateSpec | None = None
 
     def parts(self) -> list["QuerySpec"]:
         """One query for each of the ranges that are within the bounds, in the order of the matches."""

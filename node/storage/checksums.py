@@ -5,6 +5,8 @@ Only index entries have none, because their values are empty. See docs/internals
     format (1 byte) | xxh3_64 of the payload (8 bytes, big-endian) | payload
 """
 
+from collections.abc import Sequence
+from operator import itemgetter
 from typing import TypeVar
 
 from google.protobuf.message import DecodeError, Message
@@ -14,6 +16,8 @@ FORMAT = 1
 HEADER_BYTES = 9
 
 _FORMAT = bytes([FORMAT])
+_header_of = itemgetter(slice(HEADER_BYTES))
+_payload_of = itemgetter(slice(HEADER_BYTES, None))
 
 MessageKind = TypeVar("MessageKind", bound=Message)
 
@@ -37,6 +41,15 @@ def verify_checksum(stored: bytes) -> bytes:
     if stored[0] != FORMAT:
         raise Damaged(f"unknown storage format {stored[0]}")
     raise Damaged(f"checksum mismatch in {len(stored)} stored bytes")
+
+
+def verify_checksums(stored: Sequence[bytes]) -> list[bytes]:
+    """`verify_checksum` for many values, with all loops in C."""
+    payloads = list(map(_payload_of, stored))
+    # No header is longer than HEADER_BYTES, so the joined ones are equal only if each one is.
+    if b"".join(map(_header_of, stored)) != _FORMAT + _FORMAT.join(map(xxh3_64_digest, payloads)):
+        return list(map(verify_checksum, stored))
+    return payloads
 
 
 def decode_message(kind: type[MessageKind], stored: bytes) -> MessageKind:

@@ -37,6 +37,7 @@ GUIDES = (
     "queries",
     "models",
     "changing-models",
+    "aggregates",
     "shard-keys",
     "watches",
     "recipes",

@@ -5,6 +5,7 @@ from typing import TypeAlias
 
 from fuzz.targets import (
     activity_reports,
+    aggregates,
     backup_calls,
     backup_commands,
     backup_files,
@@ -55,6 +56,7 @@ TARGETS: Mapping[str, Check] = {
     "activity_reports": activity_reports.check,
     "backup_files": backup_files.check,
     "restore_positions": restore_positions.check,
+    "aggregates": aggregates.check,
     "backup_calls": backup_calls.check,
     "backup_commands": backup_commands.check,
     "chunk_references": chunk_references.check,

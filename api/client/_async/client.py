@@ -114,6 +114,8 @@ from .view import AsyncView
 from .watch import AsyncWatch, PresentPage
 
 if TYPE_CHECKING:
+    from ..._internal.aggregates.notation import Measures
+    from ..._internal.aggregates.results import Aggregate
     from .._core.hints import Suspicions
     from .._core.model_writes import OnLoss
     from .collection import AsyncCollection
@@ -738,6 +740,35 @@ class AsyncClient:
         pages = QueryPages(query=request, page_size=page_size, limit=limit, consistency=consistency)
         timeout_s = self._core.call_timeout_s(timeout)
         return AsyncQuery(pages, page_token, lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)))
+
+    async def aggregate(
+        self,
+        measures: "Measures",
+        *,
+        filter: Filter | None = None,
+        prefix: Text = b"",
+        group_by: str | Sequence[str] = (),
+        allow_scan: bool = False,
+        hash_tag: Text | None = None,
+        skip_invalid: bool = False,
+        groups_max: int | None = None,
+        timeout: Duration | None = None,
+    ) -> "Aggregate":
+        """Computes `measures` of the records that `query` has, in total and by the fields of `group_by`.
+
+        A measure is like `{"revenue": {"$sum": "total:number"}}`, with `$count`, `$sum`, `$avg`, `$min` or `$max`. Sums
+        are exact. A value that a measure can't use, such as a text in a sum, raises Conflict unless `skip_invalid`.
+
+        The nodes compute it page by page, each within `timeout`. Raises Incomplete if a partition does not answer, and
+        InvalidRequest if there are more groups than `groups_max`, by default 10,000.
+        """
+        from ..._internal.aggregates.notation import NamedAggregation
+        from .._core.query_pages import criteria_of
+        from .aggregates import fetch_aggregate
+
+        named = NamedAggregation.parse(measures, group_by, skip_invalid=skip_invalid)
+        criteria = criteria_of(filter, prefix, hash_tag, allow_scan)
+        return await fetch_aggregate(self, criteria, named, groups_max, timeout)
 
     @cached_property
     def _suspicions(self) -> "Suspicions":

@@ -13,6 +13,7 @@ from .._core.declared_indexes import DeclaredIndex
 from .._core.value_codecs import Codec, CodecName, Decoded, Model, codec_of, decoded_results
 from .._core.wire import delete_range_request
 from ..operations import (
+    AggregateOptions,
     AnyOf,
     Between,
     CommitOptions,
@@ -50,6 +51,8 @@ from .iterators import AsyncMatches, AsyncResults
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
+    from ..._internal.aggregates.notation import Measures
+    from ..._internal.aggregates.results import Aggregate
     from .._core.model_writes import OnLoss
     from .client import AsyncClient
     from .collection import AsyncCollection
@@ -369,6 +372,11 @@ class AsyncView(Generic[Decoded]):
         """
         token = options.pop("page_token", None)
         return self.client.find(name, value, with_records=True, **options)._within(self.prefix, token, self._match)
+
+    async def aggregate(self, measures: "Measures", **options: Unpack[AggregateOptions]) -> "Aggregate":
+        """Like `AsyncClient.aggregate`, for the records of the view. The nodes read them as JSON, not by the codec."""
+        options["prefix"] = self.prefix + to_bytes("prefix", options.get("prefix", b""))
+        return await self.client.aggregate(measures, **options)
 
     async def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]

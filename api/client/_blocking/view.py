@@ -14,6 +14,7 @@ from .._core.declared_indexes import DeclaredIndex
 from .._core.value_codecs import Codec, CodecName, Decoded, Model, codec_of, decoded_results
 from .._core.wire import delete_range_request
 from ..operations import (
+    AggregateOptions,
     AnyOf,
     Between,
     CommitOptions,
@@ -51,6 +52,8 @@ from .iterators import Matches, Results
 from .watch import Watch
 
 if TYPE_CHECKING:
+    from ..._internal.aggregates.notation import Measures
+    from ..._internal.aggregates.results import Aggregate
     from .._core.model_writes import OnLoss
     from .client import Client
     from .collection import Collection
@@ -366,6 +369,11 @@ class View(Generic[Decoded]):
         """
         token = options.pop("page_token", None)
         return self.client.find(name, value, with_records=True, **options)._within(self.prefix, token, self._match)
+
+    def aggregate(self, measures: "Measures", **options: Unpack[AggregateOptions]) -> "Aggregate":
+        """Like `Client.aggregate`, for the records of the view. The nodes read them as JSON, not by the codec."""
+        options["prefix"] = self.prefix + to_bytes("prefix", options.get("prefix", b""))
+        return self.client.aggregate(measures, **options)
 
     def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]

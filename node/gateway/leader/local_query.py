@@ -19,6 +19,7 @@ from ...replication.pending import NotLeader
 from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_slice
+from ...statemachine.aggregates import NodeAggregate, aggregate_in_slices
 from ...statemachine.assumed_indexes import (
     Assumptions,
     assumptions_of,
@@ -53,6 +54,9 @@ MATCHES_OF_ONE_GROUP_PER_SLICE = 256
 
 CONFIRM_S_MAX = 0.5
 """If no majority confirms the leader within this time, the group is refused."""
+
+AGGREGATE_S_MAX = 0.2
+"""Then a page of an aggregate ends, however busy the node is. Admission would take a slower answer for overload."""
 
 VIEWS_PER_QUERY_MAX = 3
 """If the engine closes this many views of a query, the query fails with Overloaded."""
@@ -301,12 +305,15 @@ class LocalQueries:
                 self._check_catalogs(view, viewed, spec)
             if groups and spec.outdated_from:
                 check_not_outdated(view, groups[0], spec)
-            steps = steps_of(view, groups, spec, viewed.times)
+            steps = steps_of(view, groups, spec, viewed.times, until)
             while groups:
                 next(steps)
                 await wait_until(until, next_slice())
         except StopIteration as end:
-            if spec.count_only:
+            if spec.aggregate is not None:
+                part, counts, examined = end.value
+                found = NodeMatches([(b"", part)], has_more=False, examined=examined)
+            elif spec.count_only:
                 counts, examined = end.value
                 found = NO_MATCHES._replace(examined=examined)
             else:
@@ -341,8 +348,12 @@ async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:
 
 
 def steps_of(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
-) -> Generator[None, None, NodeMatches | NodeCounts]:
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, until: float
+) -> Generator[None, None, NodeMatches | NodeCounts | NodeAggregate]:
+    if spec.aggregate is not None:
+        now = asyncio.get_running_loop().time
+        ends_at = now() + min(AGGREGATE_S_MAX, (until - now()) / 2)
+        return aggregate_in_slices(view, groups, spec, times, lambda: now() >= ends_at)
     if spec.filter is not None:
         return (filtered_count if spec.count_only else filtered_query)(view, groups, spec, times)
     if not spec.count_only:

@@ -5,6 +5,7 @@ from collections.abc import Coroutine, Sequence
 from math import inf
 from typing import Any, TypeAlias
 
+from ....api._internal.aggregates.aggregations import decode_aggregation
 from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.indexes.index_fields import PATH_BYTES_MAX
@@ -44,7 +45,7 @@ from ...statemachine.operations import (
 )
 from ...statemachine.patches import check_requested, decode_filtered, decode_relation
 from ...statemachine.projection import PATHS_MAX
-from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, QuerySpec
+from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, AggregateSpec, QuerySpec
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
 from ..routing.commit_timer import time_out
@@ -263,7 +264,16 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         examined_max=request.examined_max,
         all_indexes=request.all_indexes,
         key_prefixes=tuple(request.key_prefixes),
+        aggregate=aggregate_spec(request) if request.HasField("aggregate") else None,
     )
+
+
+def aggregate_spec(request: QueryRequest) -> AggregateSpec:
+    """Raises RingholdError for an aggregate that no gateway sends."""
+    sent = request.aggregate
+    if not request.count_only or request.descending or request.all_indexes or len(sent.after) > len(request.groups):
+        raise RingholdError("UNKNOWN_REQUEST", "the aggregate has options of another query")
+    return AggregateSpec(decode_aggregation(sent.aggregation), sent.prefix, sent.hash_tag, dict(sent.after))
 
 
 def read_reply(answer: ReadAnswer, keys: Sequence[bytes]) -> Reply:

@@ -213,6 +213,14 @@ class PageQuestion(Question):
             query.merged_fields = spec.merged_fields
         if spec.outdated_from:
             query.outdated_from = spec.outdated_from
+        if (aggregate := spec.aggregate) is not None:
+            query.aggregate.aggregation = aggregate.aggregation.message().SerializeToString()
+            query.aggregate.prefix = aggregate.prefix
+            query.aggregate.hash_tag = aggregate.hash_tag
+            query.aggregate.after.update(
+                {group: aggregate.after[group] for group in groups if group in aggregate.after}
+            )
+            query.aggregate.SetInParent()
         return Request(query=query)
 
     def take(self, node: str, groups: Sequence[int], reply: Reply) -> Refusals:
@@ -273,6 +281,8 @@ def node_spec(
 ) -> QuerySpec:
     """The query with the limits for one of `nodes` nodes, which answers for `groups` of `groups_in_all` groups."""
     bytes_max = min(spec.bytes_max, max(1, spec.bytes_max * PAGES_GATHERED_MAX * groups // groups_in_all))
+    if spec.aggregate is not None:  # its answers don't grow with the records, so more nodes read more of them
+        return replace(spec, bytes_max=bytes_max)
     return replace(spec, limit=node_limit(spec.limit, groups, groups_in_all, nodes, short_max), bytes_max=bytes_max)
 
 

@@ -1,8 +1,8 @@
 """What a route is, and the HTTP request through which its handler calls the dispatcher."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
@@ -117,6 +117,16 @@ class RestCall:
                 await response.write_eof()
         finally:
             self.release()
+
+    @contextmanager
+    def holding(self, size: int) -> Iterator[None]:
+        """Count what a handler keeps across its calls like an answer that is not read."""
+        release = self._dispatcher.hold(size, self.caller) if size > SMALL_ANSWER_BYTES_MAX else None
+        try:
+            yield
+        finally:
+            if release is not None:
+                release()
 
     def release(self) -> None:
         held, self.held = self.held, None

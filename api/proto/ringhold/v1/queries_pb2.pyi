@@ -1,3 +1,4 @@
+from ringhold.api.proto.ringhold.v1 import aggregates_pb2 as _aggregates_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2 as _kv_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -69,3 +70,23 @@ class QueryResponse(_message.Message):
     stored: _kv_pb2.StoredMatches
     first_page_token: bytes
     def __init__(self, records: _Optional[_Iterable[_Union[_kv_pb2.Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., previous_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ..., explanation: _Optional[_Union[_kv_pb2.QueryExplanation, _Mapping]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., stored: _Optional[_Union[_kv_pb2.StoredMatches, _Mapping]] = ..., first_page_token: _Optional[bytes] = ...) -> None: ...
+
+class AggregateRequest(_message.Message):
+    __slots__ = ("criteria", "aggregation", "page_token")
+    CRITERIA_FIELD_NUMBER: _ClassVar[int]
+    AGGREGATION_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    criteria: Criteria
+    aggregation: _aggregates_pb2.Aggregation
+    page_token: bytes
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., aggregation: _Optional[_Union[_aggregates_pb2.Aggregation, _Mapping]] = ..., page_token: _Optional[bytes] = ...) -> None: ...
+
+class AggregateResponse(_message.Message):
+    __slots__ = ("parts", "next_page_token", "examined")
+    PARTS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    EXAMINED_FIELD_NUMBER: _ClassVar[int]
+    parts: _containers.RepeatedCompositeFieldContainer[_aggregates_pb2.AggregatePart]
+    next_page_token: bytes
+    examined: int
+    def __init__(self, parts: _Optional[_Iterable[_Union[_aggregates_pb2.AggregatePart, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ...) -> None: ...

@@ -20,6 +20,11 @@ class QueriesStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryResponse.FromString,
                 )
+        self.Aggregate = channel.unary_unary(
+                '/ringhold.v1.Queries/Aggregate',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateResponse.FromString,
+                )
 
 
 class QueriesServicer(object):
@@ -34,6 +39,14 @@ class QueriesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Aggregate(self, request, context):
+        """Aggregate adds up the next records that meet the criteria. The result is the merge of the parts of all pages. Each
+        record is in it once, also if it changes meanwhile.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_QueriesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -41,6 +54,11 @@ def add_QueriesServicer_to_server(servicer, server):
                     servicer.Query,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryResponse.SerializeToString,
+            ),
+            'Aggregate': grpc.unary_unary_rpc_method_handler(
+                    servicer.Aggregate,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -67,5 +85,22 @@ class Queries(object):
         return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Queries/Query',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.QueryResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def Aggregate(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Queries/Aggregate',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

@@ -1,0 +1,1 @@
+"""Aggregates: what they ask for, how leaders add records up, and how their parts are merged."""

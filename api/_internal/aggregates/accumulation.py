@@ -1,0 +1,328 @@
+"""Adds records up by group: the part of an aggregate that a leader computes. See docs/internals/pages.md.
+
+Records arrive in batches, and each field is handled for a whole batch (columns.py). A group is a *slot*: a number
+under which every measure keeps its result.
+"""
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Callable, Sequence
+from decimal import Decimal, localcontext
+from functools import lru_cache
+from itertools import compress, repeat
+from typing import NamedTuple, TypeVar
+
+from ...errors import Reason, error_for, format_key
+from ...proto.ringhold.v1.aggregates_pb2 import AggregatePart
+from ..indexes.conversions import Conversion
+from ..slicing import Sliced
+from .aggregations import AGGREGATIONS_CACHED_MAX, Aggregation, Field, Function, Measure
+from .columns import CELL_WORK, ColumnReader
+from .values import (
+    EXACT,
+    NUMBER,
+    TEXT,
+    TYPE_NAMES,
+    UTC_ZONE,
+    VALUE_BYTES_MAX,
+    Ranked,
+    Unusable,
+    key_text,
+    limited,
+    read_value,
+    value_text,
+)
+
+Reading = TypeVar("Reading")
+
+VALUE_WORK = 1_024
+VALUE_WORK_FACTOR = 64
+"""A value that is read alone counts as this much work, and each of its bytes as so many."""
+
+FRAME_BYTES = 16
+"""What protobuf adds to a group or a value, with its count."""
+
+PLAIN_BYTES_MAX = 56
+"""The text of any sum of plain numbers."""
+
+KNOWN_KEYS_BYTES_MAX = 256 * 1_024
+"""For each field of the groups, the texts that were read before. With more, all are forgotten."""
+
+_PLAIN = rb"-?[0-9]{1,18}+(?:\.[0-9]{1,24}+)?+"
+_INTEGERS = re.compile(rb"(?:-?[0-9]{1,18}+,)*+")
+_NUMBERS = re.compile(rb"(?:%b,)*+" % _PLAIN)
+_NUMBERS_OR_THEIR_TEXTS = re.compile(rb'(?:(?:"%b"|%b),)*+' % (_PLAIN, _PLAIN))
+_TIMES_IN_UTC = re.compile(
+    rb'(?:"[0-9-]{10}[T ](?:[01][0-9]|2[0-3]):[0-5][0-9]:[0-5][0-9](?:\.[0-9]{1,9})?+(?:Z|\+00:00)",)*+'
+)
+_DAY_END = len(b'"2026-01-31')
+_NO_VALUE = frozenset((b"", b"null"))
+
+
+class Column(NamedTuple):
+    """The values that a field has in a batch, without null: their `texts`, and the place and the slot of their records.
+
+    `numbers` has them all if they are plain numbers, which need no further check.
+    """
+
+    texts: Sequence[bytes]
+    positions: Sequence[int]
+    slots: Sequence[int]
+    numbers: Sequence[int | Decimal] | None
+
+
+class Batch:
+    """The records that are being added. `key_of` gives the key at a position."""
+
+    def __init__(self, key_of: Callable[[int], bytes], *, skip_invalid: bool) -> None:
+        self._key_of = key_of
+        self._skip_invalid = skip_invalid
+        self.skipped: set[int] = set()
+
+    def refuse(self, position: int, problem: str) -> None:
+        """Raises RECORD_NOT_AGGREGATABLE, unless the value may be skipped."""
+        if self._skip_invalid:
+            self.skipped.add(position)
+            return
+        key = self._key_of(position)
+        message = f"record {format_key(key)}: {problem}. To leave such values out, use a filter or skip_invalid"
+        raise error_for(Reason.RECORD_NOT_AGGREGATABLE, message, {"key": key.hex()})
+
+    def read_each(
+        self, texts: Sequence[bytes], positions: Sequence[int], field: Field, read: Callable[[bytes, Field], Reading]
+    ) -> Sliced[list[Reading | None]]:
+        """None for each value that was skipped."""
+        readings: list[Reading | None] = []
+        for text, position in zip(texts, positions, strict=True):
+            try:
+                readings.append(read(text, field))
+            except Unusable as error:
+                self.refuse(position, f"the field {field.stored.path!r} {error}")
+                readings.append(None)
+            yield VALUE_WORK + VALUE_WORK_FACTOR * len(text)
+        return readings
+
+
+class GroupField:
+    """Finds the text that one field gives to the key of a group. Most records repeat a value that it has seen."""
+
+    def __init__(self, field: Field) -> None:
+        self.field = field
+        self._known: dict[bytes, str] = {}
+        self._known_bytes = KNOWN_KEYS_BYTES_MAX
+
+    def keys(self, texts: list[bytes], batch: Batch) -> Sliced[list[str]]:
+        if self._known_bytes >= KNOWN_KEYS_BYTES_MAX:
+            self._known = dict.fromkeys(_NO_VALUE, "null")
+            self._known_bytes = 0
+        is_utc_period = self.field.period and self.field.stored.zone in (None, UTC_ZONE)
+        if is_utc_period and _TIMES_IN_UTC.fullmatch(b",".join(texts) + b","):  # times rarely repeat, but days do
+            texts = [text[:_DAY_END] + b'"' for text in texts]
+        known = self._known
+        yield CELL_WORK * len(texts)
+        if unknown := set(texts).difference(known):
+            for position, text in enumerate(texts):
+                if text in unknown and text not in known:
+                    (key,) = yield from batch.read_each([text], [position], self.field, _read_key)
+                    if key is not None:
+                        known[text] = key
+                        self._known_bytes += len(text) + len(key) + 128
+        return list(map(known.get, texts, repeat("null")))
+
+
+def _read_key(text: bytes, field: Field) -> str:
+    return limited(key_text(read_value(text, field)))
+
+
+class Counts:
+    """The number of values in each slot. `width` is the most bytes that the result of a slot can have."""
+
+    def __init__(self, measure: Measure) -> None:
+        self.measure = measure
+        self.counts: Counter[int] = Counter()
+        self.width = PLAIN_BYTES_MAX
+
+    def add(self, column: Column, _batch: Batch) -> Sliced[None]:
+        self.counts.update(column.slots)
+        yield CELL_WORK * len(column.slots)
+
+    def text(self, _slot: int) -> str:
+        return "null"
+
+
+class Sums(Counts):
+    def __init__(self, measure: Measure) -> None:
+        super().__init__(measure)
+        self._sums: defaultdict[int, int | Decimal] = defaultdict(int)
+
+    def add(self, column: Column, batch: Batch) -> Sliced[None]:
+        slots = column.slots
+        numbers = column.numbers
+        if numbers is None:
+            read = yield from batch.read_each(column.texts, column.positions, self.measure.field, self._read)
+            slots = [slot for slot, each in zip(slots, read, strict=True) if each is not None]
+            numbers = [each for each in read if each is not None]
+        sums = self._sums
+        with localcontext(EXACT):
+            for slot, number in zip(slots, numbers, strict=True):
+                sums[slot] += number
+        self.counts.update(slots)
+        yield 2 * CELL_WORK * len(slots)
+
+    def _read(self, text: bytes, field: Field) -> int | Decimal:
+        rank, number = read_value(text, field)
+        if rank != NUMBER:
+            advice = f"; if it spells one, write {field.stored.path}:number" if rank == TEXT else ""
+            raise Unusable(f"is {TYPE_NAMES[rank]}, not a number{advice}")
+        # The digits before the point may come from one number, and those after it from another.
+        self.width = max(self.width, PLAIN_BYTES_MAX + 2 * len(value_text((rank, number))))
+        assert isinstance(number, int | Decimal)
+        return number
+
+    def text(self, slot: int) -> str:
+        return value_text((NUMBER, self._sums[slot])) if slot in self._sums else "null"
+
+
+class Extremes(Counts):
+    """The minimum or the maximum of each slot."""
+
+    def __init__(self, measure: Measure) -> None:
+        super().__init__(measure)
+        self._best: dict[int, Ranked] = {}
+
+    def add(self, column: Column, batch: Batch) -> Sliced[None]:
+        slots = column.slots
+        values: Sequence[Ranked]
+        if column.numbers is None:
+            read = yield from batch.read_each(column.texts, column.positions, self.measure.field, self._read)
+            slots = list(compress(slots, read))
+            values = list(filter(None, read))
+        else:
+            values = list(zip(repeat(NUMBER), column.numbers))
+        best = self._best
+        is_minimum = self.measure.function is Function.MIN
+        for slot, value in zip(slots, values, strict=True):
+            if slot not in best or (value < best[slot] if is_minimum else value > best[slot]):
+                best[slot] = value
+        self.counts.update(slots)
+        yield 2 * CELL_WORK * len(slots)
+
+    def _read(self, text: bytes, field: Field) -> Ranked:
+        value = read_value(text, field)
+        self.width = max(self.width, len(limited(value_text(value)).encode()))
+        return value
+
+    def text(self, slot: int) -> str:
+        return value_text(self._best[slot]) if slot in self._best else "null"
+
+
+ACCUMULATORS = {Function.COUNT: Counts, Function.SUM: Sums, Function.MIN: Extremes, Function.MAX: Extremes}
+
+
+class Accumulation:
+    """The aggregate of the records that were added so far. After an error it must not be used.
+
+    >>> from ringhold.api._internal.slicing import finished
+    >>> accumulation = Accumulation(Aggregation((), (Measure(Function.SUM, Field.parse("total:number")),)))
+    >>> finished(accumulation.add([b'{"total": "19.90"}', b'{"total": 0.1}', b"{}"], lambda _: b"key"))
+    >>> [(each.count, each.counts, each.values) for each in finished(accumulation.part()).groups]
+    [(3, [2], ['20.00'])]
+    """
+
+    def __init__(self, aggregation: Aggregation) -> None:
+        self._aggregation = aggregation
+        self._reader = _reader_of(aggregation)
+        self._group_fields = [GroupField(each) for each in aggregation.group_by]
+        self._accumulators = {each: ACCUMULATORS[each.function](each) for each in aggregation.measures}
+        self._by_field: dict[Field, list[Counts]] = {}
+        for measure, accumulator in self._accumulators.items():
+            self._by_field.setdefault(measure.field, []).append(accumulator)
+        self._slots: dict[tuple[str, ...], int] = {}
+        self._counts: Counter[int] = Counter()
+        self._key_bytes = 0
+        self._skipped = 0
+
+    @property
+    def size(self) -> int:
+        """At least the bytes of `part`."""
+        widths = [self._accumulators[each].width + FRAME_BYTES for each in self._aggregation.measures]
+        return self._key_bytes + len(self._slots) * (FRAME_BYTES + sum(widths))
+
+    @property
+    def record_bytes_max(self) -> int:
+        """The most that one record can add to `part`."""
+        values = len(self._aggregation.group_by) + len(self._aggregation.measures)
+        return FRAME_BYTES + values * (VALUE_BYTES_MAX + FRAME_BYTES)
+
+    def add(self, values: Sequence[bytes], key_of: Callable[[int], bytes]) -> Sliced[None]:
+        """Adds the values of some records. Raises RECORD_NOT_AGGREGATABLE, with the key that `key_of` gives."""
+        if not values:
+            return
+        if self._reader is None:  # only the records are counted, whatever their values
+            self._count([()] * len(values))
+            return
+        batch = Batch(key_of, skip_invalid=self._aggregation.skip_invalid)
+        objects = yield from self._reader.objects(values)
+        for position, problem in objects.problems:
+            batch.refuse(position, f"the value {problem}")
+        keys = []
+        for each in self._group_fields:
+            texts = yield from self._reader.column(objects, each.field.stored)
+            keys.append((yield from each.keys(texts, batch)))
+        slots = self._count(list(zip(*keys, strict=True)) if keys else [()] * len(values))
+        for field, accumulators in self._by_field.items():
+            texts = yield from self._reader.column(objects, field.stored)
+            column = _column_of(texts, slots, field)
+            for accumulator in accumulators:
+                yield from accumulator.add(column, batch)
+        self._skipped += len(batch.skipped)
+
+    def _count(self, keys: Sequence[tuple[str, ...]]) -> list[int]:
+        """Counts a record for each key, and returns their slots."""
+        try:
+            slots = list(map(self._slots.__getitem__, keys))
+        except KeyError:
+            for key in keys:
+                if key not in self._slots:
+                    self._slots[key] = len(self._slots)
+                    self._key_bytes += sum(len(text.encode()) + FRAME_BYTES for text in key)
+            slots = list(map(self._slots.__getitem__, keys))
+        self._counts.update(slots)
+        return slots
+
+    def part(self) -> Sliced[AggregatePart]:
+        part = AggregatePart(skipped=self._skipped)
+        accumulators = [self._accumulators[each] for each in self._aggregation.measures]
+        for key, slot in self._slots.items():
+            counts = [each.counts[slot] for each in accumulators]
+            values = [each.text(slot) for each in accumulators]
+            part.groups.add(key=key, count=self._counts[slot], counts=counts, values=values)
+            yield VALUE_WORK + VALUE_WORK_FACTOR * sum(map(len, values))
+        return part
+
+
+@lru_cache(maxsize=AGGREGATIONS_CACHED_MAX)
+def _reader_of(aggregation: Aggregation) -> ColumnReader | None:
+    fields = [*aggregation.group_by, *(each.field for each in aggregation.measures)]
+    return ColumnReader([each.stored for each in fields]) if fields else None
+
+
+def _column_of(texts: Sequence[bytes], slots: Sequence[int], field: Field) -> Column:
+    positions: Sequence[int] = range(len(texts))
+    if not all(texts) or b"null" in texts:
+        positions = [position for position, text in enumerate(texts) if text not in _NO_VALUE]
+        texts = [texts[position] for position in positions]
+        slots = [slots[position] for position in positions]
+    return Column(texts, positions, slots, _plain_numbers(texts, field.stored.conversion))
+
+
+def _plain_numbers(texts: Sequence[bytes], conversion: Conversion | None) -> Sequence[int | Decimal] | None:
+    """None unless all values are numbers of a usual size without an exponent. One match checks them all."""
+    if conversion not in (None, Conversion.NUMBER):
+        return None
+    joined = b",".join(texts) + b","
+    if _INTEGERS.fullmatch(joined):
+        return list(map(int, texts))
+    if (_NUMBERS_OR_THEIR_TEXTS if conversion else _NUMBERS).fullmatch(joined):
+        return list(map(Decimal, joined[:-1].replace(b'"', b"").decode().split(",")))
+    return None

@@ -1,0 +1,126 @@
+"""What an aggregate computes: its groups and its measures. Functions raise InvalidRequest."""
+
+import re
+from dataclasses import dataclass
+from enum import IntEnum, StrEnum
+from functools import lru_cache
+from typing import Self
+
+from google.protobuf.message import DecodeError
+
+from ...errors import InvalidRequest, Reason
+from ...proto.ringhold.v1 import aggregates_pb2
+from ..indexes.conversions import Conversion
+from ..indexes.index_fields import FIELD_BYTES_MAX, IndexField
+
+GROUP_FIELDS_MAX = 4
+MEASURES_MAX = 16
+AGGREGATIONS_CACHED_MAX = 64
+
+
+class Function(IntEnum):
+    COUNT = aggregates_pb2.Measure.FUNCTION_COUNT
+    SUM = aggregates_pb2.Measure.FUNCTION_SUM
+    MIN = aggregates_pb2.Measure.FUNCTION_MIN
+    MAX = aggregates_pb2.Measure.FUNCTION_MAX
+
+
+class Period(StrEnum):
+    """A part of the calendar. Its value is the date of its first day, which for a week is a Monday."""
+
+    YEAR = "year"
+    MONTH = "month"
+    WEEK = "week"
+    DAY = "day"
+
+
+_PERIOD = re.compile(rf"((?:[^:\\]|\\.)*):({'|'.join(Period)})(:.*)?", re.DOTALL)
+
+
+@dataclass(frozen=True, slots=True)
+class Field:
+    """A field as an index has it. With a `period`, its conversion is that of datetimes, and it also takes dates."""
+
+    stored: IndexField
+    period: Period | None = None
+
+    @classmethod
+    def parse(cls, text: str) -> Self:
+        """The inverse of `str`.
+
+        >>> str(Field.parse("created:month:zone=+01:00"))
+        'created:month:zone=+01:00'
+        """
+        period = None
+        if len(text) <= FIELD_BYTES_MAX and (found := _PERIOD.fullmatch(text)):
+            period = Period(found[2])
+            text = f"{found[1]}:{Conversion.DATETIME}{found[3] or ''}"
+        try:
+            stored = IndexField.parse(text)
+            stored.check_notation()
+        except InvalidRequest as error:
+            periods = f", or a period: {', '.join(Period)}" if "there is no conversion" in error.message else ""
+            raise invalid_aggregate(error.message + periods) from error
+        return cls(stored, period)
+
+    def __str__(self) -> str:
+        text = str(self.stored)
+        if self.period is None:
+            return text
+        return f"{self.stored.path}:{self.period}" + text.removeprefix(f"{self.stored.path}:{Conversion.DATETIME}")
+
+    @property
+    def conversion(self) -> Conversion | None:
+        """The type of the values in a result."""
+        return Conversion.DATE if self.period else self.stored.conversion
+
+
+@dataclass(frozen=True, slots=True)
+class Measure:
+    function: Function
+    field: Field
+
+
+@dataclass(frozen=True, slots=True)
+class Aggregation:
+    """See aggregates.proto."""
+
+    group_by: tuple[Field, ...]
+    measures: tuple[Measure, ...]
+    skip_invalid: bool = False
+
+    def __post_init__(self) -> None:
+        check_sizes(len(self.group_by), len(self.measures))
+        for measure in self.measures:
+            if measure.function is Function.SUM and measure.field.conversion not in (None, Conversion.NUMBER):
+                raise invalid_aggregate(f"{str(measure.field)!r} is no number, so it has no sum and no average")
+
+    def message(self) -> aggregates_pb2.Aggregation:
+        message = aggregates_pb2.Aggregation(group_by=map(str, self.group_by), skip_invalid=self.skip_invalid)
+        for each in self.measures:
+            message.measures.add(function=f"FUNCTION_{each.function.name}", field=str(each.field))
+        return message
+
+
+@lru_cache(maxsize=AGGREGATIONS_CACHED_MAX)
+def decode_aggregation(encoded: bytes) -> Aggregation:
+    try:
+        message = aggregates_pb2.Aggregation.FromString(encoded)
+    except DecodeError as error:
+        raise invalid_aggregate("the aggregation can't be decoded") from error
+    check_sizes(len(message.group_by), len(message.measures))
+    if any(each.function not in tuple(Function) for each in message.measures):
+        raise invalid_aggregate("a measure has no function, or one that this node does not know")
+    measures = [Measure(Function(each.function), Field.parse(each.field)) for each in message.measures]
+    return Aggregation(tuple(map(Field.parse, message.group_by)), tuple(measures), message.skip_invalid)
+
+
+def check_sizes(group_fields: int, measures: int) -> None:
+    if group_fields > GROUP_FIELDS_MAX:
+        raise invalid_aggregate(f"an aggregate groups by at most {GROUP_FIELDS_MAX} fields, this one by {group_fields}")
+    if measures > MEASURES_MAX:
+        raise invalid_aggregate(f"an aggregate has at most {MEASURES_MAX} measures, this one has {measures}")
+
+
+def invalid_aggregate(message: str) -> InvalidRequest:
+    return InvalidRequest(Reason.QUERY_INVALID, message)

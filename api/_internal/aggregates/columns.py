@@ -1,0 +1,156 @@
+"""Reads the fields of an aggregate from many records at once, so that most loops run in C.
+
+A *column* has the JSON of one field for each record, and b"" where it is missing. No number passes a float.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec import Raw
+
+from ..documents.json_texts import (
+    DEPTH_MAX,
+    PIECE_BYTES,
+    BrokenJson,
+    begins_like_object,
+    is_too_deep,
+    masked,
+    unmasked,
+)
+from ..indexes.index_fields import IndexField
+from ..slicing import Sliced
+
+CELL_WORK = 32
+RECORD_WORK = 256
+"""Work is counted in bytes that are parsed. A value of a column, and a record that is read alone, count as so many."""
+
+_MISSING = Raw(b"")
+_NOT_OPENING = bytes(set(range(256)) - set(b"{["))
+_decode_elements = msgspec.json.Decoder(list[Raw]).decode
+
+
+class Members:
+    """Decodes the named members of objects as their JSON, and only validates the others."""
+
+    def __init__(self, names: Iterable[str]) -> None:
+        renamed = {f"field_{position}": name for position, name in enumerate(sorted(set(names)))}
+        kind = msgspec.defstruct("Members", [(each, Raw, _MISSING) for each in renamed], rename=renamed, gc=False)
+        self.decode: Callable[[bytes], Any] = msgspec.json.Decoder(kind).decode
+        self.getters = {name: attrgetter(attribute) for attribute, name in renamed.items()}
+
+
+class Objects(NamedTuple):
+    """Decoded records. `problems` has the positions of those that stand as empty objects, with what is wrong."""
+
+    members: list[Any]
+    masked: Sequence[int] = ()
+    problems: Sequence[tuple[int, str]] = ()
+
+
+class ColumnReader:
+    """The paths of some fields, prepared for all records."""
+
+    def __init__(self, fields: Sequence[IndexField]) -> None:
+        self._members = [
+            Members(name for each in fields if depth < len(each.steps) for name in each.steps[depth].member_names)
+            for depth in range(max(len(each.steps) for each in fields))
+        ]
+        """For the objects at each depth."""
+
+    def objects(self, values: Sequence[bytes]) -> Sliced[Objects]:
+        """Accepts what an index of the latest rules reads, such as the NaN that Python writes."""
+        members = self._strict_objects(values)
+        yield sum(map(len, values))
+        if members is not None:
+            return Objects(members)
+        decode = self._members[0].decode
+        members = []
+        lax: list[int] = []
+        problems: list[tuple[int, str]] = []
+        for position, value in enumerate(values):
+            yield len(value) + RECORD_WORK
+            if strict := self._strict_objects([value]):
+                members += strict
+                continue
+            try:
+                members.append(decode((yield from _masked_object(value))))
+                lax.append(position)
+            except BrokenJson as error:
+                members.append(decode(b"{}"))
+                problems.append((position, str(error)))
+        return Objects(members, lax, problems)
+
+    def _strict_objects(self, values: Sequence[bytes]) -> list[Any] | None:
+        joined = b"".join(values)
+        # Each of the other objects has a brace. If one is no object, this only defers its refusal to the decoder.
+        may_be_deep = len(joined.translate(None, _NOT_OPENING)) - (len(values) - 1) > DEPTH_MAX
+        if may_be_deep and any(map(is_too_deep, values)):
+            return None
+        try:
+            if not joined.isascii():
+                joined.decode()  # the decoder does not check the encoding of what it skips
+            return list(map(self._members[0].decode, values))
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return None
+
+    def column(self, objects: Objects, field: IndexField) -> Sliced[list[bytes]]:
+        texts = yield from self._follow(objects.members, field, 0)
+        for position in objects.masked:
+            texts[position] = unmasked(texts[position])
+        return texts
+
+    def _follow(self, members: Sequence[Any], field: IndexField, depth: int) -> Sliced[list[bytes]]:
+        """The column of objects to which `depth` names of the path have led."""
+        texts = self._member_texts(members, field, depth)
+        yield CELL_WORK * len(texts)
+        if depth + 1 == len(field.steps):
+            return texts
+        inner = yield from self._within_objects(texts, field, depth + 1)
+        if len(inner) == len(texts):
+            return inner
+        found = iter(inner)
+        for position, text in enumerate(texts):
+            if text.startswith(b"["):
+                texts[position] = yield from self._within_array(text, field, depth + 1)
+            else:
+                texts[position] = next(found) if text.startswith(b"{") else b""
+        return texts
+
+    def _member_texts(self, members: Sequence[Any], field: IndexField, depth: int) -> list[bytes]:
+        step, *inner = field.steps[depth:]
+        own, *earlier = (self._members[depth].getters[name] for name in step.member_names)
+        texts = list(map(bytes, map(own, members)))
+        for getter in earlier:
+            texts = [text or bytes(getter(each)) for text, each in zip(texts, members, strict=True)]
+        # A record that lacks an object also lacks the fields in it, so their defaults count.
+        default = step.default or ("{}" if any(each.default for each in inner) else "")
+        if default and not all(texts):
+            texts = [text or default.encode() for text in texts]
+        return texts
+
+    def _within_objects(self, texts: Iterable[bytes], field: IndexField, depth: int) -> Sliced[list[bytes]]:
+        """The column of those texts that are objects."""
+        objects = [text for text in texts if text.startswith(b"{")]
+        members = list(map(self._members[depth].decode, objects))
+        yield sum(map(len, objects)) + CELL_WORK * len(objects)
+        return (yield from self._follow(members, field, depth))
+
+    def _within_array(self, array: bytes, field: IndexField, depth: int) -> Sliced[bytes]:
+        """As in MongoDB, the array of what its objects have. One that is too large to be used stays as it is."""
+        if len(array) > PIECE_BYTES:
+            return array
+        elements = _decode_elements(array)
+        yield len(array) + CELL_WORK * len(elements) + RECORD_WORK
+        texts = yield from self._within_objects(map(bytes, elements), field, depth)
+        return b"[%b]" % b",".join(filter(None, texts))
+
+
+def _masked_object(value: bytes) -> Sliced[bytes]:
+    """Raises BrokenJson."""
+    if not begins_like_object(value):
+        raise BrokenJson("is no JSON object")
+    if is_too_deep(value):
+        raise BrokenJson(f"is nested more than {DEPTH_MAX} levels deep")
+    return (yield from masked(value))

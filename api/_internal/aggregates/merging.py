@@ -1,0 +1,122 @@
+"""Merges the parts of an aggregate exactly, in a client or for a front that answers with the whole result."""
+
+from collections.abc import Iterable, Sequence
+from decimal import ROUND_HALF_EVEN, Context, Decimal
+from typing import Any
+
+from ...errors import Incomplete, InvalidRequest, Reason
+from ...proto.ringhold.v1.aggregates_pb2 import AggregateGroup, AggregatePart
+from ..indexes.conversions import Conversion
+from ..slicing import Sliced
+from .aggregations import Aggregation, Function, Measure
+from .values import EXACT, Ranked, parse_result, parse_sum, unranked
+
+GROUPS_MAX = 10_000
+"""The default for the groups of a whole result."""
+
+AVERAGES = Context(prec=34, rounding=ROUND_HALF_EVEN, traps=[])
+"""The precision of IEEE's decimal128, in which MongoDB divides."""
+
+VALUE_WORK = 1_024
+
+
+class Totals:
+    """The measures of one group. A value is None while its count is 0; else a sum is a number, the others Ranked."""
+
+    __slots__ = ("count", "counts", "measures", "values")
+
+    def __init__(self, measures: Sequence[Measure]) -> None:
+        self.measures = measures
+        self.count = 0
+        self.counts = [0] * len(measures)
+        self.values: list[Any] = [None] * len(measures)
+
+    def add(self, count: int, counts: Sequence[int], values: Sequence[Any]) -> None:
+        self.count += count
+        for place, (measure, used, value) in enumerate(zip(self.measures, counts, values, strict=True)):
+            self.counts[place] += used
+            if value is not None:
+                known = self.values[place]
+                self.values[place] = value if known is None else _combined(measure.function, known, value)
+
+    def result(self, place: int) -> Any:
+        """As in MongoDB, the sum of no values is 0, and their minimum and maximum are None."""
+        measure = self.measures[place]
+        value = self.values[place]
+        if measure.function is Function.COUNT:
+            return self.counts[place]
+        if measure.function is not Function.SUM:
+            return None if value is None else unranked(value)
+        number = 0 if value is None else value
+        return Decimal(number) if measure.field.conversion is Conversion.NUMBER else number
+
+    def average(self, place: int) -> Decimal | None:
+        """For the place of a sum."""
+        return AVERAGES.divide(self.result(place), self.counts[place]) if self.counts[place] else None
+
+
+def _combined(function: Function, known: Any, value: Any) -> Any:
+    if function is Function.MIN:
+        return min(known, value)
+    if function is Function.MAX:
+        return max(known, value)
+    return known + value if isinstance(known, int) and isinstance(value, int) else EXACT.add(known, value)
+
+
+class Merged:
+    """The parts that have arrived so far. `size` is the JSON of their groups, with `frame_bytes` for each."""
+
+    def __init__(self, aggregation: Aggregation, groups_max: int = GROUPS_MAX, frame_bytes: int = 0) -> None:
+        self.aggregation = aggregation
+        self.skipped = 0
+        self.size = 0
+        self._sizes: dict[tuple[str, ...], list[int]] = {}
+        self._groups_max = groups_max
+        self._frame_bytes = frame_bytes
+        self._groups: dict[tuple[str, ...], tuple[tuple[Ranked, ...], Totals]] = {}
+
+    def add(self, parts: Iterable[AggregatePart]) -> Sliced[None]:
+        """Raises InvalidRequest (TOO_MANY_GROUPS), and Incomplete for a part that no node would send."""
+        for part in parts:
+            self.skipped += part.skipped
+            for group in part.groups:
+                try:
+                    self._add_group(group)
+                except (ValueError, ArithmeticError) as error:
+                    raise Incomplete(Reason.INCOMPLETE, f"a part of the aggregate can't be read: {error}") from error
+                if len(self._groups) > self._groups_max:
+                    message = f"the aggregate has more than {self._groups_max} groups"
+                    raise InvalidRequest(Reason.TOO_MANY_GROUPS, message, {"limit": str(self._groups_max)})
+                yield VALUE_WORK + VALUE_WORK * len(group.values) + 64 * group.ByteSize()
+
+    def _add_group(self, group: AggregateGroup) -> None:
+        measures = self.aggregation.measures
+        texts = tuple(group.key)
+        if texts not in self._groups:
+            key = [parse_result(*each) for each in zip(texts, self.aggregation.group_by, strict=True)]
+            self._groups[texts] = tuple(key), Totals(measures)
+            self._sizes[texts] = [0] * len(measures)
+            self.size += sum(map(len, texts)) + self._frame_bytes
+        sizes = self._sizes[texts]
+        self._sizes[texts] = list(map(max, sizes, map(len, group.values)))
+        self.size += sum(self._sizes[texts]) - sum(sizes)
+        values = [_parsed(*each) for each in zip(measures, group.values, strict=True)]
+        self._groups[texts][1].add(group.count, group.counts, values)
+
+    def grouped(self, places: Sequence[int]) -> Sliced[list[tuple[tuple[Ranked, ...], Totals]]]:
+        """The groups by the fields of `group_by` at these places, in their order. Without any, the whole is one."""
+        measures = self.aggregation.measures
+        groups: dict[tuple[Ranked, ...], Totals] = {} if places else {(): Totals(measures)}
+        for whole_key, totals in self._groups.values():
+            key = tuple([whole_key[place] for place in places])
+            if key not in groups:
+                groups[key] = Totals(measures)
+            groups[key].add(totals.count, totals.counts, totals.values)
+            yield VALUE_WORK + VALUE_WORK * len(measures)
+        return [(key, groups[key]) for key in sorted(groups)]
+
+
+def _parsed(measure: Measure, text: str) -> Any:
+    if text == "null":
+        return None
+    return parse_sum(text) if measure.function is Function.SUM else parse_result(text, measure.field)

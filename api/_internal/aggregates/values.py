@@ -1,0 +1,186 @@
+"""The values of an aggregate: how a field is read, how values are ordered, and their JSON between nodes and clients."""
+
+import json
+from datetime import UTC, date, datetime, timedelta
+from decimal import Context, Decimal, Inexact, InvalidOperation
+from typing import Any, TypeAlias
+from uuid import UUID
+
+from ...errors import InvalidRequest
+from ..documents.json_texts import PIECE_BYTES
+from ..filters.documents import decoded
+from ..indexes.conversions import Conversion, convert_text, day_of
+from ..indexes.time_zones import TimeZone
+from ..slicing import finished
+from .aggregations import Field, Period
+
+VALUE_BYTES_MAX = 1_024
+"""The JSON of one field of a group's key, of a minimum, and of a maximum."""
+
+DIGITS_MAX = 400
+"""On each side of the point. That includes all floats, and keeps every sum within VALUE_BYTES_MAX."""
+
+EXACT = Context(prec=1_000, traps=[Inexact, InvalidOperation])
+"""Has room for any sum of such numbers."""
+
+Ranked: TypeAlias = tuple[int, Any]
+"""A value behind the rank of its type, so that all values can be compared and hashed. The order is that of MongoDB."""
+
+NULL, NUMBER, TEXT, OBJECT, ARRAY, BOOL, CONVERTED = range(7)
+
+TYPE_NAMES = {NUMBER: "a number", TEXT: "a text", OBJECT: "an object", ARRAY: "an array", BOOL: "a boolean"}
+TOO_LARGE = f"has more than {VALUE_BYTES_MAX} bytes"
+UTC_ZONE = TimeZone("UTC")
+
+
+class Unusable(Exception):
+    """The message continues "the field ...". It contains nothing of the value."""
+
+
+def read_value(text: bytes, field: Field) -> Ranked:
+    """The value that a field has in a record, given its valid JSON. Raises Unusable."""
+    if len(text) > PIECE_BYTES:
+        raise Unusable(TOO_LARGE)
+    value = ranked(finished(decoded(text)))
+    rank, content = value
+    conversion = field.stored.conversion
+    if conversion is None or (rank == NUMBER and conversion is Conversion.NUMBER):
+        return value
+    if rank != TEXT:
+        raise Unusable(f"is {TYPE_NAMES[rank]}, not the text of a {conversion}")
+    try:
+        if field.period:
+            return CONVERTED, first_day(_local_day(content, field), field.period)
+        return ranked(convert_text(content, conversion, field.stored.zone))
+    except InvalidRequest as error:
+        raise Unusable(error.message.removeprefix("the value ")) from None
+    except OverflowError:
+        raise Unusable("is not in the years 1 to 9999") from None
+
+
+def _local_day(text: str, field: Field) -> date:
+    if (day := day_of(text)) is not None:
+        return day
+    moment = convert_text(text, Conversion.DATETIME, field.stored.zone)
+    assert isinstance(moment, datetime)
+    zone = field.stored.zone or UTC_ZONE
+    standard = moment.astimezone(UTC).replace(tzinfo=None) + zone.offset
+    if zone.saving and zone.localized(standard + zone.saving) == moment:
+        return (standard + zone.saving).date()
+    return standard.date()
+
+
+def first_day(day: date, period: Period) -> date:
+    """The first day of the period that has `day`.
+
+    >>> [str(first_day(date(2026, 3, 1), each)) for each in Period]
+    ['2026-01-01', '2026-03-01', '2026-02-23', '2026-03-01']
+    """
+    match period:
+        case Period.YEAR:
+            return day.replace(month=1, day=1)
+        case Period.MONTH:
+            return day.replace(day=1)
+        case Period.WEEK:
+            return day - timedelta(days=day.weekday())
+    return day
+
+
+def ranked(value: Any) -> Ranked:
+    """Raises Unusable for a number that can't be added exactly. The order of an object's members has no meaning."""
+    match value:
+        case None:
+            return NULL, None
+        case str():
+            return TEXT, value
+        case bool():
+            return BOOL, value
+        case int() | Decimal():
+            _check_number(Decimal(value))
+            return NUMBER, value
+        case list():
+            return ARRAY, tuple(map(ranked, value))
+        case dict():
+            return OBJECT, tuple(sorted((name, ranked(member)) for name, member in value.items()))
+        case datetime():
+            return CONVERTED, value.astimezone(UTC)
+    return CONVERTED, value
+
+
+def _check_number(number: Decimal) -> None:
+    if not number.is_finite():
+        raise Unusable("is NaN or infinite")
+    if number.adjusted() >= DIGITS_MAX or int(number.as_tuple().exponent) < -DIGITS_MAX:
+        raise Unusable(f"has more than {DIGITS_MAX} digits before or after the point")
+
+
+def unranked(value: Ranked) -> Any:
+    rank, content = value
+    if rank == ARRAY:
+        return list(map(unranked, content))
+    if rank == OBJECT:
+        return {name: unranked(member) for name, member in content}
+    return content
+
+
+def value_text(value: Ranked) -> str:
+    """JSON in which a number has all its digits, and no exponent."""
+    rank, content = value
+    if rank == NUMBER:
+        return str(content) if isinstance(content, int) else format(content, "f")
+    return key_text(value)
+
+
+def key_text(value: Ranked) -> str:
+    """JSON that is the same for equal values.
+
+    >>> key_text(ranked({"b": [Decimal("1.50"), Decimal("-0.0")], "a": Decimal("1E+2")}))
+    '{"a":100,"b":[1.5,0]}'
+    """
+    rank, content = value
+    if rank == NUMBER:
+        return format(EXACT.normalize(content), "f") if content else "0"
+    if rank == TEXT:
+        return _quoted(content)
+    if rank == ARRAY:
+        return f"[{','.join(map(key_text, content))}]"
+    if rank == OBJECT:
+        return "{" + ",".join(f"{_quoted(name)}:{key_text(member)}" for name, member in content) + "}"
+    if rank == CONVERTED:
+        return f'"{content if isinstance(content, UUID) else content.isoformat()}"'
+    return json.dumps(content)
+
+
+def _quoted(text: str) -> str:
+    """A lone surrogate has no UTF-8, so it stays an escape."""
+    return json.dumps(text, ensure_ascii=False).encode(errors="backslashreplace").decode()
+
+
+def limited(text: str) -> str:
+    """Raises Unusable."""
+    if len(text.encode()) > VALUE_BYTES_MAX:
+        raise Unusable(TOO_LARGE)
+    return text
+
+
+def parse_result(text: str, field: Field) -> Ranked:
+    """The inverse of `value_text` and `key_text`. Raises ValueError."""
+    if len(text) > VALUE_BYTES_MAX:
+        raise ValueError("a value is too large")
+    try:
+        value = json.loads(text, parse_float=Decimal, parse_constant=Decimal)
+        if value is None or field.conversion is None:
+            return ranked(value)
+        if field.conversion is Conversion.NUMBER:
+            return ranked(Decimal(text))
+        return ranked(convert_text(value, field.conversion))
+    except (Unusable, TypeError, ArithmeticError, RecursionError) as error:
+        raise ValueError("a value is not one of its field") from error
+
+
+def parse_sum(text: str) -> int | Decimal:
+    """A sum may have a few more digits than any of its numbers. Raises ValueError."""
+    whole, point, fraction = text.removeprefix("-").partition(".")
+    if not (whole + fraction).isdecimal() or len(whole) > DIGITS_MAX + 20 or len(fraction) > DIGITS_MAX:
+        raise ValueError("a sum is not a number")
+    return Decimal(text) if point else int(text)

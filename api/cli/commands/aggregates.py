@@ -1,0 +1,88 @@
+"""`aggregate`: counts, sums, averages, minimums and maximums, also by group."""
+
+import os
+from typing import TYPE_CHECKING, Annotated, NamedTuple
+
+from ..declarations import Commands, argument, option
+from ..errors import print_note
+from ..options import ClientOptions
+from ..output import OutputFormat, count_text, show_table, write_stdout
+from ..parsers import RecordCommand
+from .records import PANEL, KeyPrefix
+
+if TYPE_CHECKING:
+    from ...client import Aggregate
+
+app = Commands(PANEL)
+
+
+class MeasureOptions(NamedTuple):
+    """The options that each add a column."""
+
+    sums: Annotated[list[str] | None, option("--sum FIELD", "Add up a field. Repeatable, as are the next four.")] = None
+    averages: Annotated[list[str] | None, option("--avg FIELD", "Show the average of a field.")] = None
+    minimums: Annotated[list[str] | None, option("--min FIELD", "Show the least value of a field.")] = None
+    maximums: Annotated[list[str] | None, option("--max FIELD", "Show the greatest value of a field.")] = None
+    counts: Annotated[list[str] | None, option("--count FIELD", "Count the records in which a field is not null.")] = (
+        None
+    )
+
+    def measures(self) -> dict[str, dict[str, str]]:
+        """For the client, with names such as `sum(total)`."""
+        given = zip(("sum", "avg", "min", "max", "count"), self, strict=True)
+        return {f"{name}({field})": {f"${name}": field} for name, fields in given for field in fields or ()}
+
+
+@app.subcommand(
+    "aggregate",
+    "ringhold aggregate --prefix order/ --allow-scan --by country --sum total:number",
+    """ringhold aggregate '{"status": "paid"}' --prefix order/ --allow-scan --by created:month --avg total:number""",
+    cls=RecordCommand,
+)
+def aggregate_records(
+    options: ClientOptions,
+    wanted: Annotated[str | None, argument("FILTER", "Use only the records that match this JSON filter.")] = None,
+    *,
+    prefix: KeyPrefix = None,
+    hash_tag: Annotated[str | None, option("--hash-tag TAG", "Use only keys with this tag, in one partition.")] = None,
+    allow_scan: Annotated[bool, option("--allow-scan", "Read all records under the prefix if no index helps.")] = False,
+    group_by: Annotated[
+        list[str] | None, option("--by FIELD", "Group by a field, or by a period such as `created:month`. Repeatable.")
+    ] = None,
+    columns: MeasureOptions,
+    skip_invalid: Annotated[
+        bool, option("--skip-invalid", "Leave out values that can't be used, such as a text in a sum.")
+    ] = False,
+    groups_max: Annotated[int | None, option("--groups-max N", "Allow N groups. Default: 10000.", min=1)] = None,
+) -> None:
+    """Count, add up and compare the fields of JSON records, also by group.
+
+    The nodes compute it exactly. Write a number that is stored as text as `total:number`.
+    """
+    from ..views.aggregates import aggregate_json, aggregate_plain, aggregate_table
+
+    with options.connect() as client:
+        result = client.aggregate(
+            columns.measures(),
+            filter=wanted,
+            prefix=os.fsencode(prefix or ""),
+            hash_tag=None if hash_tag is None else os.fsencode(hash_tag),
+            group_by=group_by or (),
+            allow_scan=allow_scan,
+            skip_invalid=skip_invalid,
+            groups_max=groups_max,
+        )
+    if options.output is OutputFormat.TABLE:
+        show_table(aggregate_table(result))
+    else:
+        write_stdout(aggregate_json(result) if options.output is OutputFormat.JSON else aggregate_plain(result))
+    note_gaps(result)
+
+
+def note_gaps(result: "Aggregate") -> None:
+    """A misspelt field has a sum of 0."""
+    if result.skipped:
+        print_note(f"skipped values in {count_text(result.skipped, 'record')}")
+    for name, count in result.total.counts.items():
+        if result.total.count and not count:
+            print_note(f"no record has a value for {name}")

@@ -1,0 +1,54 @@
+"""Formats an aggregate. See docs/reference/cli.md."""
+
+import json
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from ..._internal.aggregates.results import Aggregate, AggregateGroup, report_of
+from ..._internal.escaping import escaped_json
+from ..output import borderless_table, stacked, styled, tab_separated
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+TABLE_ROWS_MAX = 1_000
+
+
+def aggregate_json(result: Aggregate) -> bytes:
+    """As in REST. `json_line` would round the numbers."""
+    report = report_of(result)
+    groups = [report.group_json(each, *report.group_by) for each in result.groups]
+    answer = {"total": report.group_json(result.total), "groups": groups}
+    line = msgspec.json.encode({**answer, "skipped": result.skipped, "examined": result.examined})
+    return escaped_json(msgspec.json.format(line, indent=0).decode()).encode() + b"\n"
+
+
+def aggregate_plain(result: Aggregate) -> bytes:
+    """The groups, or without `--by` the total."""
+    fields = report_of(result).group_by
+    return tab_separated(cells_of(result, each, *fields) for each in (result.groups if fields else [result.total]))
+
+
+def aggregate_table(result: Aggregate) -> "RenderableType":
+    fields = report_of(result).group_by
+    table = borderless_table()
+    for name in fields:
+        table.add_column(styled(name))
+    for name in ("records", *result.total.values):
+        table.add_column(styled(name), justify="right", overflow="fold")
+    for group in result.groups[:TABLE_ROWS_MAX]:
+        table.add_row(*map(styled, cells_of(result, group, *fields)))
+    margin = ["total", *[""] * (len(fields) - 1)] if fields else []
+    table.add_row(*(styled(each, "bold" if fields else "") for each in (*margin, *cells_of(result, result.total))))
+    if len(result.groups) <= TABLE_ROWS_MAX:
+        return table
+    note = f"showing the first {TABLE_ROWS_MAX} of {len(result.groups)} groups; use -o plain or -o json for all"
+    return stacked(table, styled(note, "dim"))
+
+
+def cells_of(result: Aggregate, group: AggregateGroup, *fields: str) -> list[str]:
+    """The key, the number of records, and the measures. A text has no quotes."""
+    written = report_of(result).group_json(group, *fields)
+    texts = [bytes(each).decode() for each in (*written["key"], b"%d" % group.count, *written["values"].values())]
+    return [json.loads(text).encode(errors="backslashreplace").decode() if text[0] == '"' else text for text in texts]

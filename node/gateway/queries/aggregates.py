@@ -1,0 +1,146 @@
+"""Answers Aggregate: asks all leaders to add up their next records, and returns their parts. The caller merges those.
+
+Unlike a count, an aggregate advances in all nodes at once. So its page token has the partitions that are done, and the
+last key of each that is begun. It does not name the index: every plan covers a partition in the order of its keys.
+"""
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+from typing import Self
+
+import msgspec
+from google.protobuf.message import DecodeError
+from msgspec.structs import replace
+
+from ....api._internal.access_rules import Permissions
+from ....api._internal.aggregates.aggregations import check_sizes, decode_aggregation
+from ....api._internal.filters.parsing import parse_filter
+from ....api._internal.wire import page_token
+from ....api.errors import InvalidRequest, Reason
+from ....api.limits import KIB, Limits, too_large
+from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.topology import Topology, partition_of_group
+from ...statemachine.queries import AggregateSpec, GroupCount
+from ..records import incomplete_error
+from .coverage import PAGES_GATHERED_MAX, Coverage
+from .planner import QueryPlan, QueryPlanner, check_criteria
+from .routes import RouteCounts
+
+AGGREGATION_BYTES_MAX = 32 * KIB
+"""More than the most fields have. It bounds what the cache of aggregations keeps."""
+
+TOKEN_BYTES_MAX = 1024 * KIB
+"""Room for the longest key from each of 250 nodes. A larger token is not decoded (P8)."""
+
+
+class Progress(msgspec.Struct, array_like=True):
+    """`done` has a bit for each partition. `after` has the last key that was added, by group."""
+
+    done: bytes = b""
+    after: dict[int, bytes] = {}
+
+    @classmethod
+    def decode(cls, position: bytes, limits: Limits) -> Self:
+        """Raises InvalidRequest."""
+        if len(position) > TOKEN_BYTES_MAX:
+            raise damaged_token()
+        try:
+            progress = msgspec.msgpack.decode(position, type=cls)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise damaged_token() from error
+        if not all(0 < len(key) <= limits.key_bytes_max for key in progress.after.values()):
+            raise damaged_token()
+        return progress
+
+    def left_of(self, groups: Sequence[int]) -> list[int]:
+        """Those that are begun come first. So a node begins another only when it has none, and they stay few."""
+        done = self.done
+        partitions = zip(groups, map(partition_of_group, groups), strict=True)
+        left = [group for group, each in partitions if each // 8 >= len(done) or not done[each // 8] >> each % 8 & 1]
+        return sorted(left, key=lambda group: group not in self.after)
+
+    def advanced(self, counts: Iterable[GroupCount]) -> "Progress":
+        done = bytearray(self.done)
+        after = dict(self.after)
+        for count in counts:
+            if count.last:
+                after[count.group] = count.last
+                continue
+            after.pop(count.group, None)
+            byte, bit = divmod(partition_of_group(count.group), 8)
+            done += bytes(max(0, byte + 1 - len(done)))
+            done[byte] |= 1 << bit
+        return Progress(bytes(done), after)
+
+
+def check_aggregation_lists(request: queries_pb2.AggregateRequest, _limits: Limits) -> None:
+    """Refuses a list that is too long, without looping over it."""
+    check_sizes(len(request.aggregation.group_by), len(request.aggregation.measures))
+
+
+class Aggregates:
+    def __init__(self, *, coverage: Coverage, planner: QueryPlanner, routes: RouteCounts) -> None:
+        self._coverage = coverage
+        self._planner = planner
+        self._routes = routes
+
+    async def page(
+        self, request: queries_pb2.AggregateRequest, topology: Topology, deadline: float, user: Permissions | None
+    ) -> queries_pb2.AggregateResponse:
+        """Raises RECORD_NOT_AGGREGATABLE, and as `QueryPlanner.run` and `Coverage.gather`."""
+        limits = self._coverage.limits
+        criteria = request.criteria
+        check_criteria(criteria, topology, limits)
+        check_aggregation_lists(request, limits)
+        if (size := request.aggregation.ByteSize()) > AGGREGATION_BYTES_MAX:
+            raise too_large(Reason.QUERY_INVALID, "the aggregation", size, AGGREGATION_BYTES_MAX)
+        encoded = request.aggregation.SerializeToString()
+        aggregation = decode_aggregation(encoded)
+        identity = [criteria.prefix, criteria.hash_tag, parse_filter(criteria.filter or "{}").text.encode(), encoded]
+        checksum = page_token.query_checksum("", "aggregate", identity, descending=False)
+        progress = Progress()
+        if request.page_token:
+            progress = Progress.decode(page_token.decode_position(request.page_token, checksum), limits)
+        aggregate = AggregateSpec(aggregation, criteria.prefix, criteria.hash_tag, progress.after)
+        answer = partial(self._answer, aggregate, progress, checksum, deadline)
+        return await self._planner.run(criteria, topology, deadline, user, answer)
+
+    async def _answer(
+        self, aggregate: AggregateSpec, progress: Progress, checksum: bytes, deadline: float, planned: QueryPlan
+    ) -> queries_pb2.AggregateResponse:
+        limits = self._coverage.limits
+        left = progress.left_of(planned.plan.groups)
+        if not left:
+            raise damaged_token()
+        # The ranges of the index include all matches. The leaders apply the rest of the criteria to keys and values.
+        spec = replace(
+            planned.plan.spec,
+            limit=limits.page_counted_max,
+            bytes_max=max(1, limits.page_bytes_max // PAGES_GATHERED_MAX),  # so that the parts of all nodes fit a page
+            with_records=True,
+            count_only=True,
+            where=(),
+            once=False,
+            key_prefixes=(),
+            hash_tag=b"",
+            aggregate=aggregate,
+        )
+        gathered = await self._coverage.gather(left, spec, kv_pb2.ScanRequest(), deadline)
+        response = queries_pb2.AggregateResponse(examined=0 if planned.hides_keys else gathered.examined)
+        try:
+            for answer in gathered.answers:
+                ((_, part),) = answer.matches
+                response.parts.add().MergeFromString(part)
+        except (ValueError, DecodeError) as error:  # an answer that another node has sent
+            raise incomplete_error(left) from error
+        if len(gathered.counts) < len(gathered.answers):  # each valid answer says how far it has got
+            raise incomplete_error(left)
+        self._routes.add_read(has_tag=len(planned.plan.groups) == 1)
+        reached = progress.advanced(gathered.counts.values())
+        if reached.left_of(left):
+            response.next_page_token = page_token.encode(msgspec.msgpack.encode(reached), checksum)
+        return response
+
+
+def damaged_token() -> InvalidRequest:
+    return page_token.invalid_token("the page token is damaged")

@@ -1,0 +1,257 @@
+"""Adds up the records of some groups of one node, for one page of an aggregate. See docs/internals/pages.md.
+
+A group is read in the order of its keys, also if an index finds the records. A key can't move, so a record counts once
+however many entries it has, and however they change between two pages.
+"""
+
+from collections.abc import Callable, Generator, Iterator, Sequence
+from itertools import compress
+from operator import itemgetter
+from struct import Struct, error
+from typing import NamedTuple
+
+from ...api._internal.aggregates.accumulation import Accumulation
+from ...api._internal.filters.parsing import Filter
+from ...api._internal.slicing import Sliced
+from ...api.limits import KIB, MIB
+from ...ring.hashing import hashed_part
+from ..storage.checksums import Damaged, verify_checksums
+from ..storage.engine import EngineView, Row
+from ..storage.keyspace import (
+    AFTER_END,
+    END,
+    PREFIX_BYTES,
+    Bounds,
+    bounds_after,
+    index_range,
+    keys_with_prefix,
+    row_key,
+    row_ranges,
+)
+from .encoding import EXPIRING_ROW, NUMBER_BYTES, ROW_HEAD_BYTES, SIZE_BYTES
+from .queries import PAIRS_PER_SLICE, ROWS_PER_READ, GroupCount, QuerySpec, ReadTimes, RowsDamaged
+
+RECORDS_PER_BATCH = 128
+BYTES_PER_BATCH = 64 * KIB
+
+WORK_PER_SLICE = 48 * KIB
+RECORD_WORK = 256
+ENTRY_WORK = 64
+SEEK_WORK = 2 * KIB
+"""Work is counted in bytes that are parsed. A record, an index entry and the start of a range count as so many more.
+
+A slice takes less than half a millisecond: an aggregate runs for seconds, and each other request waits for one.
+"""
+
+COPIES_PER_PARSE = 4
+"""So many bytes of a row are read and verified in the time that one is parsed."""
+
+WORK_PER_PAGE_MAX = 64 * MIB
+
+KEYS_BYTES_MAX = 2 * MIB
+"""The keys that an index gives for one group. If it has more, or more than a page has records, the group is scanned."""
+
+ENTRIES_PER_RECORD = 8
+"""So many index entries are read in the time of one record."""
+
+_read_head = Struct(f">c{ROW_HEAD_BYTES - 1}xI").unpack_from
+"""The kind of a row, and the size of its index entries."""
+_stored_value = itemgetter(1)
+_ENTRIES_START = ROW_HEAD_BYTES + SIZE_BYTES
+
+
+class NodeAggregate(NamedTuple):
+    """The encoded AggregatePart, how far it covers each group, and the number of records that were read for it."""
+
+    part: bytes
+    counts: list[GroupCount]
+    examined: int
+
+
+def aggregate_in_slices(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, is_late: Callable[[], bool]
+) -> Generator[None, None, NodeAggregate]:
+    """Add up one group after the other, and yield after each slice. Raises RowsDamaged, RECORD_NOT_AGGREGATABLE.
+
+    The page ends after `spec.limit` records, before its part exceeds `spec.bytes_max`, after too much work, or when it
+    `is_late`. It always gets further. The groups after the last one that it has read have no count.
+    """
+    page = AggregatePage(view, spec, times, is_late)
+    steps = page.add_groups(groups)
+    pause_at = WORK_PER_SLICE
+    try:
+        while True:
+            page.work += next(steps)
+            if page.work >= pause_at:
+                pause_at = page.work + WORK_PER_SLICE
+                yield
+    except StopIteration as end:
+        answer: NodeAggregate = end.value
+        return answer
+
+
+class AggregatePage:
+    """`work` is what its generators have yielded so far."""
+
+    def __init__(self, view: EngineView, spec: QuerySpec, times: ReadTimes, is_late: Callable[[], bool]) -> None:
+        assert spec.aggregate is not None
+        self._view = view
+        self._spec = spec
+        self._aggregate = spec.aggregate
+        self._times = times
+        self._is_late = is_late
+        self._accumulation = Accumulation(spec.aggregate.aggregation)
+        # The page ends when half of its bytes are used, so one more batch must fit into the other half.
+        self._batch_max = max(1, min(RECORDS_PER_BATCH, spec.bytes_max // 2 // self._accumulation.record_bytes_max))
+        self._examined = 0
+        self._examined_min = 0
+        self.work = 0
+
+    def add_groups(self, groups: Sequence[int]) -> Sliced[NodeAggregate]:
+        counts: list[GroupCount] = []
+        for group in groups:
+            examined_before = self._examined
+            last = yield from self._add_group(group)
+            counts.append(GroupCount(group, self._examined - examined_before, last))
+            if last or self._is_full():
+                break
+        part = yield from self._accumulation.part()
+        return NodeAggregate(part.SerializeToString(), counts, self._examined)
+
+    def _is_full(self) -> bool:
+        if self._examined >= self._spec.limit or self._accumulation.size >= self._spec.bytes_max // 2:
+            return True
+        return self.work >= WORK_PER_PAGE_MAX or (self._examined >= self._examined_min and self._is_late())
+
+    def _add_group(self, group: int) -> Sliced[bytes]:
+        """Return the last key that was added, if the group may have more; else b""."""
+        bounds = keys_with_prefix(self._aggregate.prefix)
+        if after := self._aggregate.after.get(group):
+            bounds = bounds_after(bounds, after, descending=False)
+        indexed = (yield from self._indexed_keys(group, bounds)) if self._spec.index else None
+        keys, covered_until = indexed or (None, b"")
+        yield SEEK_WORK
+        for rows in self._adjacent_rows(group, bounds) if keys is None else self._rows_of(group, keys):
+            yield from self._add_rows(group, rows)
+            if self._is_full():
+                return rows[-1][0][PREFIX_BYTES:]
+        self._examined_min = 0
+        return covered_until
+
+    def _adjacent_rows(self, group: int, bounds: Bounds) -> Iterator[list[Row]]:
+        ((start, end),) = row_ranges([group], bounds)
+        while rows := self._view.scan(start, end, limit=self._next_batch(), bytes_max=BYTES_PER_BATCH):
+            yield rows
+            start = rows[-1][0] + b"\x00"
+
+    def _rows_of(self, group: int, keys: Sequence[bytes]) -> Iterator[list[Row]]:
+        start = 0
+        while start < len(keys):
+            rows: list[Row] = []
+            size = 0
+            end = min(len(keys), start + self._next_batch())
+            while start < end and size < BYTES_PER_BATCH:
+                some = [row_key(group, key) for key in keys[start : min(end, start + ROWS_PER_READ)]]
+                found = list(filter(None, self._view.get_many(some)))
+                if len(found) < len(some):
+                    raise RowsDamaged(group, "a match has no row")
+                rows += zip(some, found, strict=True)
+                size += sum(map(len, found))
+                start += len(some)
+            yield rows
+
+    def _next_batch(self) -> int:
+        return min(self._batch_max, self._spec.limit - self._examined)
+
+    def _indexed_keys(self, group: int, bounds: Bounds) -> Sliced[tuple[list[bytes], bytes] | None]:
+        """The keys within `bounds` that the index selects, in order; and the last of them if there may be more.
+
+        None if they are too many. The entries of a single value are in the order of their keys, so they never are.
+        """
+        spec = self._spec
+        ranges = [part.bounds for part in spec.parts()]
+        value = _only_value(ranges)
+        if value is not None:
+            ranges = [Bounds(value + END + bounds.start, value + END + bounds.end if bounds.end else value + AFTER_END)]
+        skip = spec.pair_offset()
+        keys: dict[bytes, None] = {}
+        entries = size = 0
+        for each in ranges:
+            start, end = index_range(group, spec.index, each)
+            while start < end:
+                (stored,) = self._view.scan_keys([(start, end)], limit=min(PAIRS_PER_SLICE, spec.limit))
+                found = [key[skip:].partition(END)[2] for key in stored]
+                if not all(found):
+                    raise RowsDamaged(group, "an index entry can't be read: it has no key")
+                # Sorted runs make the last sort, which can't pause, several times faster.
+                keys |= dict.fromkeys(sorted(key for key in found if _is_within(key, bounds)))
+                entries += len(found)
+                size += sum(map(len, found))
+                yield SEEK_WORK + ENTRY_WORK * len(found)
+                if entries >= spec.limit or size >= KEYS_BYTES_MAX:
+                    return (list(keys), found[-1]) if value is not None else None
+                start = stored[-1] + b"\x00" if len(stored) == PAIRS_PER_SLICE else end
+        # The next page would read the entries again, so a slow node must not end this one right after them.
+        self._examined_min = self._examined + entries // ENTRIES_PER_RECORD
+        return sorted(keys), b""
+
+    def _add_rows(self, group: int, rows: Sequence[Row]) -> Sliced[None]:
+        self._examined += len(rows)
+        try:
+            payloads = verify_checksums(list(map(_stored_value, rows)))
+        except Damaged as problem:
+            raise RowsDamaged(group, f"a row that a query met is damaged: {problem}") from problem
+        values = _values_in(group, payloads)
+        yield RECORD_WORK * len(rows) + sum(map(len, payloads)) // COPIES_PER_PARSE
+        chosen = self._chosen(group, rows, payloads)
+        if (wanted := self._spec.filter) is not None:
+            chosen = yield from _matching(wanted, values, chosen or [True] * len(rows))
+        if chosen is not None:
+            rows = list(compress(rows, chosen))
+            values = list(compress(values, chosen))
+        yield from self._accumulation.add(values, lambda position: rows[position][0][PREFIX_BYTES:])
+
+    def _chosen(self, group: int, rows: Sequence[Row], payloads: Sequence[bytes]) -> list[bool] | None:
+        """Whether each record is live, and has the hash tag. None if all are known to."""
+        time = self._times.get(group)
+        tag = self._aggregate.hash_tag
+        has_expired_rows = time is not None and time.has_expired_rows
+        if not tag and not has_expired_rows:
+            return None
+        chosen = []
+        for (stored_key, _), payload in zip(rows, payloads, strict=True):
+            key = stored_key[PREFIX_BYTES:]
+            is_live = time is None or time.as_read(key, payload) is not None
+            chosen.append(is_live and (not tag or hashed_part(key) == tag != key))
+        return chosen
+
+
+def _values_in(group: int, payloads: Sequence[bytes]) -> list[bytes]:
+    """`value_in_row` for many rows, without a call for each. Raises RowsDamaged."""
+    try:
+        heads = list(map(_read_head, payloads))
+    except error as problem:
+        raise RowsDamaged(group, "a row that a query met is too short") from problem
+    return [
+        row[_ENTRIES_START + size : -NUMBER_BYTES if kind == EXPIRING_ROW else None]
+        for row, (kind, size) in zip(payloads, heads, strict=True)
+    ]
+
+
+def _matching(wanted: Filter, values: Sequence[bytes], chosen: Sequence[bool]) -> Sliced[list[bool]]:
+    matching = []
+    for value, is_chosen in zip(values, chosen, strict=True):
+        matching.append(is_chosen and (yield from wanted.matches_sliced(value)))
+    return matching
+
+
+def _only_value(ranges: Sequence[Bounds]) -> bytes | None:
+    """The escaped value, if all pairs in the ranges have the same."""
+    if len(ranges) != 1:
+        return None
+    value, end, _ = ranges[0].start.partition(END)
+    return value if end and value + END <= ranges[0].end <= value + AFTER_END else None
+
+
+def _is_within(key: bytes, bounds: Bounds) -> bool:
+    return key >= bounds.start and (not bounds.end or key < bounds.end)
