@@ -18,7 +18,7 @@ from .machine import describe_machine
 from .plan import Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
-from .versus import comparison, declared, lookups, scaling, shortcuts, transactions
+from .versus import comparison, declared, filters, lookups, scaling, shortcuts, transactions
 from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
@@ -30,6 +30,7 @@ TABLES: Mapping[str, RunTable] = {
     "bulk": bulk.run_table,
     "comparison": comparison.run_table,
     "lookups": lookups.run_table,
+    "filters": filters.run_table,
     "scaling": scaling.run_table,
     "declared": declared.run_table,
     "transactions": transactions.run_table,
@@ -83,7 +84,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
         "--row",
         action="append",
         default=[],
-        help="measure only this row (unary, comparison, lookups, scaling, transactions, lifecycle), e.g. get_32",
+        help="measure only this row (unary, comparison, lookups, filters, scaling, transactions, lifecycle)",
     )
     add_shared_options(parser)
     found = parser.parse_args(arguments)

@@ -27,6 +27,7 @@ from .report import Report, wide_console
 from .rounds import Pace
 from .systems import BASELINE_SUFFIX, ETCD, MONGODB, name_of
 from .versus.comparison import CLIENT_ROWS, SECURED, total_cpu
+from .versus.filters import FACTS as FILTER_FACTS
 from .versus.scaling import CLUSTERS, COMPARED, IDLE
 
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
@@ -40,7 +41,7 @@ LARGE_RECORDS = 2_000_000
 COUNTED = ("get", "set_1", "set_32", "batch", "page")
 CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "blocking": "`Client`"}
 BUDGET_MIB = 512
-SHOWN_FACTS = ("MB of the largest node", "Set of a new indexed value")
+SHOWN_FACTS = ("MB of the largest node", "Set of a new indexed value", *FILTER_FACTS)
 """The beginnings of the titles of the facts that the page shows. The printed report has all."""
 SHORTCUT_ROUNDS = 9
 HEADLINE_LOOKUPS = ("unique_16", "equality_16")
@@ -275,6 +276,14 @@ def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     write(PAGE, {"large": ratios_to_others(report.rows)}, origin(machine, [report]))
 
 
+def filters_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    """Only the default engine, unless the plan names others: each load takes minutes."""
+    report = measure("filters", replace(plan, systems=plan.systems or ("sqlite", "mongodb")), machine)
+    bystanders = replace(report, figures=[each for each in report.figures if not each.is_at_least])
+    tables = f"{full_comparison(report.rows)}\n\n{figures_and_facts(bystanders, '')}"
+    write(PAGE, {"filters": tables}, origin(machine, [report]))
+
+
 def scaling_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("scaling", replace(plan, pace=Pace(plan.pace.rounds, SCALING_RUN_S)), machine)
     write(PAGE, {"scaling": capacities(report)}, origin(machine))
@@ -333,6 +342,7 @@ def backup_memory_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
     "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
+    "filters": (filters_stage, {"mongod", "pymongo"}),
     "scaling": (scaling_stage, {"rocksdict"}),
     "declared": (declared_stage, {"rocksdict"}),
     "transactions": (transactions_stage, {"rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),

@@ -4,13 +4,16 @@ A blocking driver has `close`, and one for asyncio `open` and `close`. Each oper
 A transfer returns whether its source had the amount.
 """
 
+import json
 from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Any
 
 from ringhold import AsyncClient, Client, ClientConfig, Increment, Set, Tls
 from ringhold.api._internal.wire.channels import open_channel
 
+from . import sales
 from .records import ACCOUNT_PREFIX, NEWEST, PAGE, TICKET_FIELDS, TICKET_PREFIX, Person, Ticket, Transfer
 
 TIMEOUT_S = 60.0
@@ -71,6 +74,21 @@ class Ringhold:
     def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [match.record.value for match in find_tickets(self._client, *query)]
 
+    def index_sales(self) -> None:
+        self._client.create_index("country", prefix=sales.PREFIX, fields=["country"])
+
+    def sale(self, number: int) -> int:
+        return json.loads(self._client.get(sales.key_of(number)).value)["number"]
+
+    def filtered_page(self, wanted: Mapping[str, Any]) -> list[int]:
+        found = self._client.query(wanted, prefix=sales.PREFIX, limit=PAGE)
+        return [json.loads(record.value)["number"] for record in found]
+
+    def grouped_sum(self, field: str) -> dict[str, Decimal]:
+        measures = {"revenue": {"$sum": "total:number"}}
+        summed = self._client.aggregate(measures, prefix=sales.PREFIX, group_by=field, allow_scan=True)
+        return {group.key: group["revenue"] for group in summed.groups}
+
     def newest(self, customer: str) -> list[bytes]:
         return [match.record.key for match in self._client.find("by_customer", customer, descending=True, limit=NEWEST)]
 
@@ -114,6 +132,10 @@ class AsyncRinghold:
 
     async def load_tickets(self, tickets: Sequence[Ticket]) -> None:
         raise_errors(await self._client.batch([Set(each.key, each.value) for each in tickets]))
+
+    async def load_sales(self, numbers: range) -> None:
+        sets = [Set(sales.key_of(each), json.dumps(sales.sale(each), separators=(",", ":"))) for each in numbers]
+        raise_errors(await self._client.batch(sets))
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [match.record.value async for match in find_tickets(self._client, *query)]
@@ -297,6 +319,7 @@ class MongoDb:
         client = MongoClient(list(access.addresses), **MONGODB_OPTIONS)
         self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
         self._tickets = client.bench.tickets
+        self._sales = client.bench.sales
         self._start_session = client.start_session
 
     def create_indexes(self) -> None:
@@ -325,6 +348,19 @@ class MongoDb:
     def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [each["value"] for each in mongodb_tickets(self._tickets, *query)]
 
+    def index_sales(self) -> None:
+        self._sales.create_index(["country", "_id"])
+
+    def sale(self, number: int) -> int:
+        return self._sales.find_one({"_id": sales.key_of(number)})["number"]
+
+    def filtered_page(self, wanted: Mapping[str, Any]) -> list[int]:
+        return [each["number"] for each in self._sales.find(wanted).sort("_id").limit(PAGE)]
+
+    def grouped_sum(self, field: str) -> dict[str, Decimal]:
+        groups = self._sales.aggregate([{"$group": {"_id": f"${field}", "revenue": {"$sum": "$total"}}}])
+        return {each["_id"]: each["revenue"].to_decimal() for each in groups}
+
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
         self._accounts.insert_many({"_id": key, "balance": balance} for key in keys)
 
@@ -349,6 +385,7 @@ class AsyncMongoDb:
         client = AsyncMongoClient(list(access.addresses), maxConnecting=64, **MONGODB_OPTIONS)
         self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
         self._tickets = client.bench.tickets
+        self._sales = client.bench.sales
         self._start_session = client.start_session
         await client.admin.command("ping")
 
@@ -368,6 +405,14 @@ class AsyncMongoDb:
             for key, value, serial, buyer, show in tickets
         ]
         await self._tickets.insert_many(documents, ordered=False)
+
+    async def load_sales(self, numbers: range) -> None:
+        """The total is a decimal of MongoDB, which needs no conversion."""
+        from bson import Decimal128
+
+        written = map(sales.sale, numbers)
+        documents = [{"_id": sales.key_of(it["number"]), **it, "total": Decimal128(it["total"])} for it in written]
+        await self._sales.insert_many(documents, ordered=False)
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [each["value"] for each in await mongodb_tickets(self._tickets, *query).to_list()]

@@ -23,12 +23,13 @@ from ringhold.ring.hashing import partition_of
 
 from ..errors import BenchmarkFailed
 from ..figures import percentiles
-from . import records
+from . import records, sales
 from .drivers import DRIVERS, Access
 
 WARM_UP_S = 0.25
 LOAD_BATCH = 500
 LOADERS = 4
+SALES_PER_BATCH = 1_000
 
 Calls: TypeAlias = Iterator[tuple[Any, Any]]
 """The argument of each call, and the answer that it must have."""
@@ -104,6 +105,21 @@ def lookups(field: str) -> Callable[[Task, Random], Calls]:
     return calls
 
 
+def sale_loads(task: Task, _: Random) -> Calls:
+    for first in range(task.first, task.end, SALES_PER_BATCH):
+        yield range(first, min(first + SALES_PER_BATCH, task.end)), None
+
+
+def filtered_pages(task: Task, rng: Random) -> Calls:
+    while True:
+        yield rng.choice(sales.filtered_pages(task.stored))
+
+
+def grouped_sums(task: Task, _: Random) -> Calls:
+    while True:
+        yield "country", sales.revenues(task.stored)
+
+
 def orders(prefix: bytes, *, with_entries: bool) -> Callable[[Task, Random], Calls]:
     def calls(task: Task, rng: Random) -> Calls:
         for number in count(rng.randrange(10**8)):
@@ -147,6 +163,9 @@ WORKLOADS = {
     "unique": ("tickets", lookups("serial")),
     "shard_key": ("tickets", lookups("buyer")),
     "equality": ("tickets", lookups("show")),
+    "load_sales": ("load_sales", sale_loads),
+    "filtered_page": ("filtered_page", filtered_pages),
+    "grouped_sum": ("grouped_sum", grouped_sums),
     "set_explicit": ("set", orders(b"explicit/", with_entries=True)),
     "set_declared": ("set", orders(b"declared/", with_entries=False)),
     "newest": ("newest", newest),
