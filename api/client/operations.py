@@ -568,16 +568,20 @@ class AggregateOptions(TypedDict, total=False):
     timeout: Duration | None
 
 
-class QueryOptions(TypedDict, total=False):
-    """The options of `Client.query`."""
+class PlannedOptions(TypedDict, total=False):
+    """The options of `Client.query` that a collection has, too."""
 
-    prefix: Text
-    order_by: OrderBy | None
     limit: int | None
     allow_scan: bool
-    hash_tag: Text | None
-    fields: Iterable[str] | None
     page_size: int
     page_token: str | None
     consistency: Consistency
     timeout: Duration | None
+
+
+class QueryOptions(PlannedOptions, total=False):
+    """The options of `Client.query`, except for the prefix."""
+
+    order_by: OrderBy | None
+    hash_tag: Text | None
+    fields: Iterable[str] | None

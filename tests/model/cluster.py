@@ -9,7 +9,7 @@ import random
 import sys
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import patch
@@ -119,6 +119,17 @@ class Cluster:
     def _open_channel(self, address: str, *_: Any, **__: Any) -> "Channel":
         name = address.partition(":")[0]
         return Channel(self, self._machines[name], self._fronts[name])
+
+
+@asynccontextmanager
+async def client_of(nodes: int = 1, seed: int = 0, **limits: int) -> AsyncIterator[AsyncClient]:
+    """The client of a new cluster, for a test that runs under virtual time."""
+    cluster = Cluster(World(seed, nodes, has_slow_disks=False, limits=limits, constants={}, client={}))
+    with cluster.installed():
+        await cluster.start()
+        async with cluster.client() as client:
+            yield client
+    assert not cluster.failures
 
 
 def leads_its_groups(machine: Machine) -> bool:

@@ -2,13 +2,12 @@
 
 import json
 from collections import Counter
-from contextlib import asynccontextmanager
 from dataclasses import replace
 from functools import partial
 
 import pytest
-from model.cluster import Cluster
-from model.worlds import World, draw_world
+from model.cluster import client_of
+from model.worlds import draw_world
 from simulation.loop import simulate
 from support.planner_cases import Cases, entries_of
 from support.virtual_time import virtual_time
@@ -17,16 +16,6 @@ from ringhold import Conflict, InvalidRequest, Set
 from ringhold.api._internal.indexes.index_derivation import Deriver
 
 KEYS = [f"{table}/{tag}{number}".encode() for table in "rs" for tag in ("", "{a}", "{b}") for number in range(7)]
-
-
-@asynccontextmanager
-async def client_of(nodes=1, seed=0, **limits):
-    cluster = Cluster(World(seed, nodes, has_slow_disks=False, limits=limits, constants={}, client={}))
-    with cluster.installed():
-        await cluster.start()
-        async with cluster.client() as client:
-            yield client
-    assert not cluster.failures
 
 
 async def keys_of(results):

@@ -24,6 +24,7 @@ from ..operations import (
     Delete,
     DeleteOptions,
     Fields,
+    Filter,
     FindOptions,
     Get,
     GetManyOptions,
@@ -35,6 +36,7 @@ from ..operations import (
     MutationOptions,
     Patch,
     PatchOptions,
+    QueryOptions,
     RangeOptions,
     ReadOptions,
     ScanOptions,
@@ -48,6 +50,7 @@ from ..operations import (
 )
 from ..results import Change, Match, QueryExplanation, Record, TransactionResult, ValueCount
 from .iterators import AsyncMatches, AsyncResults
+from .queries import AsyncQuery
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
@@ -377,6 +380,12 @@ class AsyncView(Generic[Decoded]):
         """Like `AsyncClient.aggregate`, for the records of the view. The nodes read them as JSON, not by the codec."""
         options["prefix"] = self.prefix + to_bytes("prefix", options.get("prefix", b""))
         return await self.client.aggregate(measures, **options)
+
+    def query(
+        self, filter: Filter | None = None, *, prefix: Text = b"", **options: Unpack[QueryOptions]
+    ) -> AsyncQuery[Record[Decoded]]:
+        """Returns the records of the view that match `filter`, like `AsyncClient.query`."""
+        return self.client.query(filter, prefix=self.key(prefix), **options)._of_records(self.decoded)
 
     async def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]

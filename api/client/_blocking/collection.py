@@ -34,6 +34,7 @@ from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import warn_program
 from .._core.model_checks import RecordProblem
+from .._core.model_filters import index_advice, model_criteria
 from .._core.model_indexes import ModelIndex, ModelSelection
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_options import (
@@ -53,12 +54,15 @@ from .._transport.channels import now_s
 from ..operations import (
     Delete,
     DeleteOptions,
+    Filter,
     Get,
     GetManyOptions,
     Increment,
     Indexes,
     MutationOptions,
+    OrderBy,
     Patch,
+    PlannedOptions,
     RangeOptions,
     ReadOptions,
     ScanOptions,
@@ -74,6 +78,7 @@ from .collection_indexes import CollectionIndexes
 from .deprecated import add_to_collection
 from .iterators import Results
 from .migrations import PageMigration
+from .queries import Query, Send
 from .run import Result
 from .watch import Watch
 
@@ -579,6 +584,35 @@ class Collection(Generic[Model]):
         matches._before_each_page(partial(self._indexes.before_query, options.get("timeout")))
         matches._after_empty_page(partial(self._indexes.check_existence, indexes, options.get("timeout")))
         return matches._converted(lambda match: self._fitting(match.record, on_mismatch))
+
+    def query(
+        self,
+        filter: Filter | None = None,
+        *,
+        order_by: OrderBy | None = None,
+        on_mismatch: OnMismatch = None,
+        **options: Unpack[PlannedOptions],
+    ) -> Query[Record[Model]]:
+        """Returns the records whose objects match `filter`, like `Client.query`. See `find` for `on_mismatch`.
+
+        `filter` and `order_by` have the names and the types of the model. A record that lacks a field matches by its
+        default. A query asks one partition if it is made in a `shard`, or has one value for the shard key.
+        """
+        check_options(options, PlannedOptions.__optional_keys__)
+        check_on_mismatch(on_mismatch)
+        results = self.client.query(**model_criteria(self._keys, filter, order_by), **options)
+
+        def checked(send: Send, request: Any, accept: Callable[[Any], Any]) -> Any:
+            self._indexes.before_query(options.get("timeout"))
+            try:
+                return send(request, accept)
+            except InvalidRequest as error:
+                if error.reason == Reason.INDEX_NEEDED:
+                    error.add_note(index_advice(self.model, filter, order_by))
+                raise
+
+        results._sent_through(checked)
+        return results._of_records(lambda record: self._fitting(record, on_mismatch))
 
     def count_matches(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]

@@ -25,6 +25,7 @@ from ..operations import (
     Delete,
     DeleteOptions,
     Fields,
+    Filter,
     FindOptions,
     Get,
     GetManyOptions,
@@ -36,6 +37,7 @@ from ..operations import (
     MutationOptions,
     Patch,
     PatchOptions,
+    QueryOptions,
     RangeOptions,
     ReadOptions,
     ScanOptions,
@@ -49,6 +51,7 @@ from ..operations import (
 )
 from ..results import Change, Match, QueryExplanation, Record, TransactionResult, ValueCount
 from .iterators import Matches, Results
+from .queries import Query
 from .watch import Watch
 
 if TYPE_CHECKING:
@@ -374,6 +377,12 @@ class View(Generic[Decoded]):
         """Like `Client.aggregate`, for the records of the view. The nodes read them as JSON, not by the codec."""
         options["prefix"] = self.prefix + to_bytes("prefix", options.get("prefix", b""))
         return self.client.aggregate(measures, **options)
+
+    def query(
+        self, filter: Filter | None = None, *, prefix: Text = b"", **options: Unpack[QueryOptions]
+    ) -> Query[Record[Decoded]]:
+        """Returns the records of the view that match `filter`, like `Client.query`."""
+        return self.client.query(filter, prefix=self.key(prefix), **options)._of_records(self.decoded)
 
     def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
