@@ -1,7 +1,7 @@
 """Records as objects of a model. See docs/guide/models.md."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from copy import copy, deepcopy
 from dataclasses import replace
@@ -82,6 +82,8 @@ from .run import Result
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
+    from ..._internal.aggregates.notation import Measures
+    from ..._internal.aggregates.results import Aggregate
     from .client import AsyncClient
     from .transactions import AsyncTransactionScope
 
@@ -616,6 +618,37 @@ class AsyncCollection(Generic[Model]):
 
         results._sent_through(checked)
         return results._of_records(lambda record: self._fitting(record, on_mismatch))
+
+    async def aggregate(
+        self,
+        measures: "Measures",
+        *,
+        filter: Filter | None = None,
+        group_by: str | Sequence[str] = (),
+        allow_scan: bool = False,
+        skip_invalid: bool = False,
+        groups_max: int | None = None,
+        timeout: Duration | None = None,
+    ) -> "Aggregate":
+        """Like `AsyncClient.aggregate`, with the names of the model's fields, and with results of their types.
+
+        The model gives each field its conversion and its default. In `group_by`, a time can be like "created:month".
+        """
+        from ..._internal.aggregates.notation import NamedAggregation
+        from .._core.model_aggregates import resolve_in_model
+        from .._core.query_pages import criteria_of
+        from .aggregates import fetch_aggregate
+
+        resolve = partial(resolve_in_model, self.model)
+        named = NamedAggregation.parse(measures, group_by, skip_invalid=skip_invalid, resolve=resolve)
+        criteria = criteria_of(**model_criteria(self._keys, filter), allow_scan=allow_scan)
+        await self._indexes.before_query(timeout)
+        try:
+            return await fetch_aggregate(self.client, criteria, named, groups_max, timeout)
+        except InvalidRequest as error:
+            if error.reason == Reason.INDEX_NEEDED:
+                error.add_note(index_advice(self.model, filter, None))
+            raise
 
     async def count_matches(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
