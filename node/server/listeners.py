@@ -52,7 +52,9 @@ def bind_local(family: int, address: tuple[Any, ...]) -> socket.socket | None:
     """Bind a socket; returns None if this machine does not have the address. Raises OSError."""
     with ExitStack() as opened:
         try:
-            listener = opened.enter_context(socket.socket(family, socket.SOCK_STREAM))
+            # Only for a socket that names its protocol does asyncio turn off Nagle's algorithm. With that algorithm, a
+            # response can wait 40 ms for the client to acknowledge the one before.
+            listener = opened.enter_context(socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP))
             listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             if family == socket.AF_INET6:
                 listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)

@@ -1,7 +1,9 @@
 """A server listens on every address that its host name resolves to."""
 
+import asyncio
 import socket
 from collections.abc import Sequence
+from contextlib import closing
 
 import pytest
 from support.ports import free_ports, has_ipv6
@@ -64,3 +66,12 @@ def test_wildcard_addresses(wildcard: str) -> None:
         listener.listen()
         for host in ("127.0.0.1", "::1"):
             socket.create_connection((host, port), timeout=5).close()
+
+
+async def test_accepted_connections_send_at_once():
+    """With Nagle's algorithm, a response on a direct connection can wait 40 ms for an acknowledgement."""
+    (listener,) = bind(f"127.0.0.1:{free_ports(1)[0]}", "HTTP")
+    accepted = asyncio.Queue()
+    async with await asyncio.start_server(lambda _, writer: accepted.put_nowait(writer), sock=listener):
+        with socket.create_connection(listener.getsockname()), closing(await accepted.get()) as writer:
+            assert writer.get_extra_info("socket").getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
