@@ -10,8 +10,8 @@ from urllib.request import Request
 
 from ringhold import Between, Client, Compare, CompareField, Delete, Get, Overloaded, Patch, RingholdError, Set, Touch
 from ringhold.api._internal.documents.merge_patch import SUMS_MAX
-from ringhold.api._internal.indexes.field_values import ELEMENTS_MAX, ENTRIES_MAX
-from ringhold.api._internal.indexes.index_definitions import DEFINITIONS_MAX
+from ringhold.api._internal.indexes.field_values import ELEMENTS_MAX, ENTRIES_MAX, FIRST_ENTRIES_MAX
+from ringhold.api._internal.indexes.index_definitions import DEFINITIONS_PER_KEY_MAX
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.client.operations import Operation
 from ringhold.api.limits import Limits
@@ -84,14 +84,14 @@ SHAPES: Mapping[str, Shape] = {
     ),
     "4,096 derived entries": Shape(
         records=16,
-        value=lambda write: compact({"t": tags(write, ENTRIES_MAX)}),
-        declared=[["t"]] * DEFINITIONS_MAX,
+        value=lambda write: compact({"t": tags(write, FIRST_ENTRIES_MAX)}),
+        declared=[["t"]] * DEFINITIONS_PER_KEY_MAX,
         per_request=6,
     ),
     "4,096 entries, keys of 4 KiB": Shape(
         records=3,
-        value=lambda write: compact({"t": tags(write, ENTRIES_MAX)}),
-        declared=[["t"]] * DEFINITIONS_MAX,
+        value=lambda write: compact({"t": tags(write, FIRST_ENTRIES_MAX)}),
+        declared=[["t"]] * DEFINITIONS_PER_KEY_MAX,
         key_bytes=LIMITS.key_bytes_max,
     ),
     "240 entries, keys of 4 KiB": Shape(
@@ -103,14 +103,27 @@ SHAPES: Mapping[str, Shape] = {
     "128 fields in a nested MiB": Shape(
         records=3,
         value=nested,
-        declared=[[f"a.b.c.f{4 * index + each}" for each in range(4)] for index in range(DEFINITIONS_MAX)],
+        declared=[[f"a.b.c.f{4 * index + each}" for each in range(4)] for index in range(DEFINITIONS_PER_KEY_MAX)],
     ),
     "128 unique values": Shape(
         records=16,
-        value=lambda write: compact({"t": tags(write, ENTRIES_MAX)}),
+        value=lambda write: compact({"t": tags(write, FIRST_ENTRIES_MAX)}),
         declared=[["t"]],
         is_unique=True,
         per_request=8,
+    ),
+    "5,000 entries of long lists": Shape(
+        records=4,
+        value=lambda write: compact({"t": tags(write, ENTRIES_MAX, 120)}),
+        declared=[["t"]] * 5,
+        per_request=1,
+    ),
+    "1,000 unique values": Shape(
+        records=4,
+        value=lambda write: compact({"t": tags(write, ENTRIES_MAX)}),
+        declared=[["t"]],
+        is_unique=True,
+        per_request=1,
     ),
 }
 

@@ -3,9 +3,17 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import prod
 
-from .._internal.indexes.index_definitions import IndexDefinition
-from .._internal.indexes.index_derivation import Deriver, NotIndexable
+from .._internal.indexes.index_definitions import (
+    DEFINITIONS_MAX,
+    DEFINITIONS_PER_KEY_MAX,
+    FIRST_DEFINITIONS_MAX,
+    LATEST_RULES_LEVEL,
+    IndexDefinition,
+    crowded_prefix,
+)
+from .._internal.indexes.index_derivation import Deriver, NotIndexable, check_total
 from .._internal.indexes.index_values import COMPOUND, split_fields
+from .._internal.indexes.prefix_table import PrefixTable
 from .._internal.wire.commands import NEW_UNIQUE_VALUES_MAX
 from ..client import AnyOf, Client, DeclaredIndex
 from ..errors import InvalidRequest, format_key
@@ -72,7 +80,7 @@ class IndexCheck:
         self._names = self._new_names | {each.name for each in (*enforced, *idle)}
         # The cluster's own come first, so that a new index gives way if a record has too many unique values.
         definitions = [*map(definition_of, enforced), *map(definition_of, new), *map(definition_of, idle)]
-        self._derivers = [(each, Deriver([each])) for each in definitions]
+        self._derivers = PrefixTable((each.prefix, (each, Deriver([each]))) for each in definitions)
         self._seen = SeenValues()
 
     def close(self) -> None:
@@ -93,15 +101,18 @@ class IndexCheck:
 
     def _derive(self, key: bytes, document: bytes, unique_values: dict[str, dict[bytes, bytes]]) -> None:
         claims = 0
-        for index, deriver in self._derivers:
+        total: list[tuple[str, bytes]] = []
+        for index, deriver in self._derivers.on_key(key):
             name = index.name
-            if name in self.unfit or not key.startswith(index.prefix):
+            if name in self.unfit:
                 continue
             try:
                 entries = deriver.entries(key, document)
+                check_total(name, [*total, *entries])
             except NotIndexable as error:
                 self._unfit(name, key, str(error))
                 continue
+            total += entries
             if not index.unique:
                 continue
             claims += len(entries)
@@ -126,7 +137,24 @@ def refusal(key: bytes, problem: str) -> RestoreRefused:
 
 
 def definition_of(index: DeclaredIndex | ArchivedIndex) -> IndexDefinition:
-    return IndexDefinition.parse(index.name, index.prefix, index.fields, index.unique, index.rules)
+    return IndexDefinition.parse(index.name, index.prefix, index.fields, index.unique, index.rules, index.filter or "")
+
+
+def check_room(indexes: Sequence[DeclaredIndex | ArchivedIndex], level: int) -> None:
+    """Raises RestoreRefused unless a cluster at this feature level can have all these indexes."""
+    has_many = level >= LATEST_RULES_LEVEL
+    total = sum(definition_of(each).places for each in indexes) if has_many else len(indexes)
+    limit = DEFINITIONS_MAX if has_many else FIRST_DEFINITIONS_MAX
+    remedy = "remove some with `ringhold index drop`"
+    if total > limit:
+        raise RestoreRefused(
+            f"the cluster would have {total} declared indexes, and at most {limit} are allowed: {remedy}"
+        )
+    if (crowded := crowded_prefix((each.prefix, each.name) for each in indexes)) is not None:
+        raise RestoreRefused(
+            f"the keys under {format_key(crowded)} would have more than {DEFINITIONS_PER_KEY_MAX} declared indexes: "
+            f"{remedy}"
+        )
 
 
 def check_no_rebuild(declared: Iterable[DeclaredIndex], target: bytes) -> None:

@@ -89,16 +89,17 @@ class BackupSegment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The definition of a declared index."""
+    """The definition of a declared index. A release that lacks one of its fields refuses the backup."""
 
     name: str
     prefix: bytes
     fields: tuple[str, ...]
     unique: bool = False
     rules: int = FIRST_RULES
+    filter: str | None = None
 
     def __post_init__(self) -> None:
-        IndexDefinition.parse(self.name, self.prefix, self.fields, self.unique, self.rules)
+        IndexDefinition.parse(self.name, self.prefix, self.fields, self.unique, self.rules, self.filter or "")
 
 
 class BackupInventory(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

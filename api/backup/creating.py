@@ -278,7 +278,14 @@ def first_inventory(manifest: BackupManifest, begun: BeginInstantResponse) -> Ba
     return BackupInventory(
         manifest=manifest,
         indexes=tuple(
-            ArchivedIndex(each.name, each.prefix, tuple(each.fields), each.unique, each.rules or FIRST_RULES)
+            ArchivedIndex(
+                each.name,
+                each.prefix,
+                tuple(each.fields or each.partial_fields),
+                each.unique,
+                each.rules or FIRST_RULES,
+                each.filter or None,
+            )
             for each in begun.definitions
         ),
         access=AccessRules().changed(map(operation_of, ChangeAccessRequest.FromString(begun.access).operations)),

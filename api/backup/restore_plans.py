@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from ...ring.hashing import hashed_part
 from .._internal.access_rules import AccessOperation, Right
 from .._internal.arguments import to_bytes
-from .._internal.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES, LATEST_RULES_LEVEL
+from .._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL
 from .._internal.restore_positions import RestorePosition, position_in, position_key
 from ..client import Client, DeclaredIndex
 from ..errors import Reason, format_key
-from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, holders_of
+from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, holders_of
 from .chains import BackupChain
 from .contents import ArchivedIndex, ArchivedRecord
 from .destination import BackupDestination
@@ -238,11 +238,7 @@ class RestorePlanner:
                 self._events.note(f"warning: {differs}, and keeps its own")
             else:
                 raise RestoreRefused(f"{differs}: remove it with `ringhold index drop`")
-        if (total := len(present.keys() | {each.name for each in indexes})) > DEFINITIONS_MAX:
-            raise RestoreRefused(
-                f"the cluster would have {total} declared indexes, and at most {DEFINITIONS_MAX} are allowed: remove "
-                "some with `ringhold index drop`"
-            )
+        check_room([*declared, *(each for each in indexes if each.name not in present)], level)
         return indexes
 
     def _stays(self, key: bytes) -> bool:
@@ -355,7 +351,7 @@ class RestorePlanner:
 def stands_for(present: DeclaredIndex, index: ArchivedIndex) -> bool:
     """Later rules will do: a program may have declared its indexes before an old backup is restored."""
     is_alike = (present.prefix, present.fields, present.unique) == (index.prefix, index.fields, index.unique)
-    return is_alike and present.rules >= index.rules
+    return is_alike and present.filter == index.filter and present.rules >= index.rules
 
 
 def hash_tag_of(key: bytes) -> bytes | None:

@@ -170,9 +170,10 @@ class BackupLeader:
             raise after_damage(self._replica_set, SYSTEM_GROUP, error) from error
         for entry in entries:
             if not entry.is_dropped and not entry.is_successor:
-                part.definitions.add(
-                    name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique, rules=entry.rules
+                definition = part.definitions.add(
+                    name=entry.name, prefix=entry.prefix, unique=entry.is_unique, rules=entry.rules, filter=entry.filter
                 )
+                (definition.partial_fields if entry.filter else definition.fields).extend(entry.fields)
         part.was_never_backed_up = not machine.state.last_backup.index
         return machine.topology.access
 

@@ -3,7 +3,7 @@
 A step is made from the leader's rows, which may be outdated: the replicas check its position and each record's version.
 """
 
-from ...api._internal.indexes.index_derivation import NotIndexable, deriver_of
+from ...api._internal.indexes.index_derivation import NotIndexable, check_total, deriver_of
 from ...api.errors import Reason, RingholdError
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
@@ -13,7 +13,7 @@ from ..gateway.routing.failures import PEER_ERRORS
 from ..gateway.submitter import Submitter
 from ..replication.pending import keys_locked
 from ..replication.replication import Replication
-from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_catalog, next_unfinished
+from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_copy
 from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, cost_to_append, decoding_work
 from ..statemachine.encoding import (
     DERIVED,
@@ -99,7 +99,7 @@ class IndexBuilder:
         if machine.parts.predate(stamp := machine.state.catalog_stamp):  # they would write behind the step
             raise keys_locked()
         try:
-            if (index := next_unfinished(load_catalog(engine, group))) is None:
+            if (index := load_copy(engine, group).unfinished) is None:
                 return False
             step = next_step(engine, group, stamp, index)
             unfit = [record.key for record in step.records if record.problem]
@@ -150,6 +150,8 @@ def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Inde
         cost.work += decoding_work(row[ROW_HEAD_BYTES:])
         try:
             entries = cost.run(deriver.entries_sliced(key, record.value))
+            if entries:
+                check_total(entry.name, [*(each for each in derived if each[0] != name), *entries])
         except NotIndexable as error:
             step.records.add(key=key, version=record.version, problem=str(error))
         else:

@@ -4,24 +4,31 @@ import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
+from ...api._internal.indexes.index_definitions import FIRST_DEFINITIONS_MAX
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for
+from ...api.limits import KIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, GroupCatalog, IndexCommand
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
 from ..context import NodeContext
 from ..gateway.records import unreadable
 from ..gateway.routing.router import Router
 from ..peers.exchange import RequestLost
 from ..replication.pending import LeadershipLost, only_copy_damaged
 from ..replication.replicas import ReplicaSet
-from ..statemachine.catalog import decode_catalog, encode_index_command, load_catalog, parse_catalog
+from ..runtime.event_loop import next_slice
+from ..statemachine.catalog import CatalogCopy, decode_copy, encode_index_command, load_catalog, parse_catalog
 from ..statemachine.declared_indexes import key_of_entry
 from ..statemachine.levels import INDEXES_LEVEL, not_enabled
+from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
 from ..storage.keyspace import Bounds, index_range
 from .builder import IndexBuilder
 from .expired_records import is_expired, remove_expired
 
 GROUPS_AT_ONCE = 32
+BYTES_PER_SLICE = 512 * KIB
+"""Of catalogs that are decoded."""
+
 REMOVED_AT_ONCE = 16
 """Expired records with entries under a requested name. Their rows are read without a pause (P8)."""
 
@@ -40,12 +47,12 @@ class Catalogs:
         if (level := topology.feature_level if topology else 1) < needed_level:
             raise not_enabled(needed_level, level)
 
-    async def read(self, groups: Iterable[int], deadline: float) -> dict[int, GroupCatalog]:
+    async def read(self, groups: Iterable[int], deadline: float) -> dict[int, CatalogCopy]:
         return await self._catalogs(groups, CatalogRequest(), deadline)
 
-    async def read_available(self, groups: Sequence[int], wait_s: float) -> dict[int, GroupCatalog]:
+    async def read_available(self, groups: Sequence[int], wait_s: float) -> dict[int, CatalogCopy]:
         """The catalogs of those groups that answer. It waits for about `wait_s` in all."""
-        found: dict[int, GroupCatalog] = {}
+        found: dict[int, CatalogCopy] = {}
         starts = range(0, len(groups), GROUPS_AT_ONCE)
 
         async def read_one(group: int) -> None:
@@ -58,7 +65,7 @@ class Catalogs:
 
     async def offer(
         self, groups: Iterable[int], catalog: Catalog, deadline: float, expected_version: int = 0
-    ) -> dict[int, GroupCatalog]:
+    ) -> dict[int, CatalogCopy]:
         """Have the groups log a catalog. Returns what they have after that."""
         request = CatalogRequest(catalog=catalog.SerializeToString(), expected_version=expected_version)
         return await self._catalogs(groups, request, deadline)
@@ -71,12 +78,21 @@ class Catalogs:
         replies = await self._ask_all(groups, CatalogRequest(name=name), deadline)
         return sorted(reply.key_with_entry for reply in replies.values() if reply.has_entries)
 
-    async def _catalogs(self, groups: Iterable[int], request: CatalogRequest, by: float) -> dict[int, GroupCatalog]:
+    async def _catalogs(self, groups: Iterable[int], request: CatalogRequest, by: float) -> dict[int, CatalogCopy]:
         replies = await self._ask_all(groups, request, by)
-        try:
-            return {group: decode_catalog(reply.catalog) for group, reply in replies.items()}
-        except ValueError as error:
-            raise unreadable("the catalog of indexes", error) from error
+        copies = {}
+        size = 0
+        for group, reply in replies.items():
+            payload = reply.catalog
+            size += len(payload)
+            if size > BYTES_PER_SLICE:
+                size = len(payload)
+                await next_slice()
+            try:
+                copies[group] = decode_copy(payload)
+            except ValueError as error:
+                raise unreadable("the catalog of indexes", error) from error
+        return copies
 
     async def _ask_all(self, groups: Iterable[int], request: CatalogRequest, by: float) -> dict[int, CatalogReply]:
         """All groups are asked even if one fails, so that it does not hold up the others."""
@@ -118,14 +134,17 @@ class Catalogs:
             raise self._replica_set.not_leader(group)
         try:
             async with asyncio.timeout(timeout_s):
+                await self._wait_for_turn(group)
                 if request.HasField("catalog"):
                     await self._router.proposals.propose(group, self._command(request), groups.log_time_ms(group))
+                    await self._wait_for_turn(group)
                 if not groups.has_read_lease(group):
                     await groups.confirm_leadership(group)
                 key = await self._live_key_with_entry(group, request.name) if request.name else None
             if not groups.is_leader(group):
                 raise self._replica_set.not_leader(group)
-            stored = load_catalog(engine, group)
+            # Who asks for a name does not read the catalog.
+            stored = b"" if request.name else load_catalog(engine, group).SerializeToString()
         except (TimeoutError, LeadershipLost) as error:
             raise RequestLost("no majority has answered in time") from error
         except Damaged as error:
@@ -133,7 +152,18 @@ class Catalogs:
                 raise self._replica_set.not_leader(group) from error
             raise only_copy_damaged(group, error) from error
         self._builder.wake(group)
-        return CatalogReply(catalog=stored.SerializeToString(), has_entries=key is not None, key_with_entry=key)
+        return CatalogReply(catalog=stored, has_entries=key is not None, key_with_entry=key)
+
+    async def _wait_for_turn(self, group: int) -> None:
+        """The requests for all partitions come at once, so large catalogs take turns. Raises NotLeader and Damaged."""
+        groups = self._router.groups
+        machine = groups.state_machine(group) if groups.is_leader(group) else None
+        if not isinstance(machine, RecordStateMachine):
+            return
+        if len(machine.indexes.outline(self._context.engine).ids) > FIRST_DEFINITIONS_MAX:
+            await next_slice()
+            if not groups.is_leader(group):
+                raise self._replica_set.not_leader(group)
 
     async def _live_key_with_entry(self, group: int, name: str) -> bytes | None:
         """Removes the expired records that come before it. Raises NotLeader and Damaged."""

@@ -13,13 +13,14 @@ from ..context import NodeContext
 from ..gateway.routing.router import Router
 from ..gateway.transactions.coordinator import Coordinator
 from ..scrub.checks import DamagedPart, ScrubFinding, ScrubStep, abbreviate, size_of
-from ..statemachine.catalog import READY, definitions_in, load_catalog
+from ..statemachine.catalog import READY, load_copy
 from ..statemachine.stored_names import public_name
 from ..storage.checksums import Damaged
 from ..storage.keyspace import PREFIX_BYTES, Bounds, index_range, split_index_key
 from .claim_lookup import ENTRIES_MAX, ClaimLookup, HeldEntry
 
 STEP_S_MAX = 3.0
+INDEXES_PER_SLICE = 64
 
 RECHECK_S = 5.0
 """How soon `health` notices that a duplicate is corrected. Each check costs a small transaction."""
@@ -59,7 +60,9 @@ class ClaimAudit:
 
     async def compare(self, group: int) -> AsyncGenerator[ScrubStep, None]:
         """Compare all unique entries of a replica. Raises RingholdError if their claims can't be read or locked."""
-        for name in self._unique_indexes(group):
+        for number, name in enumerate(self._unique_indexes(group), 1):
+            if number % INDEXES_PER_SLICE == 0:  # an index without entries here has no step of its own
+                yield ScrubStep(0, 0)
             part = IndexPart(group, name)
             is_first = True
             async with aclosing(self._compare_from(part, part.bounds.start)) as steps:
@@ -71,10 +74,10 @@ class ClaimAudit:
 
     def _unique_indexes(self, group: int) -> list[str]:
         try:
-            catalog = load_catalog(self._context.engine, group)
+            outline = load_copy(self._context.engine, group).outline
         except Damaged:
             return []  # the scrub of the replica's rows reports it
-        return [each.stored_name for each in definitions_in(catalog, (READY,)) if each.unique]
+        return [each.stored_name for each in outline.definitions_in((READY,)) if each.unique]
 
     async def _compare_from(self, part: IndexPart, start: bytes) -> AsyncGenerator[ScrubStep, None]:
         while rows := self._context.engine.scan(start, part.bounds.end, limit=ENTRIES_MAX):

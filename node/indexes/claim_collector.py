@@ -16,10 +16,10 @@ from ..gateway.routing.router import Router
 from ..gateway.transactions.coordinator import Coordinator
 from ..gateway.transactions.plans import group_of_key
 from ..replication.replicas import ReplicaSet
-from ..statemachine.catalog import MAINTAINED, definitions_in, load_catalog
+from ..statemachine.catalog import load_copy
 from ..statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ..storage.checksums import Damaged, decode_message
-from ..storage.keyspace import END, PREFIX_BYTES, Kind, escape, keys_with_prefix, kind_range
+from ..storage.keyspace import END, PREFIX_BYTES, Kind, keys_with_prefix, kind_range
 
 PAGE_CLAIMS_MAX = 64
 PAGE_BYTES_MAX = 64 * KIB
@@ -103,8 +103,7 @@ class ClaimCollector:
         claims = {key[PREFIX_BYTES:]: decode_message(Claim, stored).keys for key, stored in rows}
         self.examined += len(claims)
         named = [(entry, key) for entry, keys in claims.items() for key in keys]
-        maintained = definitions_in(load_catalog(self._context.engine, group), MAINTAINED)
-        if any(each.unique and escape(each.stored_name.encode()) == name for each in maintained):
+        if name in load_copy(self._context.engine, group).outline.unique_names:
             found = await self._entries_of(sorted({key for _, key in named}))
         else:  # it was dropped, and the same entries may now be those of an index that is not unique
             found = {key: () for _, key in named}

@@ -5,14 +5,14 @@ gateways may do the same at any time. It also tells all partitions when a build 
 replaces an index by its successor when that is ready in all of them.
 """
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Container, Iterable, Sequence
 
 from ...api.errors import RingholdError
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..replication.groups import Groups
-from ..statemachine.catalog import BUILDING, DROPPED, DROPPING, has_failed
+from ..statemachine.catalog import BUILDING, DROPPED, DROPPING, FAILED, MAINTAINED, NAME_TAKEN, CatalogCopy, Outline
 from ..statemachine.levels import FAILED_INDEXES_LEVEL
 from .catalogs import Catalogs
 from .successors import complete_successors, switch_to
@@ -59,7 +59,7 @@ class CatalogCoordinator:
                     self._context.warn("catalog_not_spread", reason=error.message)
                     await clock.sleep(ROUND_S_MAX)
                 else:
-                    if not any(index.state in (BUILDING, DROPPING) for copy in copies for index in copy.indexes):
+                    if all(copy.outline.unfinished is None for copy in copies):
                         checked, due_at = adopted, clock.now() + SETTLED_INTERVAL_S
                         if not catalog.entries and adopted == self._catalogs_adopted():
                             break
@@ -70,25 +70,26 @@ class CatalogCoordinator:
         """Give the system group the next version of a catalog. False if it has another one now."""
         after = Catalog(version=before.version + 1, entries=entries)
         found = await self._catalogs.offer([SYSTEM_GROUP], after, deadline, before.version)
-        return found[SYSTEM_GROUP].catalog == after
+        return found[SYSTEM_GROUP].stored.catalog == after
 
-    async def reconcile(self, deadline: float) -> tuple[Catalog, Sequence[GroupCatalog]]:
+    async def reconcile(self, deadline: float) -> tuple[Catalog, Sequence[CatalogCopy]]:
         """Return the catalog and the copy of each partition, once all have it. Raises RingholdError."""
         catalogs = self._catalogs
         while True:
             copies = await catalogs.read(self.partitions, deadline)
-            catalog = (await catalogs.read([SYSTEM_GROUP], deadline))[SYSTEM_GROUP].catalog
-            newest = max((copy.catalog for copy in copies.values()), key=lambda each: each.version)
+            catalog = (await catalogs.read([SYSTEM_GROUP], deadline))[SYSTEM_GROUP].stored.catalog
+            newest = max((copy.stored.catalog for copy in copies.values()), key=lambda each: each.version)
             if newest.version > catalog.version:  # it was read earlier, so the system group has been set back
                 await catalogs.offer([SYSTEM_GROUP], newest, deadline, catalog.version)
                 continue
-            behind = [group for group, copy in copies.items() if is_behind(copy, catalog)]
-            copies |= await catalogs.offer(behind, catalog, deadline)
-            left = {index.entry.id for copy in copies.values() for index in copy.indexes if index.state != DROPPED}
+            behind = {each for each in outlines_of(copies.values()) if is_behind(each, catalog)}
+            copies |= await catalogs.offer([it for it in copies if copies[it].outline in behind], catalog, deadline)
+            outlines = outlines_of(copies.values())
+            left = ids_in(outlines, (*MAINTAINED, NAME_TAKEN, DROPPING))
             kept = [entry for entry in catalog.entries if not entry.is_dropped or entry.id in left]
             may_mark = self._context.topology_store.topology.feature_level >= FAILED_INDEXES_LEVEL
-            failed = newly_failed(kept, copies.values()) if may_mark else []
-            complete = complete_successors(catalog, copies.values())
+            failed = newly_failed(kept, outlines) if may_mark else []
+            complete = complete_successors(catalog, outlines)
             if len(kept) == len(catalog.entries) and not failed and not complete:
                 return catalog, list(copies.values())
             for entry in failed:
@@ -100,18 +101,26 @@ class CatalogCoordinator:
                     self._context.log("index_rebuilt", index=entry.name)
 
 
-def newly_failed(entries: Iterable[CatalogEntry], copies: Collection[GroupCatalog]) -> list[CatalogEntry]:
+def outlines_of(copies: Iterable[CatalogCopy]) -> list[Outline]:
+    """The distinct ones, which are few."""
+    return list({copy.outline: None for copy in copies})
+
+
+def ids_in(outlines: Iterable[Outline], states: Container[int]) -> set[int]:
+    """The indexes that have one of the states in any partition."""
+    return set().union(*[outline.ids_in(states) for outline in outlines])
+
+
+def newly_failed(entries: Iterable[CatalogEntry], outlines: Collection[Outline]) -> list[CatalogEntry]:
     """The indexes whose build has failed, although the catalog does not say so yet.
 
     The build ends in all partitions first, so that it reports all records that must be corrected.
     """
-    indexes = [index for copy in copies for index in copy.indexes]
-    failed = {index.entry.id for index in indexes if has_failed(index)}
-    failed -= {index.entry.id for index in indexes if index.state == BUILDING}
+    failed = ids_in(outlines, (FAILED, NAME_TAKEN)) - ids_in(outlines, (BUILDING,))
     return [entry for entry in entries if entry.id in failed and not entry.has_failed and not entry.is_dropped]
 
 
-def is_behind(copy: GroupCatalog, catalog: Catalog) -> bool:
+def is_behind(outline: Outline, catalog: Catalog) -> bool:
     """Whether a partition has another catalog, or has finished dropping an index that is no longer in it."""
-    ids = {entry.id for entry in catalog.entries}
-    return copy.catalog != catalog or any(each.state == DROPPED and each.entry.id not in ids for each in copy.indexes)
+    dropped = outline.ids_in((DROPPED,))
+    return outline.stored.catalog != catalog or bool(dropped and dropped - {entry.id for entry in catalog.entries})

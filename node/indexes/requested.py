@@ -4,13 +4,23 @@ from dataclasses import replace
 
 from ...api._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, LATEST_RULES_LEVEL, IndexDefinition
 from ...api._internal.indexes.index_derivation import check_defaults
+from ...api._internal.indexes.index_fields import invalid_definition
+from ...api._internal.indexes.selections import requested_definition
 from ...api.proto.ringhold.v1 import indexes_pb2
 from ..statemachine.levels import not_enabled
 
 
+def sent_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2.IndexDefinition:
+    """Raises InvalidRequest, also for a filter in the place where a node of version 0.2.0 would ignore it."""
+    if request.definition.filter or (request.HasField("definition") and request.HasField("partial_definition")):
+        raise invalid_definition("send a definition with a filter as `partial_definition`, in place of `definition`")
+    return requested_definition(request)
+
+
 def parse_requested(sent: indexes_pb2.IndexDefinition) -> IndexDefinition:
     """Checks what does not depend on the cluster. Raises InvalidRequest."""
-    return IndexDefinition.parse(sent.name, sent.prefix, sent.fields, sent.unique, sent.rules or LATEST_RULES)
+    rules = sent.rules or LATEST_RULES
+    return IndexDefinition.parse(sent.name, sent.prefix, sent.fields, sent.unique, rules, sent.filter)
 
 
 def latest_rules_at(feature_level: int) -> int:
@@ -26,7 +36,7 @@ def new_definition(sent: indexes_pb2.IndexDefinition, feature_level: int) -> Ind
             field.check_notation()
     if feature_level >= LATEST_RULES_LEVEL:
         return wanted
-    if sent.rules > FIRST_RULES or any(field.needs_latest_rules for field in wanted.fields):
+    if sent.rules > FIRST_RULES or wanted.needs_latest_rules:
         raise not_enabled(LATEST_RULES_LEVEL, feature_level)
     return replace(wanted, rules=FIRST_RULES)
 
@@ -35,4 +45,4 @@ def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition) -> bo
     """Whether a request repeats an existing definition. A program does that at each start, also after an upgrade."""
     wanted = parse_requested(sent)
     is_alike = (wanted.prefix, wanted.fields, wanted.unique) == (existing.prefix, existing.fields, existing.unique)
-    return is_alike and sent.rules in (0, existing.rules)
+    return is_alike and wanted.filter == existing.filter and sent.rules in (0, existing.rules)

@@ -7,12 +7,20 @@ a unique one a duplicate, and any one a record that exceeds its limits or has an
 from collections.abc import Iterable
 
 from ...api._internal.access_rules import Permissions, Right
-from ...api._internal.indexes.index_definitions import DEFINITIONS_MAX
+from ...api._internal.indexes.index_definitions import (
+    DEFINITION_BYTES,
+    DEFINITIONS_MAX,
+    DEFINITIONS_PER_KEY_MAX,
+    FIRST_DEFINITIONS_MAX,
+    LATEST_RULES_LEVEL,
+    IndexDefinition,
+    crowded_prefix,
+)
 from ...api.errors import Reason, error_for, format_key
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
-from ..statemachine.catalog import REBUILDS_MAX
+from ..statemachine.catalog import REBUILDS_MAX, definition_of
 from ..statemachine.dedupe import SHARE_FACTOR
-from .successors import current_entry
+from .successors import current_entry, entries_by_name
 
 
 def manages(user: Permissions, entry: CatalogEntry) -> bool:
@@ -27,19 +35,34 @@ def may_see(user: Permissions, entry: CatalogEntry) -> bool:
     return any(each.startswith(entry.prefix) or entry.prefix.startswith(each) for each in user.prefixes[Right.WRITE])
 
 
-def check_new_index(user: Permissions | None, prefix: bytes, catalog: Catalog) -> None:
-    """Raises AccessDenied unless the user may write the prefix, and ChangeRefused if the catalog has no room for it."""
-    check_may_constrain(user, prefix)
-    free = DEFINITIONS_MAX - len({entry.name for entry in catalog.entries})
-    if free <= 0:
-        raise error_for(Reason.CHANGE_REFUSED, f"a cluster has at most {DEFINITIONS_MAX} declared indexes")
-    if user is None or user.allows(Right.ADMIN):
+def check_room_for_index(user: Permissions | None, wanted: IndexDefinition, catalog: Catalog, level: int) -> None:
+    """Raises ChangeRefused if the catalog has no room for a new index, or for what a successor needs beyond its name's.
+
+    Large definitions count several times only from the level on which a cluster has room for many.
+    """
+    has_many = level >= LATEST_RULES_LEVEL
+    limit = DEFINITIONS_MAX if has_many else FIRST_DEFINITIONS_MAX
+    entries = catalog.entries[:]
+    places: dict[str, int] = {}
+    for entry in entries:
+        places[entry.name] = max(places.get(entry.name, 0), definition_of(entry).places if has_many else 1)
+    needed = (wanted.places if has_many else 1) - places.get(wanted.name, 0)
+    free = limit - sum(places.values())
+    if needed > max(free, 0):
+        counting = f"; a definition counts once for each {DEFINITION_BYTES} bytes" if len(places) < limit else ""
+        remedy = "" if has_many else f", and {DEFINITIONS_MAX} from feature level {LATEST_RULES_LEVEL} on"
+        raise error_for(Reason.CHANGE_REFUSED, f"a cluster has at most {limit} declared indexes{remedy}{counting}")
+    prefixes = [(entry.prefix, entry.name) for entry in entries if not entry.is_dropped]
+    if (crowded := crowded_prefix([*prefixes, (wanted.prefix, wanted.name)], wanted.prefix)) is not None:
+        message = f"a key has at most {DEFINITIONS_PER_KEY_MAX} declared indexes, and those under {format_key(crowded)}"
+        raise error_for(Reason.CHANGE_REFUSED, f"{message} have so many: drop one, or choose a longer prefix")
+    if needed <= 0 or user is None or user.allows(Right.ADMIN):
         return
-    own = len({entry.name for entry in catalog.entries if manages(user, entry)})
-    if own >= SHARE_FACTOR * free:
+    own = sum(places[name] for name in {entry.name for entry in entries if manages(user, entry)})
+    if own + needed - 1 >= SHARE_FACTOR * (free - needed + 1):
         raise error_for(
             Reason.CHANGE_REFUSED,
-            f"user {user.user} has {own} declared indexes, which is its share of the {DEFINITIONS_MAX} of a cluster: "
+            f"user {user.user} has {own} declared indexes, which is its share of the {limit} of a cluster: "
             "drop one, or let an administrator create this one",
         )
 
@@ -60,7 +83,8 @@ def check_reads_all(user: Permissions | None, prefix: bytes) -> None:
 
 def check_room_for_successor(user: Permissions | None, catalog: Catalog) -> None:
     """Raises ChangeRefused. Successors have their own limit, so a cluster with the most indexes can still rebuild."""
-    others = [entry for entry in catalog.entries if entry != current_entry(catalog, entry.name)]
+    rebuilt = {name: its for name, its in entries_by_name(catalog).items() if len(its.entries) > 1}
+    others = [entry for name, its in rebuilt.items() for entry in its.entries if entry != current_entry(its, name)]
     free = REBUILDS_MAX - len(others)
     advice = "wait until one has ended and its old entries are removed, or cancel one that has failed"
     if free <= 0:

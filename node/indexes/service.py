@@ -6,7 +6,7 @@ from ...api._internal.access_rules import Permissions, Right, permissions_of
 from ...api._internal.indexes.index_definitions import FIRST_RULES
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
@@ -14,18 +14,38 @@ from ..gateway.routing.router import Router
 from ..gateway.submitter import Submitter
 from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
-from ..statemachine.catalog import BUILDING, DROPPING, NAME_TAKEN, definition_of, entry_of, has_failed, rules_of
+from ..runtime.event_loop import next_slice
+from ..statemachine.catalog import (
+    BUILDING,
+    DROPPING,
+    FAILED,
+    NAME_TAKEN,
+    CatalogCopy,
+    definition_of,
+    entry_of,
+    rules_of,
+)
 from ..statemachine.levels import LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ..statemachine.stored_names import public_name, stored_name
 from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
-from .requested import asks_for, latest_rules_at, new_definition, parse_requested
-from .rights import check_drop, check_may_constrain, check_new_index, check_reads_all, check_room_for_successor, may_see
-from .successors import changed_definition, current_entry, drop_entries, new_successor, successor_entry
+from .requested import asks_for, latest_rules_at, new_definition, parse_requested, sent_definition
+from .rights import (
+    check_drop,
+    check_may_constrain,
+    check_reads_all,
+    check_room_for_index,
+    check_room_for_successor,
+    may_see,
+)
+from .successors import changed_definition, current_entry, drop_entries, entries_by_name, new_successor, successor_entry
 
 FAILURES_SHOWN_MAX = 10
+PARTS_PER_SLICE = 1_024
+"""A list describes so many indexes, times the partitions, without a pause."""
+
 LIST_WAIT_S_MAX = 2.0
 """How long a list of definitions waits for all groups, and then again for those that answer."""
 
@@ -52,7 +72,7 @@ class IndexService:
     async def create(
         self, request: pb2.CreateIndexRequest, deadline: float, author: Author | None = None
     ) -> pb2.CreateIndexResponse:
-        sent = request.definition
+        sent = sent_definition(request)
         name = parse_requested(sent).name
         self.catalogs.check_enabled()
         coordinator, may_retry, user = self.coordinator, True, self._permissions(author)
@@ -60,8 +80,10 @@ class IndexService:
             catalog, copies = await coordinator.reconcile(deadline)
             entry = current_entry(catalog, name)
             if entry is None:
-                check_new_index(user, sent.prefix, catalog)
-                wanted = new_definition(sent, self._context.topology_store.topology.feature_level)
+                check_may_constrain(user, sent.prefix)
+                level = self._context.topology_store.topology.feature_level
+                wanted = new_definition(sent, level)
+                check_room_for_index(user, wanted, catalog, level)
                 check_new_name(name, wanted.rules, catalog)
                 if keys := await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline):
                     if (await coordinator.reconcile(deadline))[0] != catalog:
@@ -92,7 +114,7 @@ class IndexService:
             entry.claims_cluster_id = topology.cluster_id
 
     async def _build_again(
-        self, entry: CatalogEntry, catalog: Catalog, copies: Sequence[GroupCatalog], deadline: float
+        self, entry: CatalogEntry, catalog: Catalog, copies: Sequence[CatalogCopy], deadline: float
     ) -> bool:
         """Start the failed build of an entry of `catalog` again. False if the catalog has changed meanwhile."""
         if is_name_taken(entry, copies):
@@ -168,6 +190,7 @@ class IndexService:
                 message = f"index {request.name!r} is being rebuilt with another definition: wait, or cancel that"
                 raise error_for(Reason.CHANGE_REFUSED, message)
             check_room_for_successor(user, catalog)
+            check_room_for_index(user, wanted, catalog, level)
             if successor is not None:
                 successor.is_dropped = True
             entry = new_successor(current, wanted, catalog.version + 1)
@@ -195,19 +218,25 @@ class IndexService:
                 self._context.log("index_rebuild_cancelled", index=successor.name)
 
     async def list_definitions(
-        self, _request: pb2.ListDefinitionsRequest, deadline: float, user: Permissions | None = None
+        self, request: pb2.ListDefinitionsRequest, deadline: float, user: Permissions | None = None
     ) -> pb2.ListDefinitionsResponse:
         self.catalogs.check_enabled()
         catalog, copies = await self._known_catalogs(deadline)
         silent = len(self.coordinator.partitions) - len(copies)
-        names = sorted({entry.name for entry in catalog.entries if user is None or may_see(user, entry)})
-        entries = filter(None, (current_entry(catalog, name) for name in names))
-        return pb2.ListDefinitionsResponse(
-            latest_rules=latest_rules_at(self._context.topology_store.topology.feature_level),
-            indexes=[describe_with_successor(entry, catalog, copies, user, silent) for entry in entries],
-        )
+        if request.name:
+            catalog = Catalog(entries=[entry for entry in catalog.entries if entry.name == request.name])
+        level = self._context.topology_store.topology.feature_level
+        response = pb2.ListDefinitionsResponse(latest_rules=latest_rules_at(level))
+        per_slice = max(1, PARTS_PER_SLICE // max(1, len(copies)))
+        for number, (name, its) in enumerate(sorted(entries_by_name(catalog).items()), 1):
+            if number % per_slice == 0:
+                await next_slice()
+            entry = current_entry(its, name)
+            if entry is not None and (user is None or any(may_see(user, each) for each in its.entries)):
+                response.indexes.append(describe_with_successor(entry, its, copies, user, silent))
+        return response
 
-    async def _known_catalogs(self, deadline: float) -> tuple[Catalog, Sequence[GroupCatalog]]:
+    async def _known_catalogs(self, deadline: float) -> tuple[Catalog, Sequence[CatalogCopy]]:
         """The newest catalog, and the copies of the partitions that answer. Fails only if no group does."""
         now, partitions = self._context.clock.now(), self.coordinator.partitions
         wait_s = min(LIST_WAIT_S_MAX, (deadline - now) / 3)
@@ -216,7 +245,7 @@ class IndexService:
         except (Unavailable, DataLoss):
             if not (found := await self.catalogs.read_available([SYSTEM_GROUP, *partitions], wait_s)):
                 raise
-        newest = max((copy.catalog for copy in found.values()), key=lambda each: each.version)
+        newest = max((copy.stored.catalog for copy in found.values()), key=lambda each: each.version)
         return newest, [found[group] for group in partitions if group in found]
 
     def _permissions(self, author: Author | None) -> Permissions | None:
@@ -242,7 +271,7 @@ def check_not_reserved(name: str) -> None:
 
 
 def rebuildable_entry(
-    name: str, catalog: Catalog, copies: Sequence[GroupCatalog], user: Permissions | None
+    name: str, catalog: Catalog, copies: Sequence[CatalogCopy], user: Permissions | None
 ) -> CatalogEntry:
     """The current entry of a name. Raises ChangeRefused and AccessDenied."""
     entry = current_entry(catalog, name)
@@ -254,8 +283,8 @@ def rebuildable_entry(
     return entry
 
 
-def is_name_taken(entry: CatalogEntry, copies: Sequence[GroupCatalog]) -> bool:
-    return any(each.state == NAME_TAKEN and each.entry.id == entry.id for copy in copies for each in copy.indexes)
+def is_name_taken(entry: CatalogEntry, copies: Sequence[CatalogCopy]) -> bool:
+    return any(each.state == NAME_TAKEN for copy in copies for each in copy.with_id(entry.id))
 
 
 def name_taken(name: str, keys: Sequence[bytes], user: Permissions | None) -> RingholdError:
@@ -267,7 +296,7 @@ def name_taken(name: str, keys: Sequence[bytes], user: Permissions | None) -> Ri
 
 
 def describe_with_successor(
-    entry: CatalogEntry, catalog: Catalog, copies: Sequence[GroupCatalog], user: Permissions | None, silent: int = 0
+    entry: CatalogEntry, catalog: Catalog, copies: Sequence[CatalogCopy], user: Permissions | None, silent: int = 0
 ) -> pb2.DeclaredIndex:
     described = describe(entry, copies, user, silent)
     if (successor := successor_entry(catalog, entry.name)) is not None:
@@ -276,46 +305,55 @@ def describe_with_successor(
 
 
 def describe(
-    entry: CatalogEntry, copies: Sequence[GroupCatalog], user: Permissions | None, silent: int = 0
+    entry: CatalogEntry, copies: Sequence[CatalogCopy], user: Permissions | None, silent: int = 0
 ) -> pb2.DeclaredIndex:
     """The state of an index in the whole cluster, of whose partitions `silent` did not answer.
 
     It is FAILED only when all others have ended their builds. Its numbers count only records that the user may read.
     """
-    parts = [index for copy in copies for index in copy.indexes if index.entry.id == entry.id]
+    parts = [index for copy in copies for index in copy.with_id(entry.id)]
+    states = {part.state for part in parts}
+    is_unfinished = not states.isdisjoint((BUILDING, DROPPING))
     described = pb2.DeclaredIndex(
         id=entry.id,
         silent_partitions=silent,
         definition=pb2.IndexDefinition(
-            name=entry.name, prefix=entry.prefix, fields=entry.fields, unique=entry.is_unique, rules=rules_of(entry)
+            name=entry.name,
+            prefix=entry.prefix,
+            fields=entry.fields,
+            unique=entry.is_unique,
+            rules=rules_of(entry),
+            filter=entry.filter,
         ),
     )
     if entry.is_dropped:
         described.state = pb2.INDEX_STATE_DROPPING
-    elif len(parts) < len(copies) or any(part.state in (BUILDING, DROPPING) for part in parts):
+    elif len(parts) < len(copies) or is_unfinished:
         described.state = pb2.INDEX_STATE_BUILDING
-    elif any(map(has_failed, parts)):
+    elif not states.isdisjoint((FAILED, NAME_TAKEN)):
         described.state = pb2.INDEX_STATE_FAILED
     else:
-        lacks_switch = any(part.entry.is_successor != entry.is_successor for part in parts)
+        lacks_switch = entry.token_id and any(part.entry.is_successor != entry.is_successor for part in parts)
         described.state = pb2.INDEX_STATE_UNKNOWN if silent or lacks_switch else pb2.INDEX_STATE_READY
 
     def may_read(key: bytes) -> bool:
         return user is None or user.allows(Right.READ, key)
 
-    for part in parts:
-        # The record that has taken the name may be outside of the prefix.
-        if may_read(entry.prefix) and part.state != NAME_TAKEN:
-            total = part.records_total if part.state in (BUILDING, DROPPING) else 0
-            described.records_done += part.records_done
-            described.records_total += max(total, part.records_done)
-            described.records_failed += part.records_failed
-        else:
-            described.records_failed += sum(may_read(each.key) for each in part.failures)
-    if not may_read(b"") and any(part.state in (BUILDING, DROPPING) for part in parts):
-        described.records_total = 0  # the estimate is the number of all records, under any prefix
+    # The record that has taken the name may be outside of the prefix.
+    counted = [part for part in parts if part.state != NAME_TAKEN] if may_read(entry.prefix) else []
+    described.records_done = sum([part.records_done for part in counted])
+    if not is_unfinished:
+        described.records_total = described.records_done
+    elif may_read(b""):  # the estimate is the number of all records, under any prefix
+        estimates = [part.records_total if part.state in (BUILDING, DROPPING) else 0 for part in counted]
+        described.records_total = sum(map(max, estimates, [part.records_done for part in counted]))
 
-    readable = [each for part in parts for each in part.failures if may_read(each.key)]
+    readable = []
+    for part in [part for part in parts if part.records_failed]:
+        its_readable = [each for each in part.failures if may_read(each.key)]
+        is_counted = counted and part.state != NAME_TAKEN
+        described.records_failed += part.records_failed if is_counted else len(its_readable)
+        readable += its_readable
     for each in sorted(readable, key=lambda each: each.key)[:FAILURES_SHOWN_MAX]:
         failure = described.failures.add(key=each.key, reason=each.reason)
         if each.other_key and may_read(each.other_key):

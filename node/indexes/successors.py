@@ -4,13 +4,21 @@ A name has one current entry, at most one successor, and dropped entries until t
 docs/internals/declared-indexes.md.
 """
 
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Collection
 
 from ...api._internal.indexes.index_definitions import IndexDefinition
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...api.proto.ringhold.v1 import indexes_pb2
-from ..statemachine.catalog import READY, definition_of, entry_of
+from ..statemachine.catalog import READY, Outline, definition_of, entry_of
+
+
+def entries_by_name(catalog: Catalog) -> dict[str, Catalog]:
+    """A catalog with copies of the entries of each name, so that looking at all names takes linear time."""
+    by_name: defaultdict[str, Catalog] = defaultdict(Catalog)
+    for entry in catalog.entries:
+        by_name[entry.name].entries.append(entry)
+    return dict(by_name)
 
 
 def current_entry(catalog: Catalog, name: str) -> CatalogEntry | None:
@@ -37,6 +45,7 @@ def changed_definition(current: CatalogEntry, request: indexes_pb2.RebuildIndexR
         prefix=request.prefix if request.HasField("prefix") else current.prefix,
         fields=request.fields or current.fields,
         unique=request.unique if request.HasField("unique") else current.is_unique,
+        filter=request.filter if request.HasField("filter") else current.filter,
     )
 
 
@@ -52,14 +61,14 @@ def keeps_positions(old: IndexDefinition, new: IndexDefinition) -> bool:
     """Whether pages that begin in the old index and end in the new one find each record that both have."""
     if old.rules != new.rules and old.may_share_arrays:  # the rules combine the fields of an array differently
         return False
-    return old.prefix == new.prefix and old.fields == new.fields
+    return (old.prefix, old.fields, old.filter) == (new.prefix, new.fields, new.filter)
 
 
-def complete_successors(catalog: Catalog, copies: Collection[GroupCatalog]) -> list[CatalogEntry]:
-    """The successors that are ready in the `copies` of all partitions."""
-    ready = Counter(index.entry.id for copy in copies for index in copy.indexes if index.state == READY)
+def complete_successors(catalog: Catalog, outlines: Collection[Outline]) -> list[CatalogEntry]:
+    """The successors that are ready in the `outlines` of all partitions."""
     successors = [each for each in catalog.entries if each.is_successor and not each.is_dropped]
-    return [each for each in successors if ready[each.id] == len(copies)]
+    ready = [outline.ids_in((READY,)) for outline in outlines] if successors else []
+    return [each for each in successors if all(each.id in ids for ids in ready)]
 
 
 def switch_to(successor: CatalogEntry, catalog: Catalog) -> None:

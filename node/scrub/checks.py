@@ -20,21 +20,12 @@ from ...api._internal.keys import prefix_end
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Claim,
-    GroupCatalog,
     GroupState,
     HardState,
     LogEntry,
     ReplicaRecord,
 )
-from ..statemachine.catalog import (
-    DROPPING,
-    MAINTAINED,
-    READY,
-    decode_catalog,
-    definitions_in,
-    has_unique_index,
-    load_catalog,
-)
+from ..statemachine.catalog import DROPPING, Outline, decode_catalog, load_copy
 from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, decoding_work
 from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
 from ..statemachine.encoding import (
@@ -51,7 +42,7 @@ from ..statemachine.index_rows import decode_postponed, is_postponed
 from ..statemachine.instants import decode_preserved
 from ..statemachine.parts import decode_decision, decode_part
 from ..statemachine.records import record_bytes
-from ..statemachine.stored_names import public_name, stored_name
+from ..statemachine.stored_names import public_name
 from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksum
 from ..storage.engine import Engine, EngineView, Row, ViewClosed
@@ -284,7 +275,7 @@ def catalog_findings(open_view: OpenView, group: int) -> list[ScrubFinding]:
     """Verify that the state knows of the unique indexes. If it did not, writes would skip their claims."""
     with closing(open_view()) as view, suppress(Damaged):  # `check_group` reports a catalog that can't be read
         state = readable_state(view, group)
-        if state is not None and state.has_unique_index != has_unique_index(load_catalog(view, group)):
+        if state is not None and state.has_unique_index != bool(load_copy(view, group).outline.unique_names):
             description = "the state and the catalog disagree on whether there is a unique index"
             return [ScrubFinding(DamagedPart.ROWS, description, keyspace.state_key(group))]
     return []
@@ -322,7 +313,7 @@ def check_record_rows(
     findings: list[ScrubFinding] = []
     wanted: dict[bytes, bytes] = {}
     try:
-        catalog = load_catalog(view, group)
+        catalog = load_copy(view, group).outline
     except Damaged:
         catalog = None  # `check_group` reports it
     for stored_key, stored in rows:
@@ -382,19 +373,18 @@ def derived_entries(stored: bytes) -> list[IndexEntry]:
 
 
 def check_derived(
-    catalog: GroupCatalog, key: bytes, value: bytes, derived: Sequence[IndexEntry], cost: Cost
+    catalog: Outline, key: bytes, value: bytes, derived: Sequence[IndexEntry], cost: Cost
 ) -> Generator[ScrubStep, None, str]:
     """How the derived entries of a record contradict the catalog of its partition (P15). Empty if they do not."""
-    states = {stored_name(index.entry): index.state for index in catalog.indexes}
     by_name: dict[str, set[IndexEntry]] = {}
     for entry in derived:
         by_name.setdefault(entry[0], set()).add(entry)
-    definitions = {definition.stored_name: definition for definition in definitions_in(catalog, MAINTAINED)}
-    ready = [name for name in definitions if states[name] == READY]
-    for name in dict.fromkeys([*by_name, *ready]):
-        if states.get(name) != DROPPING:
+    for name in dict.fromkeys([*by_name, *catalog.ready_names.on_key(key)]):
+        position = catalog.declared.get(name)
+        if position is None or catalog.states[position] != DROPPING:
+            definition = None if position is None else catalog.definitions[position]
             work_before = cost.work
-            if problem := derivation_problem(name, definitions.get(name), key, value, by_name.get(name, set()), cost):
+            if problem := derivation_problem(name, definition, key, value, by_name.get(name, set()), cost):
                 return problem
             yield from pause_if_due(work_before, cost)
     return ""

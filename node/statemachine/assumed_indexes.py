@@ -1,23 +1,11 @@
 """Checks that a group has the indexes of a query as the gateway has assumed them, and that they are complete (P5)."""
 
-from collections.abc import Mapping, Sequence
-from functools import lru_cache
-from typing import TypeAlias
-
-from xxhash import xxh3_128_digest
-
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
-from ..storage.checksums import Damaged, verify_checksum
+from ..storage.checksums import Damaged
 from ..storage.engine import EngineView
-from ..storage.keyspace import END, catalog_key, escape
-from .catalog import DROPPED, DROPPING, NAME_TAKEN, READY, decode_catalog
-from .queries import GroupCount, QuerySpec, RowsDamaged
-from .stored_names import stored_name
-
-CATALOGS_CACHED_MAX = 512
-
-Assumptions: TypeAlias = tuple[object, ...]
-"""All that `check_assumed` reads of a query: the names of its indexes, and the ids of the declared ones."""
+from ..storage.keyspace import split_component
+from .catalog import CatalogCopy, Outline, load_copy, outline_of
+from .queries import Edges, GroupCount, QuerySpec, RowsDamaged
 
 
 class CatalogDiffers(Exception):
@@ -28,79 +16,59 @@ class CatalogDiffers(Exception):
         self.catalog = catalog
 
 
-def declared_in(catalog: GroupCatalog) -> dict[str, LocalIndex]:
-    """By stored name. In all other states the entries under a name are explicit ones."""
-    return {stored_name(each.entry): each for each in catalog.indexes if each.state not in (NAME_TAKEN, DROPPED)}
-
-
 def serving_in(catalog: GroupCatalog) -> dict[str, LocalIndex]:
-    """The index that each name in a query stands for: neither a successor nor a replaced one, if there is a choice."""
-    serving: dict[str, LocalIndex] = {}
-    for index in sorted(
-        declared_in(catalog).values(), key=lambda each: (each.entry.is_successor, each.state == DROPPING)
-    ):
-        serving.setdefault(index.entry.name, index)
-    return serving
+    """As `Outline.serving`, with the progress of builds."""
+    positions = outline_of(catalog.SerializeToString()).serving
+    indexes = catalog.indexes
+    return {name: indexes[position] for name, position in positions.items()}
 
 
 def check_assumed(view: EngineView, group: int, spec: QuerySpec) -> None:
-    """Raises CatalogDiffers and RowsDamaged. The catalog is read in the same view as the entries.
+    """Raises CatalogDiffers and RowsDamaged. The catalog is read in the same view as the entries."""
+    copy = _read_catalog(view, group)
+    if not is_as_assumed(copy.outline, spec):
+        raise CatalogDiffers(copy.stored)
 
-    A ready successor passes: a gateway asks for it only after another partition has shown that it serves now.
-    """
-    catalog, declared = _read_catalog(view, group)
+
+def is_as_assumed(outline: Outline, spec: QuerySpec) -> bool:
+    """A ready successor passes: a gateway asks for it only after another partition has shown that it serves now."""
+    if 0 < spec.outdated_from <= outline.stored.catalog.version:  # the gateway has chosen among other indexes
+        return False
+    declared = outline.declared
     if not spec.declared.keys() <= declared.keys():
-        raise CatalogDiffers(catalog)
-    for stored, index in declared.items():
-        if _uses(spec, stored) and (index.state != READY or index.entry.id != spec.declared.get(stored)):
-            raise CatalogDiffers(catalog)
+        return False
+    for name in (spec.index, *map(_index_of, spec.where)):
+        if name in declared and outline.ready_ids.get(name, -1) != spec.declared.get(name):
+            return False
         # Once the replaced index is gone, a gateway that takes the name for an explicit one would find nothing.
-        if index.entry.token_id and index.entry.name not in spec.declared and _uses(spec, index.entry.name):
-            raise CatalogDiffers(catalog)
+        if name in outline.rebuilt_names and name not in spec.declared:
+            return False
+    return True
 
 
-def assumptions_of(spec: QuerySpec) -> Assumptions:
-    if not spec.where:
-        return spec.index, *spec.declared.items()
-    return spec.index, *spec.declared.items(), *[edges[0].partition(END)[:2] for edges in spec.where]
-
-
-def catalog_digests(view: EngineView, groups: Sequence[int]) -> list[bytes | None]:
-    """What tells the stored catalogs of the groups from all others, also from damaged ones."""
-    stored = view.get_many([catalog_key(group) for group in groups])
-    return [None if each is None else xxh3_128_digest(each) for each in stored]
+def _index_of(edges: Edges) -> str:
+    """Empty for a condition of a faulty node that names no index."""
+    try:
+        return split_component(edges[0])[0].decode()
+    except ValueError:
+        return ""
 
 
 def with_public_names(view: EngineView, count: GroupCount) -> GroupCount:
     """A count of all indexes, with only those entries that queries can find. Raises RowsDamaged."""
-    catalog, declared = _read_catalog(view, count.group)
-    names = {stored_name(index.entry): name for name, index in serving_in(catalog).items()}
-    found = [each for each in count.indexes if each.name in names or each.name not in declared]
-    return count._replace(indexes=[each._replace(name=names.get(each.name, each.name)) for each in found])
+    outline = _read_catalog(view, count.group).outline
+    found = []
+    for each in count.indexes:
+        position = outline.declared.get(each.name)
+        if position is None:
+            found.append(each)
+        elif outline.serving[name := outline.definitions[position].name] == position:
+            found.append(each._replace(name=name))
+    return count._replace(indexes=found)
 
 
-def _uses(spec: QuerySpec, stored: str) -> bool:
-    return stored == spec.index or any(edges[0].startswith(escape(stored.encode())) for edges in spec.where)
-
-
-def _read_catalog(view: EngineView, group: int) -> tuple[GroupCatalog, Mapping[str, LocalIndex]]:
+def _read_catalog(view: EngineView, group: int) -> CatalogCopy:
     try:
-        return _decoded(view.get(catalog_key(group)))
-    except (Damaged, ValueError) as error:
-        raise RowsDamaged(group, f"the catalog of indexes can't be read: {error}") from error
-
-
-@lru_cache(maxsize=CATALOGS_CACHED_MAX)
-def _decoded(stored: bytes | None) -> tuple[GroupCatalog, Mapping[str, LocalIndex]]:
-    catalog = GroupCatalog() if stored is None else decode_catalog(verify_checksum(stored))
-    return catalog, declared_in(catalog)
-
-
-def check_not_outdated(view: EngineView, group: int, spec: QuerySpec) -> None:
-    """Raises CatalogDiffers if the gateway has chosen among other indexes than there are now, and RowsDamaged.
-
-    One group can tell for all: an index that was ready before the query is in every catalog.
-    """
-    catalog, _ = _read_catalog(view, group)
-    if catalog.catalog.version >= spec.outdated_from:
-        raise CatalogDiffers(catalog)
+        return load_copy(view, group)
+    except Damaged as error:
+        raise RowsDamaged(group, str(error)) from error

@@ -4,17 +4,27 @@ The system group has the original. Each partition has a copy, and the state of e
 docs/internals/declared-indexes.md.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from dataclasses import replace
-from functools import lru_cache
+from functools import cached_property, lru_cache
+from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
 from ...api._internal.indexes.index_definitions import DEFINITIONS_MAX, FIRST_RULES, IndexDefinition
-from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry, GroupCatalog, IndexCommand, LocalIndex
+from ...api._internal.indexes.index_derivation import Deriver
+from ...api._internal.indexes.prefix_table import PrefixTable
+from ...api.proto.ringhold.storage.v1.records_pb2 import (
+    Catalog,
+    CatalogEntry,
+    GroupCatalog,
+    GroupCatalogOutline,
+    IndexCommand,
+    LocalIndex,
+)
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
-from ..storage.keyspace import catalog_key
+from ..storage.keyspace import catalog_key, escape
 from .contract import UnknownCommand
 from .encoding import is_valid_derived
 from .staged import StagedBatch
@@ -30,6 +40,11 @@ VERSION_MAX = 2**62
 REBUILDS_MAX = 8
 """The entries of a catalog beyond one for each name: successors, and replaced indexes that are still being removed."""
 
+OUTLINES_CACHED_MAX = 16
+"""Each has up to a few MiB. State machines keep their own beyond that."""
+
+UNSETTLED = -1
+
 BUILDING, READY, FAILED = LocalIndex.STATE_BUILDING, LocalIndex.STATE_READY, LocalIndex.STATE_FAILED
 NAME_TAKEN, DROPPING, DROPPED = LocalIndex.STATE_NAME_TAKEN, LocalIndex.STATE_DROPPING, LocalIndex.STATE_DROPPED
 MAINTAINED = (BUILDING, READY, FAILED)
@@ -39,18 +54,19 @@ DERIVING = (BUILDING, READY)
 and its next build visits every record, so a write only takes the record out of it."""
 
 
-@lru_cache(maxsize=4 * DEFINITIONS_MAX)
-def _parse_definition(
-    name: str, prefix: bytes, fields: tuple[str, ...], unique: bool, rules: int, stored: str
-) -> IndexDefinition:
-    """It is cached, because each step of a build reads the whole catalog, on every replica."""
-    return replace(IndexDefinition.parse(name, prefix, fields, unique, rules), stored_suffix=stored.removeprefix(name))
+@lru_cache(maxsize=2 * DEFINITIONS_MAX)
+def _parse_definition(encoded_entry: bytes) -> IndexDefinition:
+    """It is cached, because a new catalog has nearly all entries of the last one."""
+    entry = CatalogEntry.FromString(encoded_entry)
+    parsed = IndexDefinition.parse(
+        entry.name, entry.prefix, entry.fields, entry.is_unique, rules_of(entry), entry.filter
+    )
+    return replace(parsed, stored_suffix=stored_name(entry).removeprefix(entry.name))
 
 
 def definition_of(entry: CatalogEntry) -> IndexDefinition:
     """Raises InvalidRequest, but not for an entry of a catalog that was checked."""
-    fields = tuple(entry.fields)
-    return _parse_definition(entry.name, entry.prefix, fields, entry.is_unique, rules_of(entry), stored_name(entry))
+    return _parse_definition(entry.SerializeToString())
 
 
 def rules_of(entry: CatalogEntry) -> int:
@@ -66,45 +82,186 @@ def entry_of(definition: IndexDefinition, index_id: int) -> CatalogEntry:
         fields=map(str, definition.fields),
         is_unique=definition.unique,
         rules=0 if definition.rules == FIRST_RULES else definition.rules,
+        filter=definition.filter_text,
     )
-
-
-def definitions_in(catalog: GroupCatalog, states: Container[int]) -> list[IndexDefinition]:
-    return [definition_of(index.entry) for index in catalog.indexes if index.state in states]
-
-
-def has_unique_index(catalog: GroupCatalog) -> bool:
-    return any(each.entry.is_unique and each.state in MAINTAINED for each in catalog.indexes)
 
 
 def has_failed(index: LocalIndex) -> bool:
     return index.state in (FAILED, NAME_TAKEN)
 
 
-def next_unfinished(catalog: GroupCatalog) -> LocalIndex | None:
-    """The index that a partition works on. Drops come first, because they free the space that a build may wait for."""
-    return next((index for state in (DROPPING, BUILDING) for index in catalog.indexes if index.state == state), None)
+class Outline:
+    """A group's catalog without the progress of builds, and all that follows from it. Raises ValueError.
+
+    Groups in the same state share one, so a node loops over the indexes once for a change, not in each partition.
+    Nothing in it may be changed.
+    """
+
+    def __init__(self, encoded: bytes) -> None:
+        self.stored = GroupCatalog.FromString(encoded)
+        check_catalog(self.stored.catalog)
+        self.definitions: list[IndexDefinition] = []
+        """Of each of `stored.indexes`."""
+        self.states: list[int] = []
+        self.ids: list[int] = []
+        for index in self.stored.indexes:
+            entry = index.entry
+            self.definitions.append(definition_of(entry))
+            self.states.append(index.state)
+            self.ids.append(entry.id)
+
+    def positions_in(self, states: Container[int]) -> list[int]:
+        return [position for position, state in enumerate(self.states) if state in states]
+
+    def ids_in(self, states: Container[int]) -> set[int]:
+        return {self.ids[position] for position in self.positions_in(states)}
+
+    def definitions_in(self, states: Container[int]) -> list[IndexDefinition]:
+        return [self.definitions[position] for position in self.positions_in(states)]
+
+    @cached_property
+    def unfinished(self) -> int | None:
+        """The position of the index that a partition works on. Drops come first: a build may wait for their space."""
+        return next((self.states.index(state) for state in (DROPPING, BUILDING) if state in self.states), None)
+
+    @cached_property
+    def failed_entries(self) -> list[CatalogEntry]:
+        return [self.stored.indexes[position].entry for position in self.positions_in((FAILED, NAME_TAKEN))]
+
+    @cached_property
+    def positions_by_id(self) -> Mapping[int, list[int]]:
+        """After `ringhold recover`, an index that is being dropped can have the id of a later one."""
+        positions: dict[int, list[int]] = {}
+        for position, index_id in enumerate(self.ids):
+            positions.setdefault(index_id, []).append(position)
+        return positions
+
+    @cached_property
+    def deriver(self) -> Deriver:
+        return Deriver(self.definitions_in(DERIVING))
+
+    @cached_property
+    def reserved_names(self) -> frozenset[str]:
+        """The names under which a record can have no explicit entries."""
+        reserved = self.definitions_in((*MAINTAINED, DROPPING, DROPPED))
+        return frozenset(name for each in reserved for name in (each.name, each.stored_name))
+
+    @cached_property
+    def ready_names(self) -> PrefixTable[str]:
+        return PrefixTable((each.prefix, each.stored_name) for each in self.definitions_in((READY,)))
+
+    @cached_property
+    def unique_names(self) -> frozenset[bytes]:
+        """The unique indexes that writes maintain, by their names as entries begin with them."""
+        return frozenset(name for _, name in self._unique_indexes())
+
+    @cached_property
+    def unique_names_by_prefix(self) -> PrefixTable[bytes]:
+        return PrefixTable(self._unique_indexes())
+
+    def _unique_indexes(self) -> list[tuple[bytes, bytes]]:
+        maintained = self.definitions_in(MAINTAINED)
+        return [(each.prefix, escape(each.stored_name.encode())) for each in maintained if each.unique]
+
+    @cached_property
+    def declared(self) -> Mapping[str, int]:
+        """Positions by stored name. In all other states the entries under a name are explicit ones."""
+        return {self.definitions[each].stored_name: each for each in self.positions_in((*MAINTAINED, DROPPING))}
+
+    @cached_property
+    def successors(self) -> Container[int]:
+        """Their positions. A successor always has a suffix."""
+        indexes = self.stored.indexes
+        rebuilt = [position for position, each in enumerate(self.definitions) if each.stored_suffix]
+        return {position for position in rebuilt if indexes[position].entry.is_successor}
+
+    @cached_property
+    def serving(self) -> Mapping[str, int]:
+        """The position of the index that a name in a query stands for: if possible no successor or replaced one."""
+        serving: dict[str, int] = {}
+        successors = self.successors
+        for position in sorted(self.declared.values(), key=lambda it: (it in successors, self.states[it] == DROPPING)):
+            serving.setdefault(self.definitions[position].name, position)
+        return serving
+
+    @cached_property
+    def ready_ids(self) -> Mapping[str, int]:
+        """By stored name."""
+        return {self.definitions[each].stored_name: self.ids[each] for each in self.positions_in((READY,))}
+
+    @cached_property
+    def rebuilt_names(self) -> frozenset[str]:
+        """The public names of the declared indexes that a rebuild has made."""
+        return frozenset(each.name for each in self.definitions_in((*MAINTAINED, DROPPING)) if each.stored_suffix)
+
+    @cached_property
+    def settled_ids(self) -> Mapping[str, int]:
+        """For lookups through claims: the id of the index that each declared name stands for, or UNSETTLED.
+
+        Once a successor is ready here, other partitions may have switched to it, and claim nothing for the old index.
+        """
+        ids = {name: self.ids[each] if self.states[each] == READY else UNSETTLED for name, each in self.serving.items()}
+        for stored, position in self.declared.items():
+            ids.setdefault(stored, UNSETTLED)  # a query that uses a stored name must fail, as in `check_assumed`
+            if position in self.successors and self.states[position] == READY:
+                ids[self.definitions[position].name] = UNSETTLED
+        return ids
 
 
-def load_catalog(reader: Reader | StagedBatch, group: int) -> GroupCatalog:
+_shared_outline = lru_cache(maxsize=OUTLINES_CACHED_MAX)(Outline)
+
+
+def outline_of(payload: bytes) -> Outline:
+    """Checks an encoded GroupCatalog, without a loop in Python if its outline is known. Raises ValueError."""
+    try:
+        outline = GroupCatalogOutline.FromString(payload)
+        outline.DiscardUnknownFields()
+        return _shared_outline(outline.SerializeToString())
+    except DecodeError as error:
+        raise ValueError("it is not a catalog") from error
+
+
+class CatalogCopy(NamedTuple):
+    """The catalog of one group, with its outline."""
+
+    stored: GroupCatalog
+    outline: Outline
+
+    @property
+    def unfinished(self) -> LocalIndex | None:
+        position = self.outline.unfinished
+        return None if position is None else self.stored.indexes[position]
+
+    def with_id(self, index_id: int) -> list[LocalIndex]:
+        indexes = self.stored.indexes
+        return [indexes[position] for position in self.outline.positions_by_id.get(index_id, ())]
+
+
+def decode_copy(payload: bytes) -> CatalogCopy:
+    """Raises ValueError if it can't be read."""
+    try:
+        return CatalogCopy(GroupCatalog.FromString(payload), outline_of(payload))
+    except DecodeError as error:
+        raise ValueError("it is not a catalog") from error
+
+
+def load_copy(reader: Reader | StagedBatch, group: int) -> CatalogCopy:
     """The catalog of a group in an engine or a view, with one read. Empty if it has none. Raises Damaged."""
     stored = reader.get(catalog_key(group))
     try:
-        return GroupCatalog() if stored is None else decode_catalog(verify_checksum(stored))
+        return decode_copy(b"" if stored is None else verify_checksum(stored))
     except ValueError as error:
         raise Damaged(f"the catalog of indexes can't be read: {error}") from error
 
 
+def load_catalog(reader: Reader | StagedBatch, group: int) -> GroupCatalog:
+    """As `load_copy`."""
+    return load_copy(reader, group).stored
+
+
 def decode_catalog(payload: bytes) -> GroupCatalog:
-    """Raises ValueError if it can't be read."""
-    try:
-        stored = GroupCatalog.FromString(payload)
-    except DecodeError as error:
-        raise ValueError("it is not a catalog") from error
-    check_catalog(stored.catalog)
-    for index in stored.indexes:
-        definition_of(index.entry)
-    return stored
+    """As `decode_copy`."""
+    return decode_copy(payload).stored
 
 
 def parse_catalog(encoded: bytes) -> Catalog:
@@ -120,7 +277,14 @@ def parse_catalog(encoded: bytes) -> Catalog:
 
 def check_catalog(catalog: Catalog) -> None:
     """Raises ValueError if no node makes such a catalog."""
-    entries = catalog.entries
+    _check_encoded(catalog.SerializeToString())
+
+
+@lru_cache(maxsize=4)
+def _check_encoded(encoded: bytes) -> None:
+    """It is cached, because all partitions get the same catalog."""
+    catalog = Catalog.FromString(encoded)
+    entries = catalog.entries[:]
     names = {each.name for each in entries}
     if len(names) > DEFINITIONS_MAX or len(entries) - len(names) > REBUILDS_MAX or catalog.version >= VERSION_MAX:
         raise ValueError("the catalog is too large")

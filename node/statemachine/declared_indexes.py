@@ -3,12 +3,13 @@
 They need no stored outcome: a catalog applies only if it is not older, and a step only at its own position.
 """
 
+from functools import lru_cache
+
 from ...api._internal.indexes.index_derivation import Deriver
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Catalog,
     CatalogEntry,
-    GroupCatalog,
     GroupState,
     IndexCommand,
     IndexStep,
@@ -26,12 +27,13 @@ from .catalog import (
     FAILED,
     MAINTAINED,
     NAME_TAKEN,
+    OUTLINES_CACHED_MAX,
     READY,
-    definitions_in,
+    CatalogCopy,
+    Outline,
     has_failed,
-    has_unique_index,
-    load_catalog,
-    next_unfinished,
+    load_copy,
+    outline_of,
 )
 from .encoding import (
     NO_INDEXES,
@@ -48,6 +50,11 @@ from .stored_names import stored_name
 
 FAILURES_KEPT_MAX = 5
 """For each index in each partition."""
+FAILURES_KEPT_UNTIL_BYTES = 2 * MIB
+"""A stored catalog of this size only counts further failures. Those of feature level 2 are always smaller."""
+
+CATALOG_WORK_FACTOR = 2
+"""A command reads, checks and writes the whole catalog, so each of its bytes counts as so many more."""
 
 STEP_READ_BYTES_MAX = 4 * MIB
 """A step ends early after this, which it reaches only if its records have grown since the leader read them (P12)."""
@@ -62,41 +69,38 @@ class DeclaredIndexes:
         self._state = state
         self._row_prefix = keyspace.prefix(keyspace.Kind.ROW, group)
         self._index_prefix = keyspace.prefix(keyspace.Kind.INDEX, group)
-        self._derivation: tuple[int, Deriver, frozenset[str]] | None = None
-        self._failed: list[CatalogEntry] | None = None
+        self._outline: Outline | None = None
+
+    def outline(self, reader: Reader | StagedBatch) -> Outline:
+        """That of the applied catalog. The reader must have all that was applied. Raises Damaged."""
+        if self._outline is None:
+            self._outline = load_copy(reader, self._group).outline
+        return self._outline
 
     def derivation(self, engine: Reader) -> tuple[Deriver, frozenset[str]]:
-        """What derives entries under the present stamp, and the declared names. Raises Damaged.
-
-        The engine must have all that was applied.
-        """
-        if self._derivation is None or self._derivation[0] != self._state.catalog_stamp:
-            stored = load_catalog(engine, self._group)
-            if not stored.indexes:
-                raise Damaged("the catalog of indexes is missing")
-            entries = [index.entry for index in stored.indexes if index.state != NAME_TAKEN]
-            names = frozenset(name for entry in entries for name in (entry.name, stored_name(entry)))
-            self._derivation = self._state.catalog_stamp, Deriver(definitions_in(stored, DERIVING)), names
-        return self._derivation[1:]
+        """What derives entries under the present stamp, and the declared names. Raises as `outline`."""
+        outline = self._outline or self.outline(engine)
+        if not outline.ids:
+            raise Damaged("the catalog of indexes is missing")
+        return outline.deriver, outline.reserved_names
 
     def failed_entries(self, engine: Reader) -> list[CatalogEntry]:
-        """The indexes that have failed here. The engine must have all that was applied. Raises Damaged."""
-        if self._failed is None:
-            indexes = load_catalog(engine, self._group).indexes if self._state.catalog_stamp else ()
-            self._failed = [index.entry for index in indexes if has_failed(index)]
-        return self._failed
+        """The indexes that have failed here. Raises as `outline`."""
+        return self.outline(engine).failed_entries if self._state.catalog_stamp else []
 
     def apply(self, command: IndexCommand, staged: StagedBatch) -> None:
         """Raises Damaged."""
-        stored = load_catalog(staged, self._group)
+        copy = load_copy(staged, self._group)
         if command.HasField("step"):
-            self._step(stored, command.step, staged)
-        elif command.catalog.version >= stored.catalog.version:
-            self._adopt(stored, command.catalog, staged)
-        self._failed = None
-        self._state.has_unfinished_index = next_unfinished(stored) is not None
-        self._state.has_unique_index = has_unique_index(stored)
-        staged.changes[keyspace.catalog_key(self._group)] = add_checksum(stored.SerializeToString())
+            self._step(copy, command.step, staged)
+        elif command.catalog.version >= copy.stored.catalog.version:
+            self._adopt(copy, command.catalog, staged)
+        payload = copy.stored.SerializeToString()
+        self._outline = outline_of(payload)
+        self._state.has_unfinished_index = self._outline.unfinished is not None
+        self._state.has_unique_index = bool(self._outline.unique_names)
+        staged.changes[keyspace.catalog_key(self._group)] = add_checksum(payload)
+        staged.cost.work += CATALOG_WORK_FACTOR * len(payload)
 
     def add_entries(self, key: bytes, version: int, operand: bytes, staged: StagedBatch) -> None:
         """Apply an INDEX_RECORD, unless its entries were derived under another catalog. Raises Damaged."""
@@ -105,35 +109,49 @@ class DeclaredIndexes:
             name, end, _ = split_valid_indexes(with_derived(NO_INDEXES, entries))[0].partition(keyspace.END)
             self._index_record(LocalIndex(), name + end, StepRecord(key=key, version=version, entries=entries), staged)
 
-    def _adopt(self, stored: GroupCatalog, catalog: Catalog, staged: StagedBatch) -> None:
+    def _adopt(self, copy: CatalogCopy, catalog: Catalog, staged: StagedBatch) -> None:
         """Bring the indexes in line with a catalog, which may be many versions ahead after `ringhold recover`."""
-        wanted = {entry.id: entry for entry in catalog.entries}
-        indexes: dict[str, LocalIndex] = {}
-        for index in stored.indexes:
-            entry = wanted.get(index.entry.id)
-            name = stored_name(index.entry)
-            if entry is None or entry.is_dropped or stored_name(entry) != name:
-                if index.state in MAINTAINED:
-                    indexes[name] = self._begin(index.entry, DROPPING)
-                elif index.state == DROPPING:
-                    indexes[name] = index
-            elif has_failed(index) and entry.attempt != index.entry.attempt:
-                is_own = index.state == FAILED
-                indexes[name] = self._begin(entry, BUILDING) if is_own else self._declare(entry, staged)
-            elif index.state != DROPPED:
-                indexes[name] = index
-                index.entry.attempt = entry.attempt
-                index.entry.is_successor = entry.is_successor
-        for entry in catalog.entries:
+        indexes = copy.stored.indexes
+        positions, wanted = _differences(copy.outline, catalog.SerializeToString())
+        changed: dict[str, LocalIndex] = {}
+        gone = []
+        for position in positions:
+            index = indexes[position]
+            if (adopted := self._adopted(index, wanted.get(index.entry.id), staged)) is None:
+                gone.append(position)
+            else:
+                index.CopyFrom(adopted)
+                changed[stored_name(index.entry)] = index
+        for entry in wanted.values():
             # If an earlier index of this name is still being dropped, the catalog is sent again later.
-            if (name := stored_name(entry)) not in indexes:
+            if (name := stored_name(entry)) not in changed:
                 is_gone = entry.is_dropped
-                indexes[name] = LocalIndex(entry=entry, state=DROPPED) if is_gone else self._declare(entry, staged)
-        adopted = GroupCatalog(catalog=catalog, indexes=indexes.values())
-        _share_failures(adopted)
-        stored.CopyFrom(adopted)
+                indexes.append(LocalIndex(entry=entry, state=DROPPED) if is_gone else self._declare(entry, staged))
+                changed[name] = indexes[-1]
+        # An index that has failed in another partition fails here too, so that it refuses no write.
+        failed = {entry.id for entry in wanted.values() if entry.has_failed}
+        for index in changed.values():
+            if index.state in DERIVING and index.entry.id in failed:
+                index.state = FAILED
+        for position in reversed(gone):
+            del indexes[position]
+        copy.stored.catalog.CopyFrom(catalog)
         self._state.catalogs_adopted += 1
         self._state.catalog_stamp = self._state.catalogs_adopted if indexes else 0
+
+    def _adopted(self, index: LocalIndex, entry: CatalogEntry | None, staged: StagedBatch) -> LocalIndex | None:
+        """What becomes of an index whose id has this entry in the new catalog. None if it is forgotten."""
+        if entry is None or entry.is_dropped or stored_name(entry) != stored_name(index.entry):
+            if index.state in MAINTAINED:
+                return self._begin(index.entry, DROPPING)
+            return index if index.state == DROPPING else None
+        if has_failed(index) and entry.attempt != index.entry.attempt:
+            return self._begin(entry, BUILDING) if index.state == FAILED else self._declare(entry, staged)
+        if index.state == DROPPED:
+            return None
+        index.entry.attempt = entry.attempt
+        index.entry.is_successor = entry.is_successor
+        return index
 
     def _declare(self, entry: CatalogEntry, staged: StagedBatch) -> LocalIndex:
         """Begin a build, unless the name has entries, which can only be explicit ones, or a part may add some."""
@@ -149,12 +167,15 @@ class DeclaredIndexes:
     def _begin(self, entry: CatalogEntry, state: "LocalIndex.State") -> LocalIndex:
         return LocalIndex(entry=entry, state=state, position=entry.prefix, records_total=self._state.keys)
 
-    def _step(self, stored: GroupCatalog, step: IndexStep, staged: StagedBatch) -> None:
-        index = next_unfinished(stored)
+    def _step(self, copy: CatalogCopy, step: IndexStep, staged: StagedBatch) -> None:
+        index = copy.unfinished
         stamp = self._state.catalog_stamp
         if index is None or (step.stamp, step.id, step.start) != (stamp, index.entry.id, index.position):
             return
         name = keyspace.escape(stored_name(index.entry).encode())
+        has_problems = any(record.problem for record in step.records)
+        is_full = has_problems and copy.stored.ByteSize() >= FAILURES_KEPT_UNTIL_BYTES
+        failures_max = len(index.failures) if is_full else FAILURES_KEPT_MAX
         read_max = staged.bytes_read + STEP_READ_BYTES_MAX
         index.position = step.next
         staged.prefetch([self._row_prefix + record.key for record in step.records])
@@ -164,10 +185,11 @@ class DeclaredIndexes:
                 index.records_done += count
                 return
             self._index_record(index, name, record, staged)
+            if has_problems:
+                del index.failures[failures_max:]
         index.records_done += step.examined
         if not step.next:
             index.state = DROPPED if index.state == DROPPING else FAILED if index.records_failed else READY
-            self._derivation = None  # a failed index derives nothing, although the stamp stays
 
     def _index_record(self, index: LocalIndex, name: bytes, record: StepRecord, staged: StagedBatch) -> None:
         """Replace the entries of a record in one index. If it has changed since it was read, that write has done so."""
@@ -178,8 +200,7 @@ class DeclaredIndexes:
             return
         if record.problem:
             index.records_failed += 1
-            if len(index.failures) < FAILURES_KEPT_MAX:
-                index.failures.add(key=key, reason=record.problem, other_key=record.other_key)
+            index.failures.add(key=key, reason=record.problem, other_key=record.other_key)
         old_content = row[ROW_HEAD_BYTES:]  # with the expiry, which stays at its end
         old: list[bytes]
         try:
@@ -199,12 +220,19 @@ class DeclaredIndexes:
         staged.changes.update((self._index_prefix + entry + key, b"") for entry in gained)
 
 
-def _share_failures(adopted: GroupCatalog) -> None:
-    """An index that has failed in another partition fails here too, so that it refuses no write."""
-    failed = {entry.id for entry in adopted.catalog.entries if entry.has_failed}
-    for index in adopted.indexes:
-        if index.state in DERIVING and index.entry.id in failed:
-            index.state = FAILED
+@lru_cache(maxsize=OUTLINES_CACHED_MAX)
+def _differences(outline: Outline, encoded_catalog: bytes) -> tuple[list[int], dict[int, CatalogEntry]]:
+    """The positions of the indexes that a catalog may change, and by id its entries, but for those of the others."""
+    wanted = {entry.id: entry for entry in Catalog.FromString(encoded_catalog).entries}
+    positions = []
+    for position, index in enumerate(outline.stored.indexes):
+        entry = wanted.get(outline.ids[position])
+        is_working = entry is not None and index.state in DERIVING and not (entry.is_dropped or entry.has_failed)
+        if is_working and entry == index.entry:
+            del wanted[index.entry.id]
+        else:
+            positions.append(position)
+    return positions, wanted
 
 
 def key_of_entry(stored_key: bytes) -> bytes:

@@ -55,7 +55,7 @@ class IndexRows:
             staged.changes[place] = add_checksum(old)
             self._state.postponed_records += 1
         # The outcome of the command depends on the rows of unique indexes, so these can't wait.
-        names = self._unique.names(staged)
+        names = self._unique.names_on(key, staged)
         if any(name in old or name in new for name in names):
             had = self._unique_entries(key, old, staged)
             has = [entry for entry in split_valid_indexes(new) if entry.startswith(names)]
@@ -63,7 +63,7 @@ class IndexRows:
 
     def _unique_entries(self, key: bytes, old: bytes, staged: StagedBatch) -> list[bytes]:
         """The entries of a stored record in unique indexes. If they are few, its thousands of others are not parsed."""
-        names = self._unique.names(staged)
+        names = self._unique.names_on(key, staged)
         candidates = list(islice(possible_entries(old, names), LOOKUPS_MAX + 1))
         if len(candidates) > LOOKUPS_MAX:
             return [entry for entry in stored_entries(old) if entry.startswith(names)]

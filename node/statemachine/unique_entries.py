@@ -10,9 +10,9 @@ from xxhash import xxh3_64_intdigest
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, Claim, Grant, GroupState, Report, UniqueEntry
 from ..storage.checksums import Damaged, add_checksum, decode_message
-from ..storage.keyspace import END, PREFIX_BYTES, Kind, escape, prefix
-from .catalog import MAINTAINED, load_catalog
+from ..storage.keyspace import END, PREFIX_BYTES, Kind, prefix
 from .cost import ROW_WORK
+from .declared_indexes import DeclaredIndexes
 from .encoding import (
     DUPLICATE,
     NO_INDEXES,
@@ -36,7 +36,6 @@ from .operations import (
 from .patches import computed_content
 from .staged import StagedBatch
 from .steps import CANDIDATES_MAX, GRANTS_MAX
-from .stored_names import stored_name
 
 Grants: TypeAlias = Mapping[bytes, Grant]
 """By entry."""
@@ -52,39 +51,47 @@ TOO_MANY_CLAIMS = encode_refusal(
 
 def duplicate_refusal(entry: bytes, other_key: bytes) -> bytes:
     """The effect of an operation whose entry another record has. It does not contain the value."""
-    return encode_refusal(DUPLICATE, entry[: entry.find(END) + len(END)] + other_key)
+    return encode_refusal(DUPLICATE, name_of(entry) + other_key)
+
+
+def name_of(entry: bytes) -> bytes:
+    """The escaped name of its index, with which an entry begins."""
+    return entry[: entry.find(END) + len(END)]
 
 
 class UniqueEntries:
     """The unique indexes and the claims of one partition. Its methods raise Damaged."""
 
-    def __init__(self, group: int, state: GroupState) -> None:
-        self._group = group
+    def __init__(self, group: int, state: GroupState, indexes: DeclaredIndexes) -> None:
+        self._indexes = indexes
         self._state = state
         self._index_prefix = prefix(Kind.INDEX, group)
         self._claim_prefix = prefix(Kind.CLAIM, group)
         self.claims_stored = 0
         """Grows with each change of a claim, so that a reader can tell that there was none. It is not stored."""
-        self._cached_names: tuple[int, tuple[bytes, ...]] = (0, ())
 
-    def names(self, staged: StagedBatch) -> tuple[bytes, ...]:
+    def names(self, staged: StagedBatch) -> frozenset[bytes]:
         """The escaped names of the unique indexes that writes maintain."""
-        if self._cached_names[0] != self._state.catalogs_adopted:
-            indexes = load_catalog(staged, self._group).indexes
-            unique = [stored_name(each.entry) for each in indexes if each.entry.is_unique and each.state in MAINTAINED]
-            self._cached_names = self._state.catalogs_adopted, tuple(escape(name.encode()) for name in unique)
-        return self._cached_names[1]
+        return self._indexes.outline(staged).unique_names
+
+    def names_on(self, key: bytes, staged: StagedBatch) -> tuple[bytes, ...]:
+        """Those of `names` in which this record can have entries."""
+        return tuple(self._indexes.outline(staged).unique_names_by_prefix.on_key(key))
 
     def has(self, key: bytes, entry: bytes, staged: StagedBatch) -> bool:
         """Whether a record has an entry in a unique index. It may have expired."""
-        return entry.startswith(self.names(staged)) and staged.get(self._index_prefix + entry + key) is not None
+        return name_of(entry) in self.names(staged) and staged.get(self._index_prefix + entry + key) is not None
 
     def changes(self, after: StagedBatch, before: StagedBatch) -> tuple[list[UniqueEntry], list[UniqueEntry]]:
         """The entries that records gain and lose by the tentative changes in `after`."""
         gained: list[UniqueEntry] = []
         lost: list[UniqueEntry] = []
-        starts = tuple(self._index_prefix + name for name in self.names(before))
-        rows = {key: value for key, value in after.changes.items() if key.startswith(starts)} if starts else {}
+        names = self.names(before)
+        rows = {
+            key: value
+            for key, value in after.changes.items()
+            if key.startswith(self._index_prefix) and name_of(key[PREFIX_BYTES:]) in names
+        }
         prepare_lookups(rows, before)
         for stored_key, value in rows.items():
             if (value is None) != (before.get(stored_key) is None):
@@ -109,7 +116,7 @@ class UniqueEntries:
             (entry, key): None
             for kind, key, rest in operations
             for entry in split_valid_indexes(written_content(kind, rest) or NO_INDEXES)
-            if entry.startswith(names)
+            if name_of(entry) in names
         }
         prepare_lookups([self._index_prefix + entry + key for entry, key in written], staged)
         new = [(entry, key) for entry, key in written if not self.has(key, entry, staged)]

@@ -11,11 +11,12 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from operator import ge, gt, le, lt
 from typing import Any, NamedTuple
+from unicodedata import normalize
 from uuid import UUID
 
 ABSENT = object()
 ORDERS = {"$lt": lt, "$lte": le, "$gt": gt, "$gte": ge}
-TYPED = ("$date", "$numberDecimal", "$uuid")
+TYPED = ("$date", "$numberDecimal", "$uuid", "$caseless")
 LOGICAL = {"$and": all, "$or": any, "$nor": lambda results: not any(results)}
 
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?")
@@ -27,6 +28,11 @@ HEX_UUID = re.compile(r"[0-9a-f]{32}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}",
 def exact(text: bytes | str) -> Any:
     """JSON whose numbers keep their digits. Raises ValueError."""
     return json.loads(text, parse_float=Decimal, parse_constant=Decimal)
+
+
+def folded(text: str) -> str:
+    """Definition D146 of the Unicode Standard."""
+    return normalize("NFKD", normalize("NFKD", normalize("NFD", text).casefold()).casefold())
 
 
 def matches(wanted: dict[str, Any] | str | None, value: bytes) -> bool:
@@ -87,7 +93,7 @@ def meets_operator(ends: list[Any], name: str, operand: Any, *, unwinds: bool) -
         "$all": lambda: bool(operand) and all(meets(ends, each, unwinds=unwinds) for each in operand),
         "$not": lambda: not meets(ends, operand, unwinds=unwinds),
         "$exists": lambda: any(each is not ABSENT for each in ends) == operand,
-        "$prefix": lambda: any(isinstance(each, str) and each.startswith(operand) for each in values),
+        "$prefix": lambda: any(pair and str.startswith(*pair) for pair in (comparable(it, operand) for it in values)),
         "$elemMatch": lambda: any(is_wanted(each, operand) for end in ends if isinstance(end, list) for each in end),
     }
     return bool(rules[name]())
@@ -119,6 +125,8 @@ def comparable(value: Any, operand: Any) -> tuple[Any, Any] | None:
         case {"$numberDecimal": text}:
             is_spelled = isinstance(value, str) and NUMBER.fullmatch(value)
             return comparable(Decimal(value) if is_spelled else value, Decimal(text))
+        case {"$caseless": text}:
+            return (folded(value), folded(text)) if isinstance(value, str) else None
         case {"$uuid": text}:
             return (UUID(value), UUID(text)) if isinstance(value, str) and HEX_UUID.fullmatch(value) else None
         case {"$date": text} if DAY.fullmatch(text):  # a time without an offset is on the day that it names
@@ -146,9 +154,9 @@ class Vocabulary(NamedTuple):
     paths: Sequence[str] = ("u", "u", "n", "n", "t", "t.0", "o", "o.x", "o.x", "o.y", "o.1.x", "missing")
     inner_paths: Sequence[str] = ("x", "y")
     """Those within the elements of arrays."""
-    bounds: Sequence[Any] = ("a", "a", "ab", "b", "2", 1, 1, 2, 2.5, -1, {"$numberDecimal": "2.0"})
+    bounds: Sequence[Any] = ("a", "a", "ab", "b", "2", 1, 1, 2, 2.5, -1, {"$numberDecimal": "2.0"}, {"$caseless": "A"})
     others: Sequence[Any] = (None, None, True, [], ["a", "b"], {"x": 1})
-    prefixes: Sequence[str] = ("a", "ab", "")
+    prefixes: Sequence[Any] = ("a", "ab", "", {"$caseless": "A"})
 
 
 MODEL_VOCABULARY = Vocabulary()

@@ -178,14 +178,14 @@ class Selector(NamedTuple):
     @classmethod
     def draw(cls, palette: Palette) -> "Selector":
         dice = palette.dice
-        start, end = sorted(dice.sample(dice.choice((("a", "aa", "ab", "b"), (-1, 1, 2, 2.5))), 2))
+        start, end = sorted(dice.sample(dice.choice((("A", "aa", "ab", "b"), (-1, 1, 2, 2.5))), 2))
         bounds = dice.choice(((start, end), (start, None), (None, end)))
         return dice.choice(
             (
                 cls("is", (dice.choice(("a", "b", *INDEX_VALUES)),)),
                 cls("any of", tuple(dice.few(INDEX_VALUES, 1, 4))),
                 cls("between" if bounds[1] is None or dice.chance(0.5) else "up to", bounds),
-                cls("starts with", ("a",)),
+                cls("starts with", (dice.choice("aA"),)),
             )
         )
 
@@ -198,6 +198,9 @@ class Selector(NamedTuple):
             "starts with": ringhold.StartsWith,
         }
         return kinds[self.kind](*self.operands)
+
+    def read(self, model: Model, index: str, place: int = 0) -> "Selector":
+        return self._replace(operands=tuple(model.read(index, place, each) for each in self.operands))
 
     def selects(self, ranked: tuple[Any, ...]) -> bool:
         if self.kind in ("is", "any of"):
@@ -240,15 +243,17 @@ class Selection(NamedTuple):
     def matches(self, model: Model) -> list[tuple[tuple[Any, ...], bytes]]:
         if len(self.leading) > 1 and self.index not in model.definitions:
             raise Refused("QUERY_INVALID")
+        leading = [selector.read(model, self.index, place) for place, selector in enumerate(self.leading)]
+        where = [(name, selector.read(model, name)) for name, selector in self.where]
         return [
             (entry, key)
             for entry, key in model.index(self.index)
-            if all(selector.selects(ranked) for selector, ranked in zip(self.leading, entry, strict=False))
+            if all(selector.selects(ranked) for selector, ranked in zip(leading, entry, strict=False))
             and (self.hash_tag is None or b"{%s}" % self.hash_tag in key)
             and filters.matches(self.filter, model.records[key].value)
             and all(
                 any(selector.selects(other[0]) for other in model.entries(name, key, model.records[key]))
-                for name, selector in self.where
+                for name, selector in where
             )
         ]
 
@@ -366,7 +371,7 @@ class ListIndexes(QuietQuery):
         sizes = [(name, size.entries) for name, size in (await session.client.index_sizes()).items()]
         declared = await session.client.list_indexes()
         return sizes, sorted(
-            (each.name, each.prefix, each.fields, each.unique, str(each.state.value)) for each in declared
+            (each.name, each.prefix, each.fields, each.unique, each.filter, str(each.state.value)) for each in declared
         )
 
     def expect(self, model: Model, world: World) -> Any:
@@ -400,6 +405,9 @@ class CreateIndex(QuietQuery):
 
     def expect(self, model: Model, world: World) -> Any:
         forget_index_watches(model, self.name)
+        # All prefixes of the definitions have keys in common.
+        if self.name not in model.definitions and len(model.definitions) == world.indexes_per_key_max:
+            return Refused("CHANGE_REFUSED")
         if model.definitions.setdefault(self.name, self.definition) != self.definition:
             return Refused("CHANGE_REFUSED")
         if not fits_its_indexes(model):
@@ -426,7 +434,7 @@ class RebuildIndex(QuietQuery):
 
     async def send(self, session: Session) -> Any:
         end_index_watches(session, self.name)
-        changes = self.definition._asdict() if self.definition else {}
+        changes = self.definition._asdict() | {"filter": self.definition.filter or {}} if self.definition else {}
         try:
             return str((await session.client.rebuild_index(self.name, **changes)).state.value)
         finally:
@@ -482,7 +490,7 @@ class Watch(QuietQuery):
     @classmethod
     def draw(cls, palette: Palette) -> Self:
         dice = palette.dice
-        entry = dice.choice([*palette.indexes, *EXPLICIT_INDEXES]), dice.choice(("a", "a", "b", 1))
+        entry = dice.choice([*palette.indexes, *EXPLICIT_INDEXES]), dice.choice(("a", "a", "A", "b", 1))
         selection: dict[str, Any] = dice.choice(
             ({"key": palette.key()}, {"prefix": dice.choice(PREFIXES[:3])}, {"index": entry})
         )
@@ -501,7 +509,8 @@ class Watch(QuietQuery):
 
     def selects(self, model: Model, key: bytes, record: Stored) -> bool:
         if self.index is not None:
-            return any(entry[0] == rank(self.index[1]) for entry in model.entries(self.index[0], key, record))
+            name, value = self.index
+            return any(entry[0] == rank(model.read(name, 0, value)) for entry in model.entries(name, key, record))
         return key == self.key if self.prefix is None else key.startswith(self.prefix)
 
     def expect(self, model: Model, world: World) -> Any:

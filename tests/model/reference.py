@@ -13,7 +13,7 @@ from math import isfinite
 from operator import eq, ge, gt, le, lt, ne
 from typing import Any, NamedTuple
 
-from simulation.index_model import object_in, rows_of
+from simulation.index_model import Definition, object_in, rows_of
 
 EXPIRY_LATE_S = 0.3
 MISSING = object()
@@ -49,12 +49,6 @@ class Stored:
     created: Version
     explicit: tuple[tuple[str, Any], ...]
     expiry: Within | None
-
-
-class Definition(NamedTuple):
-    prefix: bytes
-    fields: tuple[str, ...]
-    unique: bool = False
 
 
 @dataclass
@@ -138,6 +132,10 @@ class Model:
             return derived(self.definitions[name], key, record.value) or set()
         return {(rank(value),) for index, value in record.explicit if index == name}
 
+    def read(self, name: str, place: int, wanted: Any) -> Any:
+        """What a value in a query stands for in a field of an index."""
+        return self.definitions[name].read(place, wanted) if name in self.definitions else wanted
+
     def index(self, name: str) -> list[tuple[tuple[Any, ...], bytes]]:
         return sorted((entry, key) for key, record in self.records.items() for entry in self.entries(name, key, record))
 
@@ -169,7 +167,7 @@ def encoded(document: Any) -> bytes:
 @cache
 def derived(definition: Definition, key: bytes, value: bytes) -> set[tuple[Any, ...]] | None:
     """The entries of a record in a declared index. None if the index refuses the record."""
-    if not key.startswith(definition.prefix):
+    if not definition.covers(key, value):
         return set()
     if (document := document_of(value)) is None:
         return None if value.startswith(b"{") else set()

@@ -9,7 +9,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from .reference import Definition, encoded
+from simulation.index_model import Definition
+
+from .reference import encoded
 
 Item = TypeVar("Item")
 
@@ -20,22 +22,34 @@ PREFIXES = (b"", b"r/", b"r/{a}", b"s/", b"r/1")
 LAX_JSON = BOM_UTF8 + rb'{"u":"a","n":Infinity,"z":[NaN,"\ud83d"]}'
 TEXTS = (b"0", b"1", b"-2", b"9223372036854775807", b"1.5", b"text", b'{"u":"a",}', LAX_JSON)
 FIELDS: dict[str, tuple[Any, ...]] = {
-    "u": ("a", "ab", "b", "a", "ab", "b", 1, None),
+    "u": ("a", "ab", "b", "a", "ab", "b", "A", "\N{FULLWIDTH LATIN CAPITAL LETTER A}b", 1, None),
     "n": (1, 2, 2.0, 2.5, -1, "2", True, None),
     "t": (["a"], ["a", "b"], ["b", "b", 1], [], "a", {"x": 1}),
     "o": ({"x": 1}, {"x": "a"}, {"x": None, "y": 2}, [{"x": 1, "y": "a"}, {"x": 2}], 1),
     "pad": ("p" * 60, "p" * 150, "p" * 175),
 }
-INDEX_VALUES = ("a", "ab", "b", "2", 1, 2, 2.5, -1, True)
+INDEX_VALUES = ("a", "A", "ab", "b", "2", 1, 2, 2.5, -1, True)
 EXPLICIT_INDEXES = ("e", "f")
 DEFINITIONS = {
-    "u": (Definition(b"r/", ("u",), unique=True), Definition(b"", ("u",), unique=True), Definition(b"", ("u",))),
-    "n": (Definition(b"", ("n",)), Definition(b"r/", ("o.x:was=y:default=2",))),
+    "u": (
+        Definition(b"r/", ("u",), unique=True),
+        Definition(b"", ("u",), unique=True),
+        Definition(b"", ("u",)),
+        Definition(b"", ("u",), unique=True, filter='{"n":{"$not":{"$gte":2}}}'),
+        Definition(b"r/", ("u:caseless",), unique=True),
+        Definition(b"", ("u:caseless",), filter='{"t":{"$ne":"a"}}'),
+    ),
+    "n": (
+        Definition(b"", ("n",)),
+        Definition(b"r/", ("o.x:was=y:default=2",)),
+        Definition(b"", ("n",), filter='{"u":"a"}'),
+    ),
     "t": (Definition(b"r/", ("t",)), Definition(b"r/", ("t",), unique=True)),
     "c": (
         Definition(b"", ("u", "n")),
         Definition(b"r/", ("u", "n"), unique=True),
         Definition(b"", ("n", "t")),
+        Definition(b"", ("n", "u:caseless")),
         Definition(b"", ("o.x", "o.y")),
     ),
 }
@@ -64,6 +78,10 @@ class World:
         return self.limits.get("value_bytes_max", 2**20)
 
     @property
+    def indexes_per_key_max(self) -> int:
+        return self.constants.get("DEFINITIONS_PER_KEY_MAX", 32)
+
+    @property
     def has_small_patch_budget(self) -> bool:
         return "WORK_BYTES_MAX" in self.constants
 
@@ -88,6 +106,8 @@ def draw_world(seed: int) -> World:
     has_slow_disks = dice.chance(0.25)
     if has_slow_disks:  # attempts run out of time, and the client repeats them
         client |= {"attempt_timeout_s": 0.04, "bulk_attempt_timeout_s": 0.04}
+    if Dice(f"indexes {seed}").chance(0.2):
+        constants["DEFINITIONS_PER_KEY_MAX"] = 2
     return World(seed, dice.choice((1, 1, 1, 3)), has_slow_disks, limits, constants, client)
 
 

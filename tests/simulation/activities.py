@@ -41,7 +41,7 @@ from .backup_workload import (
 from .checker import revision_of
 from .dependency_cycles import anomalies
 from .document_workload import (
-    UNIQUE_DEFINITIONS,
+    IDLE_DEFINITIONS,
     DocumentClient,
     DocumentRestorer,
     IndexAdministrator,
@@ -369,8 +369,10 @@ class Documents(Activity):
 
     async def start(self) -> None:
         self._checking = asyncio.ensure_future(self._keep_checking_replicas())
+        for name, definition in IDLE_DEFINITIONS.items() if self._draw.has("many_indexes") else ():
+            await self.administrator.create(name, definition)
         if self._draw.has("unique_indexes"):
-            await self.administrator.create("email", UNIQUE_DEFINITIONS["email"])
+            await self.administrator.create("email", self.administrator.unique_definition("email"))
             await self.wait_for_builds()
         await self.administrator.fill()
 

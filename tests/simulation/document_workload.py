@@ -86,6 +86,26 @@ DEFINITIONS = tuple(
 UNIQUE_DEFINITIONS = {name: Definition(USER_PREFIX, (name,), unique=True) for name in UNIQUE_NAMES}
 """By the name of the index. A user has one address, and an array of phones."""
 
+PARTIAL_DEFINITIONS = (
+    Definition(b"", ("tags:caseless",)),
+    Definition(b"", ("tags:caseless", "n"), filter='{"city":{"$ne":"b"}}'),
+    Definition(b"order/", ("city",), filter='{"n":{"$not":{"$gte":1}}}'),
+    Definition(b"", ("tags", "day:date"), filter='{"day":{"$gte":{"$date":"2024-02-28"}}}'),
+)
+PARTIAL_UNIQUE_DEFINITIONS = {
+    "email": Definition(USER_PREFIX, ("email:caseless",), unique=True),
+    "phones": Definition(USER_PREFIX, ("phones",), unique=True, filter='{"city":{"$nin":["a","b"]}}'),
+}
+"""Patches of `n` and `city` move records into these indexes and out of them, and so take and free values."""
+
+IDLE_DEFINITIONS = {
+    f"idle{number}": Definition(b"idle/%d" % number, ("city",), number % 2 == 0) for number in range(36)
+}
+"""They are on no record, and more than a catalog had before feature level 3."""
+
+LONG_LIST = [f"b{number}" for number in range(130)]
+LONG_LIST_CHANCE = 0.02
+
 TEXTS = ("", "a", "a\0", "b", "ü")
 """The values of all first fields, so that every query selects something under every definition."""
 
@@ -220,11 +240,20 @@ class DocumentClient(WorkloadClient):
         if self._draw.has("unique_indexes"):
             fields["email"] = self._address()
             fields["phones"] = [str(rng.randrange(3 * len(self._keys))) for _ in range(rng.choice([0, 0, 1, 2]))]
+        if self._draw.has("partial_indexes"):
+            fields["tags"] = [rng.choice([each, each.upper()]) for each in fields["tags"]]
+        may_be_long = self._draw.has("many_indexes") and "patch_budget" not in self._draw.limits
+        if may_be_long and rng.random() < LONG_LIST_CHANCE:
+            fields["tags"] = LONG_LIST
         return {name: value for name, value in fields.items() if rng.random() < 0.85}
 
     def _address(self) -> str:
         """About one in three is taken."""
-        return f"{self._rng.randrange(len(self._keys))}@mail"
+        address = f"{self._rng.randrange(len(self._keys))}@mail"
+        return address.upper() if self._draw.has("partial_indexes") and self._rng.random() < 0.5 else address
+
+    def unique_definition(self, name: str) -> Definition:
+        return (PARTIAL_UNIQUE_DEFINITIONS if self._draw.has("partial_indexes") else UNIQUE_DEFINITIONS)[name]
 
     def _near_keys(self, *counts: int) -> list[bytes]:
         """The keys of a few hash tags, so that a request has several in one partition."""
@@ -489,7 +518,7 @@ class DocumentClient(WorkloadClient):
         name, other = error.index, error.other_key
 
         def entries(key: bytes, values: Iterable[bytes | None]) -> set[Fields]:
-            return {each for value in values for each in entries_under(UNIQUE_DEFINITIONS[name], key, value) or ()}
+            return {each for value in values for each in entries_under(self.unique_definition(name), key, value) or ()}
 
         if other == write.key or other not in KEYS:
             return False
@@ -672,7 +701,10 @@ class IndexAdministrator(DocumentClient):
         self._kinds = {self._administer if self.names else self._write_one: 1}
 
     def new_definition(self, name: str) -> Definition:
-        definition = UNIQUE_DEFINITIONS.get(name) or self._rng.choice(DEFINITIONS)
+        if name in UNIQUE_DEFINITIONS:
+            return self.unique_definition(name)
+        is_partial = self._draw.has("partial_indexes") and self._rng.random() < 0.6
+        definition = self._rng.choice(PARTIAL_DEFINITIONS if is_partial else DEFINITIONS)
         if self._draw.has("previous_level"):  # its rules know no defaults and no earlier names
             return definition._replace(fields=tuple(each for each in definition.fields if "=" not in each))
         return definition
@@ -704,7 +736,10 @@ class IndexAdministrator(DocumentClient):
         if index.HasField("successor") and self._rng.random() < 0.25:
             await self._change(name, indexes_pb2.CancelRebuildRequest(name=name))
             return
-        changes = self.new_definition(name) if self._rng.random() < 0.5 else (None, None, None)
+        changes: tuple[Any, ...] = (None, None, None)
+        if self._rng.random() < 0.5:
+            definition = self.new_definition(name)
+            changes = definition._replace(filter=definition.filter or "{}")
         await self._change(name, rebuild_request(name, *changes))
 
     async def _race(self, name: str, change: Any) -> None:
@@ -769,7 +804,7 @@ class IndexAdministrator(DocumentClient):
 
     async def create(self, name: str, definition: Definition) -> None:
         began = self._now
-        if (answer := await self._change(name, create_request(name, *definition))) is not None:
+        if (answer := await self._change(name, create_request(name, **definition._asdict()))) is not None:
             self._check_description(answer.index, began)
             if definition_in(answer.index) != definition:
                 self._report(definition, [f"the answer is {answer.index}"])
@@ -834,7 +869,8 @@ def keys_with(tags: Iterable[int]) -> list[bytes]:
 
 
 def definition_in(index: indexes_pb2.DeclaredIndex) -> Definition:
-    return Definition(index.definition.prefix, tuple(index.definition.fields), index.definition.unique)
+    sent = index.definition
+    return Definition(sent.prefix, tuple(sent.fields), sent.unique, sent.filter or None)
 
 
 def request_of(query: IndexQuery) -> kv_pb2.GetByIndexRequest:

@@ -72,7 +72,11 @@ class Selection(NamedTuple):
 
     def entries(self, meaning: Meaning, key: bytes, state: RecordState) -> dict[bytes, Fields]:
         entries = entries_in(self.name, meaning, key, state)
-        return {value: fields for value, fields in entries.items() if self._selects(fields[0])}
+        wanted = self
+        if (definition := meaning.definition) and meaning.state not in (NAME_TAKEN, DROPPED):
+            start, end, *texts = (definition.read(0, each) for each in (self.start, self.end, *self.texts))
+            wanted = Selection(self.name, tuple(texts), start, end)
+        return {value: fields for value, fields in entries.items() if wanted._selects(fields[0])}
 
     def _selects(self, first: object) -> bool:
         if self.start is not None:

@@ -362,7 +362,7 @@ def meanings_in(catalog: GroupCatalog) -> Meanings:
     return {
         stored_name(each.entry): Meaning(
             each.entry.token_id or each.entry.id,
-            Definition(each.entry.prefix, tuple(each.entry.fields), each.entry.is_unique),
+            Definition(each.entry.prefix, tuple(each.entry.fields), each.entry.is_unique, each.entry.filter or None),
             each.state,
             each.entry.is_successor,
         )

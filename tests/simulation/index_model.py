@@ -7,6 +7,8 @@ from itertools import product
 from math import isnan
 from typing import Any, NamedTuple, TypeAlias
 
+from model.filters import folded, matches
+
 Fields: TypeAlias = tuple[Any, ...]
 """The values of the fields of one entry. None stands for null."""
 
@@ -17,12 +19,21 @@ class Definition(NamedTuple):
     prefix: bytes
     fields: tuple[str, ...]
     unique: bool = False
+    filter: str | None = None
+    """Without spaces, and with its names in order, as the cluster lists it."""
+
+    def covers(self, key: bytes, value: bytes | None) -> bool:
+        return key.startswith(self.prefix) and matches(self.filter, value or b"")
+
+    def read(self, place: int, wanted: Any) -> Any:
+        """What a value in a query stands for in the field at `place`."""
+        return folded(wanted) if "caseless" in self.fields[place].split(":") and isinstance(wanted, str) else wanted
 
 
 @lru_cache(maxsize=VALUES_CACHED_MAX)
 def entries_under(definition: Definition, key: bytes, value: bytes | None) -> frozenset[Fields] | None:
     """The entries of a record in an index. None if the record can't be indexed."""
-    if not key.startswith(definition.prefix):
+    if not definition.covers(key, value):
         return frozenset()
     if (document := object_in(value)) is None:
         return None if value and value.startswith(b"{") else frozenset()
@@ -81,6 +92,8 @@ def value_at(found: Any, path: list[str], field: str) -> Any:
         raise TypeError("an object")
     if found is None or (isinstance(found, float) and isnan(found)):
         return None
+    if "caseless" in field.split(":") and isinstance(found, str):
+        return folded(found)
     return date.fromisoformat(found) if "date" in field.split(":") else found
 
 

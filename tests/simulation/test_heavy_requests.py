@@ -98,7 +98,8 @@ async def declare(node, *names):
 
 
 async def settle(node, states):
-    while sorted({each.state for each in (await node.indexes.list_definitions(None, soon(node))).indexes}) != states:
+    request = indexes_pb2.ListDefinitionsRequest()
+    while sorted({each.state for each in (await node.indexes.list_definitions(request, soon(node))).indexes}) != states:
         await pass_time(0.2)
 
 

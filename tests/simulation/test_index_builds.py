@@ -56,7 +56,7 @@ async def create(node, name="i", prefix=b""):
 
 
 async def listed(node):
-    return (await node.indexes.list_definitions(None, soon(node))).indexes
+    return (await node.indexes.list_definitions(indexes_pb2.ListDefinitionsRequest(), soon(node))).indexes
 
 
 async def settled(node):

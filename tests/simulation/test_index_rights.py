@@ -7,15 +7,17 @@ from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
 from ringhold.api._internal.access_rules import Grant, Permissions, Right, Role, User
-from ringhold.api._internal.indexes.index_definitions import DEFINITIONS_MAX
 from ringhold.api._internal.wire.access import message_of
+from ringhold.api.client._core.declared_indexes import create_request
 from ringhold.api.errors import AccessDenied, ChangeRefused
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
+from ringhold.node.indexes import rights
 from ringhold.node.indexes.service import describe
-from ringhold.node.statemachine.catalog import BUILDING, FAILED, NAME_TAKEN
+from ringhold.node.server.access.rights import check_index_creation
+from ringhold.node.statemachine.catalog import BUILDING, FAILED, NAME_TAKEN, decode_copy
 
 GRANTS = {
     "owner": "read:b/ write:b/ index:b_",
@@ -47,7 +49,9 @@ async def drop(node, user, name):
 
 
 async def seen_by(node, user):
-    listed = await node.indexes.list_definitions(None, soon(node), node.access_rules.permissions()[user])
+    listed = await node.indexes.list_definitions(
+        indexes_pb2.ListDefinitionsRequest(), soon(node), node.access_rules.permissions()[user]
+    )
     return [each.definition.name for each in listed.indexes]
 
 
@@ -85,7 +89,19 @@ async def test_an_owner_sees_the_indexes_on_its_keys_and_drops_that_of_a_reader(
 
 
 @virtual_time
-async def test_one_user_does_not_take_all_definitions():
+async def test_a_partial_index_needs_the_rights_of_any_other():
+    """Its definition stands in another field of the request."""
+    async with cluster(1) as made:
+        owner = (await with_users(made)).access_rules.permissions()["owner"]
+        check_index_creation(owner, create_request("b_a", "b/", ["a"], filter={"a": 1}))
+        for name, prefix in (("c_a", "b/"), ("b_a", "c/")):
+            with pytest.raises(AccessDenied):
+                check_index_creation(owner, create_request(name, prefix, ["a"], filter={"a": 1}))
+
+
+@virtual_time
+async def test_one_user_does_not_take_all_definitions(monkeypatch):
+    monkeypatch.setattr(rights, "DEFINITIONS_MAX", 32)
     async with cluster(1) as made:
         node = await with_users(made)
         for user, names, prefix, share in (("owner", "b_", b"b/", 24), ("neighbour", "c_", b"c/", 6)):
@@ -94,7 +110,7 @@ async def test_one_user_does_not_take_all_definitions():
             with pytest.raises(ChangeRefused, match="its share"):
                 await create(node, user, f"{names}more", prefix)
             await create(node, user, f"{names}0", prefix)
-        for number in range(DEFINITIONS_MAX - 30):
+        for number in range(2):
             await create(node, "root", f"r{number}", b"")
         with pytest.raises(ChangeRefused, match="at most"):
             await create(node, "root", "more", b"")
@@ -121,6 +137,6 @@ def test_the_progress_of_a_build_counts_only_what_the_user_may_read(readable, co
         LocalIndex(entry=entry, state=FAILED, records_done=5, records_failed=4, failures=[{"key": b"b/1"}]),
         LocalIndex(entry=entry, state=NAME_TAKEN, records_failed=1, failures=[{"key": b"c/1"}]),
     ]
-    copies = [GroupCatalog(indexes=[part]) for part in parts]
+    copies = [decode_copy(GroupCatalog(indexes=[part]).SerializeToString()) for part in parts]
     index = describe(entry, copies, Permissions("u", {Right.READ: (readable,)}))
     assert (index.records_done, index.records_total, index.records_failed) == counts

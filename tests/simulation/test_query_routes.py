@@ -29,8 +29,7 @@ from ringhold.node.gateway.transactions.claims import group_of_claim
 from ringhold.node.indexes import builder, service
 from ringhold.node.indexes.catalogs import Catalogs
 from ringhold.node.indexes.claim_collector import ClaimCollector
-from ringhold.node.statemachine.assumed_indexes import declared_in
-from ringhold.node.statemachine.catalog import load_catalog
+from ringhold.node.statemachine.catalog import load_copy
 from ringhold.node.storage.keyspace import escape
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP
 
@@ -178,7 +177,7 @@ async def test_no_route_takes_the_stored_name_of_a_rebuilt_index_in_a_condition(
         await pass_time(5)
         assert await look_up(node, "x") == ("CLAIM", [b"k"])
         with closing(node.groups.view()) as view:
-            (stored,) = declared_in(load_catalog(view, claim_group("x"))).keys() - {"i"}
+            (stored,) = load_copy(view, claim_group("x")).outline.declared.keys() - {"i"}
         reason, _ = await outcome_of(node, options_request("i", "x", {"where": {stored: "x"}}), None)
         assert reason == "INDEX_NOT_READY"
 

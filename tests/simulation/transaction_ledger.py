@@ -137,5 +137,5 @@ class TransactionLedger:
 
 
 def texts_in(value: bytes) -> dict[str, str]:
-    """The fields of a record that are strings."""
-    return {name: each for name, each in (object_in(value) or {}).items() if isinstance(each, str)}
+    """The fields of a record that are strings, in lower case, because their index may be caseless."""
+    return {name: each.lower() for name, each in (object_in(value) or {}).items() if isinstance(each, str)}

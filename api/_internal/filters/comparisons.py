@@ -8,7 +8,8 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from ...errors import InvalidRequest
-from ..indexes.conversions import Conversion, convert_text, start_of_day
+from ..indexes.caseless import folded
+from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion, convert_text, start_of_day
 from ..indexes.time_zones import TimeZone
 from .conditions import Operand, Operator
 from .documents import MISSING
@@ -89,6 +90,8 @@ def reading_of(operand: Operand) -> Reading:
         return partial(_as_datetime, operand.zone)
     if operand.conversion is Conversion.DATE:
         return partial(_as_day, operand.zone or _UTC)
+    if operand.conversion is Conversion.CASELESS:
+        return as_caseless
     if operand.conversion is not None:
         return partial(converted, operand.conversion, None)
     if operand.is_bool:
@@ -112,6 +115,11 @@ def _as_bool(value: Any) -> bool | None:
 
 def _as_text(value: Any) -> str | None:
     return value if type(value) is str else None
+
+
+def as_caseless(value: Any) -> str | None:
+    """Of a text that is longer than any operand, the beginning decides each comparison."""
+    return folded(value[: CASELESS_CHARACTERS_MAX + 1]) if type(value) is str else None
 
 
 def as_number(value: Any) -> Decimal | int | None:

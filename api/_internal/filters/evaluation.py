@@ -7,6 +7,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, TypeAlias, assert_never
 
+from ..indexes.caseless import FOLDING_WORK_FACTOR
+from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion
 from ..slicing import Sliced
 from .comparisons import ValueTest, equality_test, order_test, prefix_test
 from .conditions import (
@@ -30,6 +32,7 @@ Test: TypeAlias = Callable[[Any], Sliced[bool]]
 COMPARISON_WORK = 64
 CONVERSION_WORK = 512
 """Work is counted in bytes that are parsed. A comparison, and the conversion of a text, count as so many."""
+_CHARACTER_WORK = 3 * FOLDING_WORK_FACTOR
 
 
 def compiled(condition: Condition) -> Test:
@@ -41,19 +44,24 @@ def compiled(condition: Condition) -> Test:
         case Not(part):
             return partial(_fails, compiled(part))
         case Compare(path, Operator.EQUAL, operand):
-            return partial(_any_value, path, equality_test([operand]), _work_of([operand]))
+            return _comparison(path, equality_test([operand]), [operand])
         case Compare(path, relation, operand):
-            return partial(_any_value, path, order_test(relation, operand), _work_of([operand]))
+            return _comparison(path, order_test(relation, operand), [operand])
         case OneOf(path, operands):
-            return partial(_any_value, path, equality_test(operands), _work_of(operands))
+            return _comparison(path, equality_test(operands), operands)
         case Prefix(path, operand):
-            return partial(_any_value, path, prefix_test(operand), _work_of([operand]))
+            return _comparison(path, prefix_test(operand), [operand])
         case Exists(path):
             return partial(_any_value, path, lambda value: value is not MISSING, COMPARISON_WORK)
         case ElementMatch(path, inner, of_objects):
             return partial(_any_element, path, partial(_holds_in, compiled(inner)) if of_objects else compiled(inner))
         case _:
             assert_never(condition)
+
+
+def _comparison(path: Path, test: ValueTest, operands: Sequence[Operand]) -> Test:
+    folds = any(each.conversion is Conversion.CASELESS for each in operands)
+    return partial(_any_folded if folds else _any_value, path, test, _work_of(operands))
 
 
 def _work_of(operands: Sequence[Operand]) -> int:
@@ -91,6 +99,16 @@ def _any_value(path: Path, test: ValueTest, work: int, document: Any) -> Sliced[
         return test(value)
     for value in values_at(document, path):
         yield work
+        if value is not SKIPPED and test(value):
+            return True
+    return False
+
+
+def _any_folded(path: Path, test: ValueTest, work: int, document: Any) -> Sliced[bool]:
+    """As `_any_value`. Unlike other conversions, folding can take a thousand times as long for one text as another."""
+    for value in values_at(document, path):
+        is_slow = type(value) is str and not value.isascii()
+        yield work + (_CHARACTER_WORK * min(len(value), CASELESS_CHARACTERS_MAX) if is_slow else 0)
         if value is not SKIPPED and test(value):
             return True
     return False

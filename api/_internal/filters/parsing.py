@@ -20,7 +20,7 @@ from ...limits import KIB
 from ..arguments import wrong_type
 from ..documents.json_texts import DEPTH_MAX, is_too_deep
 from ..documents.json_values import to_json_types
-from ..indexes.conversions import Conversion, convert_text
+from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion, convert_text
 from ..indexes.index_fields import IndexField, parse_path, parse_zone
 from ..slicing import Sliced, finished
 from .conditions import (
@@ -47,8 +47,13 @@ CONDITIONS_MAX = 200
 OPERANDS_MAX = 2_000
 """The values of a filter, also those within arrays and objects."""
 
-CONVERSIONS = {"$date": Conversion.DATETIME, "$numberDecimal": Conversion.NUMBER, "$uuid": Conversion.UUID}
-"""The operands of Extended JSON."""
+CONVERSIONS = {
+    "$date": Conversion.DATETIME,
+    "$numberDecimal": Conversion.NUMBER,
+    "$uuid": Conversion.UUID,
+    "$caseless": Conversion.CASELESS,
+}
+"""The operands of Extended JSON, and one that MongoDB expresses by a collation."""
 
 _LOGICAL = ("$and", "$or", "$nor")
 _OPERATORS = (*Operator, "$ne", "$in", "$nin", "$exists", "$all", "$elemMatch", "$prefix", "$not")
@@ -260,7 +265,7 @@ class ConditionParser:
         if self._operands > OPERANDS_MAX:
             raise invalid_filter(f"a filter has at most {OPERANDS_MAX} values")
         if isinstance(written, list):
-            return Operand(tuple(map(self.operand, written)))
+            return Operand(tuple(map(self._inner_operand, written)))
         if not isinstance(written, dict):
             return Operand(written)
         if not written.keys().isdisjoint(CONVERSIONS):
@@ -269,7 +274,13 @@ class ConditionParser:
             name = next(name for name in written if name.startswith("$"))
             hint = 'for a field within an object, write a path, as in {"address.zip": {"$gt": 5}}'
             raise invalid_filter(f"{_shown(name)} can't stand within a value; {hint}")
-        return Operand(frozenset((name, self.operand(member)) for name, member in written.items()))
+        return Operand(frozenset((name, self._inner_operand(member)) for name, member in written.items()))
+
+    def _inner_operand(self, written: Any) -> Operand:
+        """An array or an object is compared without a pause, so it must not have many texts to fold."""
+        if (operand := self.operand(written)).conversion is Conversion.CASELESS:
+            raise invalid_filter("$caseless can't stand within an array or an object: use $in, $all or a path")
+        return operand
 
     def _count_conditions(self, count: int) -> None:
         self._conditions += count
@@ -302,6 +313,8 @@ def _converted_operand(written: dict[str, Any]) -> Operand:
         problem, _, remedy = error.message.partition(": ")
         remedy = remedy and ': add an offset, or a zone as in {"$date": "2026-01-31T12:00", "$zone": "UTC"}'
         raise invalid_filter(f"{name} {_shown(text)}: {problem}{remedy}") from None
+    if isinstance(value, str) and len(value) > CASELESS_CHARACTERS_MAX:
+        raise invalid_filter(f"{name} {_shown(text)}: folded, it has more than {CASELESS_CHARACTERS_MAX} characters")
     if isinstance(value, Decimal) and value.is_nan():
         raise invalid_filter("NaN is no operand of a filter")
     if isinstance(value, datetime) and not _EARLIEST <= value <= _LATEST:

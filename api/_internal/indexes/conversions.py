@@ -11,9 +11,12 @@ from enum import StrEnum
 from uuid import UUID
 
 from ...errors import InvalidRequest, Reason
+from .caseless import folded
 from .time_zones import TimeZone
 
 NUMBER_CHARACTERS_MAX = 1_024
+CASELESS_CHARACTERS_MAX = 1_024
+"""Folding never gives fewer characters, so a longer text could not be the value of an entry."""
 
 
 class Conversion(StrEnum):
@@ -23,6 +26,7 @@ class Conversion(StrEnum):
     DATE = "date"
     UUID = "uuid"
     NUMBER = "number"
+    CASELESS = "caseless"
 
 
 _DATE = r"[0-9]{4}-[0-9]{2}-[0-9]{2}"
@@ -52,12 +56,16 @@ _PARSERS = {
 }
 
 
-def convert_text(text: str, conversion: Conversion, zone: TimeZone | None = None) -> datetime | date | UUID | Decimal:
+def convert_text(
+    text: str, conversion: Conversion, zone: TimeZone | None = None
+) -> datetime | date | UUID | Decimal | str:
     """Returns the value that a text stands for. Raises InvalidRequest, whose message does not contain the text.
 
     >>> convert_text("19.90", Conversion.NUMBER)
     Decimal('19.90')
     """
+    if conversion is Conversion.CASELESS:
+        return _caseless(text)
     parse, expected = _PARSERS[conversion]
     if len(text) > NUMBER_CHARACTERS_MAX or not _FORMATS[conversion].fullmatch(text):
         raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the value is not {expected}")
@@ -71,6 +79,21 @@ def convert_text(text: str, conversion: Conversion, zone: TimeZone | None = None
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the value is not {expected}: {remedy}")
         return zone.localized(value)
     return value
+
+
+def caseless_value(text: bytes) -> bytes:
+    """The index value of a text in UTF-8, which may have lone surrogates. Raises InvalidRequest."""
+    try:
+        decoded = text.decode(errors="surrogatepass")
+    except UnicodeDecodeError:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "the value is not a text") from None
+    return _caseless(decoded).encode(errors="surrogatepass")
+
+
+def _caseless(text: str) -> str:
+    if len(text) > CASELESS_CHARACTERS_MAX:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the value has more than {CASELESS_CHARACTERS_MAX} characters")
+    return folded(text)
 
 
 def day_of(bound: object) -> date | None:

@@ -18,7 +18,8 @@ from msgspec.structs import astuple
 from ...errors import InvalidRequest
 from ..documents.json_texts import unmasked
 from ..slicing import Sliced
-from .conversions import FIRST_FORMATS, Conversion, convert_text
+from .caseless import FOLDING_WORK_FACTOR
+from .conversions import FIRST_FORMATS, Conversion, caseless_value, convert_text
 from .index_definitions import FIRST_RULES, IndexDefinition
 from .index_fields import IndexField
 from .index_values import encode_index_value
@@ -27,12 +28,16 @@ ELEMENTS_MAX = 1_000
 """The elements of all arrays on the path of one field."""
 READ_BYTES_MAX = 4 * 1_024 * 1_024
 """The sizes of all arrays and objects on the path of one field. Each is parsed again, also if it is within another."""
-ENTRIES_MAX = 128
-"""The entries of one record in one index."""
+ENTRIES_MAX = 1_000
+FIRST_ENTRIES_MAX = 128
+"""The entries of one record in one index: under the latest rules, and under the first ones."""
 
 ELEMENT_WORK_BYTES = 128
 VALUE_WORK_BYTES = 1_024
 """Work is counted in bytes that are parsed. An element of an array, and a value or entry, count as so many more."""
+
+SHORT_TEXT_BYTES = 64
+"""The work of folding a caseless text is counted only above this size."""
 
 Row: TypeAlias = tuple[bytes | None, ...]
 """An encoded value for each of some fields. None stands for null and missing."""
@@ -90,6 +95,8 @@ class IndexPaths:
             steps = [field.steps[depth] for field in fields if depth < len(field.steps)]
             self.readers.append(MemberReader(name for step in steps for name in step.member_names))
         self.lookups = [[self._lookup(field, depth) for depth in range(len(field.steps))] for field in fields]
+        self._folds = any(field.is_caseless for field in fields)
+        self.entries_max = ENTRIES_MAX if definition.rules > FIRST_RULES else FIRST_ENTRIES_MAX
         self.keeps_objects_together = definition.rules > FIRST_RULES and definition.may_share_arrays
 
     def _lookup(self, field: IndexField, depth: int) -> Lookup:
@@ -111,7 +118,7 @@ class IndexPaths:
             while depth < len(lookups) and text[0] == _OBJECT:
                 text = lookups[depth].text_in(self.readers[depth].read(text))
                 depth += 1
-            if text[0] == _ARRAY:
+            if text[0] == _ARRAY or (self._folds and len(text) > SHORT_TEXT_BYTES and self.folding_work(text)):
                 return None
             row.append(self.encoded(text, place) if depth == len(lookups) else None)
         return tuple(row)
@@ -122,6 +129,9 @@ class IndexPaths:
             return _encode(text, self.definition.fields[place], self.definition.rules)
         except (NotIndexable, InvalidRequest) as error:
             raise self.refusal([place], str(error)) from None
+
+    def folding_work(self, text: bytes) -> int:
+        return len(text) * FOLDING_WORK_FACTOR if self._folds and (b"\\" in text or not text.isascii()) else 0
 
     def refusal(self, places: Iterable[int], problem: str) -> NotIndexable:
         fields = ", ".join(repr(str(self.definition.fields[place])) for place in places)
@@ -141,7 +151,7 @@ class PathWalk:
         self._read_bytes = [0] * len(paths.lookups)
 
     def rows(self, members: Sequence[Raw]) -> Sliced[list[Row]]:
-        """The distinct rows of all fields whose first value is not null. Beyond ENTRIES_MAX, some may be left out."""
+        """The distinct rows of all fields whose first value is not null. Beyond the limit, some may be left out."""
         lookups = self._paths.lookups
         if len(lookups) == 1:
             return self._rows_of_member(lookups[0][0].text_in(members), (0,), 1)
@@ -190,7 +200,7 @@ class PathWalk:
             elif text not in encoded:
                 encoded.add(text)
                 rows[self._row_at_end(text, places, depth)] = None
-                yield (len(text) + VALUE_WORK_BYTES) * len(places)
+                yield (len(text) + VALUE_WORK_BYTES) * len(places) + paths.folding_work(text)
         if places[0] == 0:  # a row without a first value has no entry, so it must not count for a limit
             return [row for row in rows if row[0] is not None]
         return list(rows) or [(None,) * len(places)]
@@ -210,7 +220,7 @@ class PathWalk:
             return next(iter(parts.values()))
         places = [place for group in parts for place in group]
         in_order = itemgetter(*map(places.index, sorted(places)))
-        return [in_order(sum(rows, ())) for rows in islice(product(*parts.values()), ENTRIES_MAX + 1)]
+        return [in_order(sum(rows, ())) for rows in islice(product(*parts.values()), self._paths.entries_max + 1)]
 
     def _elements_of(self, array: bytes, places: tuple[int, ...]) -> list[Raw]:
         self._count_bytes(array, places)
@@ -248,13 +258,17 @@ def _encode(text: bytes, field: IndexField, rules: int) -> bytes | None:
     conversion = field.conversion
     if first == _QUOTE:
         content = _unescaped(text) if b"\\" in text else text[1:-1]
-        return content if conversion is None else _converted(content.decode(errors="replace"), field, rules)
+        if conversion is None:
+            return content
+        if conversion is Conversion.CASELESS:
+            return caseless_value(content)
+        return _converted(content.decode(errors="replace"), field, rules)
     if first == _N or text == b"NaN":
         return None
     if first == _OBJECT:
         raise NotIndexable("the value is an object: name one of its fields")
     is_bool = first in (_T, _F)
-    if conversion is not None and (is_bool or conversion is not Conversion.NUMBER):
+    if field.is_typed and (is_bool or conversion is not Conversion.NUMBER):
         raise NotIndexable(f"the value is a {'boolean' if is_bool else 'number'}, not the text of a {conversion}")
     return encode_index_value(first == _T if is_bool else convert_text(text.decode(), Conversion.NUMBER), "the value")
 

@@ -5,17 +5,25 @@ The limits are no settings, because all nodes must derive the same entries from 
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from math import ceil
 from typing import Self
 
 from ...errors import InvalidRequest, Reason, format_key
-from ..filters.parsing import Filter
+from ..filters.parsing import Filter, parse_filter
 from .index_fields import IndexField, invalid_definition
+from .prefix_table import PrefixTable
 
-DEFINITIONS_MAX = 32
+DEFINITIONS_MAX = 1_024
+FIRST_DEFINITIONS_MAX = 32
+"""The indexes of a cluster: from LATEST_RULES_LEVEL on, and before it."""
+DEFINITION_BYTES = 512
+"""A definition counts as one index for each so many bytes, which bounds the catalog that every partition stores."""
+DEFINITIONS_PER_KEY_MAX = 32
 FIELDS_MAX = 4
 NAME_BYTES_MAX = 128
 PREFIX_BYTES_MAX = 1_024
+FILTER_BYTES_MAX = 1_024
 
 FIRST_RULES = 1
 LATEST_RULES = 2
@@ -29,6 +37,7 @@ class IndexDefinition:
     """An index on fields of the JSON records whose keys start with `prefix`. Raises InvalidRequest.
 
     If it is `unique`, no two records have the same entry. `rules` is the version of the rules that derive its entries.
+    An index with a `filter` is partial: it has only the records that match, and refuses no others.
     """
 
     name: str
@@ -39,6 +48,13 @@ class IndexDefinition:
     stored_suffix: str = ""
     """What follows the name in the entries of an index that a rebuild has made. Only nodes know it."""
     filter: Filter | None = None
+    places: int = field(init=False, compare=False, repr=False)
+    """As how many of the DEFINITIONS_MAX the index counts."""
+
+    @property
+    def filter_text(self) -> str:
+        """Empty unless the index is partial."""
+        return "" if self.filter is None else self.filter.text
 
     @property
     def stored_name(self) -> str:
@@ -55,21 +71,52 @@ class IndexDefinition:
             raise invalid_definition(f"index {format_key(self.name.encode())} has a field twice")
         if not FIRST_RULES <= self.rules <= LATEST_RULES:
             raise invalid_definition(f"this release knows the rules {FIRST_RULES} to {LATEST_RULES} of indexes")
-        if self.rules == FIRST_RULES and any(field.needs_latest_rules for field in self.fields):
-            raise invalid_definition(f"defaults, earlier names, zones and escapes need the rules {LATEST_RULES}")
+        if self.rules == FIRST_RULES and self.needs_latest_rules:
+            features = "filters, caseless fields, defaults, earlier names, zones and escapes"
+            raise invalid_definition(f"{features} need the rules {LATEST_RULES}")
+        if len(self.filter_text.encode()) > FILTER_BYTES_MAX:
+            raise invalid_definition(f"the filter of an index has at most {FILTER_BYTES_MAX} bytes")
+        texts = "".join((self.name, self.filter_text, *map(str, self.fields)))
+        size = len(self.prefix) + len(texts.encode(errors="replace"))
+        object.__setattr__(self, "places", ceil(size / DEFINITION_BYTES))
+
+    @property
+    def needs_latest_rules(self) -> bool:
+        return self.filter is not None or any(each.needs_latest_rules for each in self.fields)
 
     @property
     def may_share_arrays(self) -> bool:
         """Whether two paths begin with the same name, so that they may lead through one array."""
-        return len({field.steps[0].member_names[0] for field in self.fields}) < len(self.fields)
+        return len({each.steps[0].member_names[0] for each in self.fields}) < len(self.fields)
 
     @classmethod
     def parse(
-        cls, name: str, prefix: bytes, fields: Iterable[str], unique: bool = False, rules: int = LATEST_RULES
+        cls,
+        name: str,
+        prefix: bytes,
+        fields: Iterable[str],
+        unique: bool = False,
+        rules: int = LATEST_RULES,
+        filter_text: str = "",
     ) -> Self:
         """Creates a definition from fields such as "customer" and "created:datetime"."""
         texts = [text for _, text in zip(range(FIELDS_MAX + 1), fields, strict=False)]
-        return cls(name, prefix, tuple(map(IndexField.parse, texts)), unique, rules)
+        return cls(name, prefix, tuple(map(IndexField.parse, texts)), unique, rules, filter=index_filter(filter_text))
+
+
+def index_filter(text: str) -> Filter | None:
+    """None for an empty text or filter. Raises InvalidRequest."""
+    parsed = parse_filter(text) if text else None
+    return None if parsed is None or parsed.is_empty else parsed
+
+
+def crowded_prefix(prefixes: Iterable[tuple[bytes, str]], within: bytes = b"") -> bytes | None:
+    """A prefix of keys `within` another on which too many indexes would be. `prefixes` has that of each, by name.
+
+    An index and its successor count once.
+    """
+    table = PrefixTable(each for each in prefixes if each[0].startswith(within) or within.startswith(each[0]))
+    return next((each for each in table.prefixes if len({*table.on_key(each)}) > DEFINITIONS_PER_KEY_MAX), None)
 
 
 def why_outdated(definition: IndexDefinition) -> list[str]:

@@ -10,30 +10,35 @@ from functools import lru_cache
 import msgspec
 from msgspec import Raw
 
+from ...limits import KIB
 from ..documents.json_texts import DEPTH_MAX, BrokenJson, begins_like_object, is_too_deep, masked
 from ..slicing import Sliced, finished
-from .field_values import ENTRIES_MAX, VALUE_WORK_BYTES, IndexPaths, MemberReader, NotIndexable, PathWalk, Row
+from .field_values import VALUE_WORK_BYTES, IndexPaths, MemberReader, NotIndexable, PathWalk, Row
 from .index_definitions import DEFINITIONS_MAX, FIRST_RULES, IndexDefinition
 from .index_fields import invalid_definition
 from .index_values import join_fields
+from .prefix_table import PrefixTable
 
-__all__ = ["Deriver", "NotIndexable", "check_defaults", "deriver_of"]
+__all__ = ["Deriver", "NotIndexable", "check_defaults", "check_total", "deriver_of"]
 
 VALUE_BYTES_MAX = 1_024
-ENTRIES_BYTES_MAX = 16_384
-"""The entries of one record in one index: the size of each value, and that of all names and values."""
+ENTRIES_BYTES_MAX = 128 * KIB
+FIRST_ENTRIES_BYTES_MAX = 16 * KIB
+"""The entries of one record in one index: the size of each value, and that of all names and values by the rules."""
+
+RECORD_ENTRIES_MAX = 5_120
+RECORD_ENTRIES_BYTES_MAX = 768 * KIB
+"""The entries of one record in all indexes. Under the first rules, not even 32 indexes and 8 successors exceed them."""
+FEW_ENTRIES = 512
+"""So many are within both limits, whatever their sizes."""
 
 
 class Deriver:
-    """Derives the entries of several indexes, for which it parses a value once."""
+    """Derives the entries of any number of indexes. For a record it works only on those that are on its key."""
 
     def __init__(self, definitions: Iterable[IndexDefinition]) -> None:
-        self.definitions = tuple(definitions)
-        self.prefixes = tuple({each.prefix for each in self.definitions})
-        self._outermost = MemberReader(
-            name for each in self.definitions for field in each.fields for name in field.steps[0].member_names
-        )
-        self._indexes = [IndexPaths(each, self._outermost) for each in self.definitions]
+        self._table = PrefixTable((each.prefix, each) for each in definitions)
+        self._by_prefix: dict[bytes, ValueDeriver] = {}
 
     def entries(self, key: bytes, value: bytes) -> list[tuple[str, bytes]]:
         """Returns the name and the value of each entry; none unless the value is a JSON object. Raises NotIndexable.
@@ -45,38 +50,66 @@ class Deriver:
 
     def entries_sliced(self, key: bytes, value: bytes) -> Sliced[list[tuple[str, bytes]]]:
         """As `entries`. With the most indexes, fields and elements, one record takes about a second."""
-        if not key.startswith(self.prefixes) or not begins_like_object(value):
+        prefix = self._table.longest(key)
+        if prefix not in self._by_prefix:
+            self._by_prefix[prefix] = _value_deriver_of(*self._table.on_key(prefix))
+        return self._by_prefix[prefix].entries_sliced(value)
+
+
+class ValueDeriver:
+    """Derives the entries of the indexes on one key, for whose fields it parses a value once."""
+
+    def __init__(self, definitions: Sequence[IndexDefinition]) -> None:
+        self._outermost = MemberReader(
+            name for each in definitions for field in each.fields for name in field.steps[0].member_names
+        )
+        self._indexes = [IndexPaths(each, self._outermost) for each in definitions]
+        self._filters = list({each.filter: None for each in definitions if each.filter is not None})
+
+    def entries_sliced(self, value: bytes) -> Sliced[list[tuple[str, bytes]]]:
+        indexes = self._indexes
+        if not indexes or not begins_like_object(value):
             return []
-        members = self._strict_members(key, value)
-        yield len(value) + VALUE_WORK_BYTES * len(self._indexes)
+        # Filters come first, because a partial index refuses no record that is not in it.
+        if self._filters and not (indexes := (yield from self._indexes_that_have(value))):
+            return []
+        members = self._strict_members(indexes, value)
+        yield len(value) + VALUE_WORK_BYTES * len(indexes)
         if members is None:
-            return (yield from self._entries_of_lax_json(key, value))
+            return (yield from self._entries_of_lax_json(indexes, value))
         entries: list[tuple[str, bytes]] = []
-        for paths in self._indexes:
-            if not key.startswith(paths.definition.prefix):
-                continue
+        for paths in indexes:
             if (row := paths.single_row(members)) is not None:
                 entries += _combine(paths, [row])
             else:
                 rows = yield from PathWalk(paths, is_masked=False).rows(members)
                 entries += _combine(paths, rows)
                 yield len(rows) * VALUE_WORK_BYTES
+            if len(entries) > FEW_ENTRIES:
+                check_total(paths.definition.name, entries)
         return entries
 
-    def _strict_members(self, key: bytes, value: bytes) -> Sequence[Raw] | None:
+    def _indexes_that_have(self, value: bytes) -> Sliced[list[IndexPaths]]:
+        matched = {""}
+        for each in self._filters:
+            yield VALUE_WORK_BYTES
+            if (yield from each.matches_sliced(value)):
+                matched.add(each.text)
+        return [paths for paths in self._indexes if paths.definition.filter_text in matched]
+
+    def _strict_members(self, indexes: Sequence[IndexPaths], value: bytes) -> Sequence[Raw] | None:
         """None unless the value is strict JSON."""
         if not value[:1].isascii():  # a byte order mark: the first rules ignore the value, however deep it is
             return None
         if len(value) > DEPTH_MAX and is_too_deep(value):
-            raise _too_deep(next(each.name for each in self.definitions if key.startswith(each.prefix)))
+            raise _too_deep(indexes[0].definition.name)
         try:
             return self._outermost.read(value if value.isascii() else value.decode())
         except (msgspec.DecodeError, UnicodeDecodeError):
             return None
 
-    def _entries_of_lax_json(self, key: bytes, value: bytes) -> Sliced[list[tuple[str, bytes]]]:
+    def _entries_of_lax_json(self, covering: Sequence[IndexPaths], value: bytes) -> Sliced[list[tuple[str, bytes]]]:
         """Under the first rules such a value has no entries, and is not refused."""
-        covering = [each for each in self._indexes if key.startswith(each.definition.prefix)]
         indexes = [each for each in covering if each.definition.rules > FIRST_RULES]
         if not indexes:
             return []
@@ -91,14 +124,33 @@ class Deriver:
         for paths in indexes:
             rows = yield from PathWalk(paths, is_masked=True).rows(members)
             entries += _combine(paths, rows)
+            check_total(paths.definition.name, entries)
             yield len(rows) * VALUE_WORK_BYTES
         return entries
 
 
 @lru_cache(maxsize=2 * DEFINITIONS_MAX)
+def _value_deriver_of(*definitions: IndexDefinition) -> ValueDeriver:
+    """It outlives a change of other indexes, because creating one takes as long as deriving from dozens of records."""
+    return ValueDeriver(definitions)
+
+
+@lru_cache(maxsize=2 * DEFINITIONS_MAX)
 def deriver_of(*definitions: IndexDefinition) -> Deriver:
-    """A shared Deriver, because creating one takes as long as deriving from dozens of records."""
+    """A shared Deriver."""
     return Deriver(definitions)
+
+
+def check_total(name: str, entries: Sequence[tuple[str, bytes]]) -> None:
+    """Raises NotIndexable if a record can't have these entries, the last of which are those of the index `name`."""
+    if len(entries) <= FEW_ENTRIES:
+        return
+    size = sum([len(stored_name.encode()) + len(value) for stored_name, value in entries])
+    if len(entries) > RECORD_ENTRIES_MAX or size > RECORD_ENTRIES_BYTES_MAX:
+        raise NotIndexable(
+            f"index {name!r}: with it the record has {len(entries)} entries of {size} bytes in all indexes, at most "
+            f"{RECORD_ENTRIES_MAX} entries and {RECORD_ENTRIES_BYTES_MAX} bytes are allowed"
+        )
 
 
 def check_defaults(definition: IndexDefinition) -> None:
@@ -106,7 +158,7 @@ def check_defaults(definition: IndexDefinition) -> None:
     for field in definition.fields:
         if not field.has_substitutes:
             continue
-        deriver = Deriver([replace(definition, prefix=b"", fields=(field,))])
+        deriver = Deriver([replace(definition, prefix=b"", fields=(field,), filter=None)])
         for depth in range(len(field.steps)):
             lacking: dict[str, object] = {}
             for step in reversed(field.steps[:depth]):
@@ -120,8 +172,9 @@ def check_defaults(definition: IndexDefinition) -> None:
 def _combine(paths: IndexPaths, rows: Sequence[Row]) -> list[tuple[str, bytes]]:
     """An entry for each row, unless its first value is null. Raises NotIndexable."""
     definition = paths.definition
-    if len(rows) > ENTRIES_MAX:
-        raise paths.refusal(range(len(rows[0])), f"the record has too many entries, at most {ENTRIES_MAX} are allowed")
+    if len(rows) > paths.entries_max:
+        problem = f"the record has too many entries, at most {paths.entries_max} are allowed"
+        raise paths.refusal(range(len(rows[0])), problem)
     size = 0
     entries = []
     for row in rows:
@@ -134,8 +187,10 @@ def _combine(paths: IndexPaths, rows: Sequence[Row]) -> list[tuple[str, bytes]]:
             )
         size += len(value)
         entries.append((definition.stored_name, value))
-    if len(entries) > 1 and size + len(entries) * len(definition.name.encode()) > ENTRIES_BYTES_MAX:
-        raise paths.refusal(range(len(rows[0])), f"the entries of the record have more than {ENTRIES_BYTES_MAX} bytes")
+    if len(entries) > 1:
+        bytes_max = ENTRIES_BYTES_MAX if definition.rules > FIRST_RULES else FIRST_ENTRIES_BYTES_MAX
+        if size + len(entries) * len(definition.name.encode()) > bytes_max:
+            raise paths.refusal(range(len(rows[0])), f"the entries of the record have more than {bytes_max} bytes")
     return entries
 
 

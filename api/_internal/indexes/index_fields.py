@@ -101,12 +101,22 @@ class IndexField:
         return ".".join(step.name for step in self.steps)
 
     @property
+    def is_caseless(self) -> bool:
+        """Whether texts are folded. Numbers and booleans are indexed as in any other field."""
+        return self.conversion is Conversion.CASELESS
+
+    @property
+    def is_typed(self) -> bool:
+        """Whether all values have the type of the conversion."""
+        return self.conversion is not None and not self.is_caseless
+
+    @property
     def has_substitutes(self) -> bool:
         return any(step.earlier or step.default is not None for step in self.steps)
 
     @property
     def needs_latest_rules(self) -> bool:
-        return self.has_substitutes or self.zone is not None or "\\" in self.path
+        return self.has_substitutes or self.is_caseless or self.zone is not None or "\\" in self.path
 
     def check_notation(self) -> None:
         """For a new index. Version 0.2.0 has accepted such paths, so stored definitions may have them."""

@@ -1,10 +1,14 @@
-"""What clients and gateways both need to know about the selection of an index query."""
+"""What clients and gateways both need to know about requests for indexes and their queries."""
 
-from ...proto.ringhold.v1 import kv_pb2
+from ...proto.ringhold.v1 import indexes_pb2, kv_pb2
 from .index_values import TYPED_START
 
 SELECTION_LEVEL = 2
 """The feature level of `select`, and of declared indexes."""
+
+
+def requested_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2.IndexDefinition:
+    return request.partial_definition if request.HasField("partial_definition") else request.definition
 
 
 def require_select(query: kv_pb2.GetByIndexRequest) -> None:

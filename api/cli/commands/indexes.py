@@ -35,6 +35,7 @@ index = app.group(
     "ringhold index create by_city --prefix user/ --field address.city",
     "ringhold index create by_customer --prefix order/ --field customer --field created:datetime --wait",
     "ringhold index create by_email --prefix user/ --field email --unique --wait",
+    """ringhold index create by_login --field login:caseless --unique --filter '{"deleted": false}'""",
 )
 def create_index(
     options: ClientOptions,
@@ -43,12 +44,13 @@ def create_index(
         list[str],
         option(
             "--field PATH[:TYPE]",
-            "A field of the records. Repeat it for a compound index. TYPE converts text: datetime, date, uuid, number. "
-            "Options may follow: :default=JSON, :was=EARLIER_NAME, :zone=UTC.",
+            "A field of the records. Repeat it for a compound index. TYPE converts text: datetime, date, uuid, number, "
+            "caseless. Options may follow: :default=JSON, :was=EARLIER_NAME, :zone=UTC.",
         ),
     ],
     prefix: Annotated[str, option("--prefix P", "Index only records whose keys start with P. Default: all.")] = "",
     unique: Annotated[bool, option("--unique", "Refuse a write that would give two records the same value.")] = False,
+    filter: Annotated[str | None, option("--filter JSON", "Index only the records that match this filter.")] = None,
     wait: Annotated[bool, option("--wait", "Return when the existing records are indexed.")] = False,
 ) -> None:
     """Declare an index, and build it in the background.
@@ -57,7 +59,9 @@ def create_index(
     starts again.
     """
     with options.connect() as client:
-        created = client.create_index(name, prefix=as_bytes(prefix), fields=fields, unique=unique, wait=False)
+        created = client.create_index(
+            name, prefix=as_bytes(prefix), fields=fields, unique=unique, filter=filter, wait=False
+        )
         note_unknown_fields(client, created.prefix, created.fields)
         ended = wait_for_end(client, created) if wait and created.state not in ("READY", "FAILED") else created
     if ended is None or ended.state == "DROPPING":
@@ -103,6 +107,7 @@ def rebuild_index(
     ] = None,
     prefix: Annotated[str | None, option("--prefix P", "Index the records whose keys start with P instead.")] = None,
     unique: Annotated[bool | None, option("--unique/--no-unique", "Begin or cease to refuse duplicate values.")] = None,
+    filter: Annotated[str | None, option("--filter JSON", "Index the records that match this; {} for all.")] = None,
     wait: Annotated[bool, option("--wait", "Return when queries use the new index.")] = False,
     cancel: Annotated[bool, option("--cancel", "Give up a rebuild that is running or has failed.")] = False,
 ) -> None:
@@ -111,8 +116,8 @@ def rebuild_index(
     The new index has the latest rules, and keeps each part of the definition that no option changes. If its build
     fails, the old index stays.
     """
-    if cancel and (fields or prefix is not None or unique is not None or wait):
-        raise UsageError("--cancel takes none of --field, --prefix, --unique and --wait")
+    if cancel and (fields or prefix is not None or unique is not None or filter is not None or wait):
+        raise UsageError("--cancel takes none of --field, --prefix, --unique, --filter and --wait")
     with options.connect() as client:
         check_declared(client, name)
         if cancel:
@@ -121,7 +126,9 @@ def rebuild_index(
             options.show(cancelled_view(name))
             return
         new_prefix = None if prefix is None else as_bytes(prefix)
-        begun = client.rebuild_index(name, fields=fields or None, prefix=new_prefix, unique=unique, wait=False)
+        begun = client.rebuild_index(
+            name, fields=fields or None, prefix=new_prefix, unique=unique, filter=filter, wait=False
+        )
         if fields:
             note_unknown_fields(client, (begun.successor or begun).prefix, fields)
         ended = wait_for_switch(client, begun) if wait else begun

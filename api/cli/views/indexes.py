@@ -20,6 +20,7 @@ def definition_json(index: "DeclaredIndex") -> Json:
         "fields": index.fields,
         "rules": index.rules,
         "unique": index.unique,
+        "filter": index.filter,
         "state": index.state,
         "records_done": index.records_done,
         "records_total": index.records_total,
@@ -44,6 +45,7 @@ def definition_row(index: "DeclaredIndex") -> list[object]:
         *counts,
         *(["unique"] if index.unique else []),
         *([f"successor={index.successor.state}"] if index.successor else []),
+        *([f"filter={index.filter}"] if index.filter else []),
     ]
 
 
@@ -116,6 +118,7 @@ def definitions_view(indexes: Sequence["DeclaredIndex"]) -> OutputView:
             for label, each in ((index.name, index), ("  successor", index.successor)):
                 if each is not None:
                     fields = ", ".join(each.fields) + (" (unique)" if each.unique else "")
+                    fields += f" where {printable(each.filter.encode())}" if each.filter else ""
                     shown.add_row(*map(styled, (label, printable(each.prefix), fields, state_text(each))))
                     failures += failure_lines(each)
         return stacked(shown, *failures, *outdated_lines(indexes))

@@ -22,6 +22,7 @@ from ..._internal.arguments import (
     wrong_type,
 )
 from ..._internal.indexes.index_values import CompoundValue, IndexValue, decode_index_value
+from ..._internal.indexes.selections import requested_definition
 from ...errors import (
     TRANSIENT_ERRORS,
     ConditionNotMet,
@@ -793,7 +794,7 @@ class AsyncClient:
         with suppress(RingholdError):
             matches = self.find(name, limit=1, with_records=False, timeout=timeout_s)
             if not await matches._next_page() and matches.next_page_token is None:
-                declared = await self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout_s))
+                declared = await self._run(self._core.bulk_read(ListDefinitionsRequest(name=name), timeout_s))
                 return all(each.definition.name != name for each in declared.indexes)
         return False
 
@@ -1007,6 +1008,7 @@ class AsyncClient:
         fields: Iterable[str],
         prefix: Text = b"",
         unique: bool = False,
+        filter: Filter | None = None,
         rules: int | None = None,
         wait: bool = True,
         timeout: Duration | None = None,
@@ -1014,14 +1016,15 @@ class AsyncClient:
         """Declares an index on 1 to 4 `fields` of the JSON records under `prefix`, such as "created:datetime".
 
         If it is `unique`, a write that would give two records the same entry raises DuplicateValue.
+        With a `filter` it is partial: it has, finds and keeps unique only the records that match.
         With `wait` it returns when existing records are indexed, and raises Conflict if some can't be. The same
         definition can be created again, which repeats a failed build. Raises ChangeRefused if the name is in use.
         `timeout` is that of each call to the cluster; waiting for a build has no limit.
         `rules` is the version of the rules of derivation: by default that of the existing index, or else the latest.
         """
         check_bool("wait", wait)
-        request = create_request(name, prefix, fields, unique, rules)
-        if needs_later_rules(request.definition):
+        request = create_request(name, prefix, fields, unique, rules, filter)
+        if needs_later_rules(requested_definition(request)):
             require_later_rules(await self._run(self._core.bulk_read(TopologyRequest(), timeout)))
         response = await self._run(self._core.repeatable_change(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
@@ -1039,17 +1042,20 @@ class AsyncClient:
         fields: Iterable[str] | None = None,
         prefix: Text | None = None,
         unique: bool | None = None,
+        filter: Filter | None = None,
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
         """Builds a declared index anew by the latest rules. The old one serves until its successor replaces it.
 
-        `fields`, `prefix` and `unique` stay as they are unless given. With `wait` it returns when queries use the new
-        index, and raises Conflict if some records don't fit; then the old one stays. Raises ChangeRefused if there is
-        no such index, or if it is being rebuilt with another definition.
+        `fields`, `prefix`, `unique` and `filter` stay as they are unless given; `filter={}` removes the filter.
+        With `wait` it returns when queries use the new index, and raises Conflict if some records don't fit; then the
+        old one stays. Raises ChangeRefused if there is no such index, or if it is being rebuilt with another
+        definition.
         """
         check_bool("wait", wait)
-        response = await self._run(self._core.repeatable_change(rebuild_request(name, prefix, fields, unique), timeout))
+        request = rebuild_request(name, prefix, fields, unique, filter)
+        response = await self._run(self._core.repeatable_change(request, timeout))
         begun = declared_index_of(response.index)
         if not wait:
             return begun
@@ -1080,15 +1086,18 @@ class AsyncClient:
         """Returns the declared indexes that the user may query or manage, and those on keys that it may write."""
         return list((await self._index_listing(timeout)).indexes.values())
 
-    async def _index_listing(self, timeout: Duration | None) -> IndexListing:
-        """For the client's own use: a subclass written for 0.2.0 may have another `list_indexes`."""
-        return listing_of(await self._run(self._core.bulk_read(ListDefinitionsRequest(), timeout)))
+    async def _index_listing(self, timeout: Duration | None, name: str = "") -> IndexListing:
+        """For the client's own use: a subclass written for 0.2.0 may have another `list_indexes`.
+
+        With a `name`, other indexes may be left out.
+        """
+        return listing_of(await self._run(self._core.bulk_read(ListDefinitionsRequest(name=name), timeout)))
 
     async def _index_after_pause(
         self, name: str, pauses: Iterator[float], timeout: Duration | None
     ) -> DeclaredIndex | None:
         await asyncio.sleep(next(pauses, PAUSE_S_MAX))
-        return (await self._index_listing(timeout)).indexes.get(name)
+        return (await self._index_listing(timeout, name)).indexes.get(name)
 
     async def watch(
         self,

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import Duration, check_bool, check_str
 from ..._internal.indexes.index_definitions import LATEST_RULES
@@ -67,6 +67,8 @@ class AsyncCollectionIndexes:
         name = index.definition.name
         found = listing.indexes.get(name)
         fields = found.fields if found and found.state != "DROPPING" else index.fields_under(listing.latest_rules)
+        # A subclass written for 0.2.0 lacks the parameter.
+        partial: dict[str, Any] = {"filter": index.definition.filter_text} if index.definition.filter else {}
         try:
             return await self._client.create_index(
                 name,
@@ -75,6 +77,7 @@ class AsyncCollectionIndexes:
                 unique=index.definition.unique,
                 wait=wait,
                 timeout=timeout,
+                **partial,
             )
         except ChangeRefused:
             # A process with another version of the model may have been first.
@@ -109,6 +112,7 @@ class AsyncCollectionIndexes:
                 fields=each.fields_under(LATEST_RULES),
                 prefix=self._keys.indexed_prefix,
                 unique=each.definition.unique,
+                filter=each.definition.filter_text or {},
                 wait=wait,
                 timeout=timeout,
             )

@@ -153,13 +153,15 @@ class View(Generic[Decoded]):
         fields: Iterable[str],
         prefix: Text = b"",
         unique: bool = False,
+        filter: Filter | None = None,
         rules: int | None = None,
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
         """Declares an index on the records of the view under `prefix`. Its name is that of the whole cluster."""
         whole = self.key(prefix)
-        optional = {} if rules is None else {"rules": rules}  # a subclass written for 0.2.0 lacks the parameter
+        later: dict[str, Any] = {"rules": rules, "filter": filter}  # a subclass written for 0.2.0 lacks them
+        optional = {option: value for option, value in later.items() if value is not None}
         return self._index(
             self.client.create_index(
                 name, fields=fields, prefix=whole, unique=unique, wait=wait, timeout=timeout, **optional
@@ -173,6 +175,7 @@ class View(Generic[Decoded]):
         fields: Iterable[str] | None = None,
         prefix: Text | None = None,
         unique: bool | None = None,
+        filter: Filter | None = None,
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
@@ -181,7 +184,9 @@ class View(Generic[Decoded]):
             raise ChangeRefused(Reason.CHANGE_REFUSED, f"no index {name!r} is declared within the view")
         whole = None if prefix is None else self.key(prefix)
         return self._index(
-            self.client.rebuild_index(name, fields=fields, prefix=whole, unique=unique, wait=wait, timeout=timeout)
+            self.client.rebuild_index(
+                name, fields=fields, prefix=whole, unique=unique, filter=filter, wait=wait, timeout=timeout
+            )
         )
 
     def cancel_rebuild(self, name: str, *, timeout: Duration | None = None) -> bool:

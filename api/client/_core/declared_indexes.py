@@ -5,9 +5,11 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
+from ..._internal.filters.parsing import filter_text, parse_filter
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, why_outdated
 from ...errors import Conflict, Reason, format_key
 from ...proto.ringhold.v1 import indexes_pb2
+from ..operations import Filter
 
 
 class DeclaredIndexState(StrEnum):
@@ -23,6 +25,7 @@ class DeclaredIndexState(StrEnum):
     UNKNOWN = "UNKNOWN"
 
 
+STATES = {indexes_pb2.IndexState.Value(f"INDEX_STATE_{each}"): each for each in DeclaredIndexState}
 MAY_BE_BUILDING = (DeclaredIndexState.BUILDING, DeclaredIndexState.UNKNOWN)
 
 
@@ -38,6 +41,8 @@ class DeclaredIndex:
 
     The index has a `successor` while it is rebuilt, and after that has failed. `id` tells an index from earlier and
     later ones of its name. Numbers and failures leave out the `silent_partitions`, which did not answer.
+
+    `filter` is the canonical JSON text of the filter of a partial index.
     """
 
     name: str
@@ -54,6 +59,7 @@ class DeclaredIndex:
     id: int = field(default=0, compare=False)
     successor: "DeclaredIndex | None" = None
     silent_partitions: int = field(default=0, compare=False)
+    filter: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +77,7 @@ def listing_of(response: indexes_pb2.ListDefinitionsResponse) -> IndexListing:
 
 def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
     definition = message.definition
-    states = {indexes_pb2.IndexState.Value(f"INDEX_STATE_{each}"): each for each in DeclaredIndexState}
-    state = states.get(message.state, DeclaredIndexState.UNKNOWN)  # a newer node may send others
+    state = STATES.get(message.state, DeclaredIndexState.UNKNOWN)  # a newer node may send others
     counts = message.records_done, message.records_total, message.records_failed
     failures = {each.key: each.reason for each in message.failures}
     other_keys = {each.key: each.other_key for each in message.failures if each.other_key}
@@ -91,6 +96,7 @@ def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
         id=message.id,
         successor=declared_index_of(message.successor) if message.HasField("successor") else None,
         silent_partitions=message.silent_partitions,
+        filter=definition.filter or None,
     )
 
 
@@ -101,7 +107,12 @@ def checked_name(name: str) -> str:
 
 
 def create_request(
-    name: str, prefix: Text, fields: Iterable[str], unique: bool = False, rules: int | None = None
+    name: str,
+    prefix: Text,
+    fields: Iterable[str],
+    unique: bool = False,
+    rules: int | None = None,
+    filter: Filter | None = None,
 ) -> indexes_pb2.CreateIndexRequest:
     """Raises InvalidRequest and TypeError."""
     check_bool("unique", unique)
@@ -109,10 +120,24 @@ def create_request(
         raise wrong_type("rules", "an int", rules)
     texts = field_texts(fields)
     checked = IndexDefinition.parse(
-        checked_name(name), to_bytes("prefix", prefix), texts, unique, LATEST_RULES if rules is None else rules
+        checked_name(name),
+        to_bytes("prefix", prefix),
+        texts,
+        unique,
+        LATEST_RULES if rules is None else rules,
+        canonical_filter(filter) or "",
     )
     definition = indexes_pb2.IndexDefinition(name=name, prefix=checked.prefix, fields=texts, unique=unique, rules=rules)
-    return indexes_pb2.CreateIndexRequest(definition=definition)
+    if checked.filter is None:
+        return indexes_pb2.CreateIndexRequest(definition=definition)
+    definition.filter = checked.filter_text
+    return indexes_pb2.CreateIndexRequest(partial_definition=definition)
+
+
+def canonical_filter(given: Filter | None) -> str | None:
+    """As `DeclaredIndex.filter`. An empty text is refused: it is likely a mistake. Raises InvalidRequest, TypeError."""
+    parsed = None if given is None else parse_filter(filter_text(given))
+    return None if parsed is None or parsed.is_empty else parsed.text
 
 
 def field_texts(fields: Iterable[str]) -> list[str]:
@@ -126,7 +151,7 @@ def field_texts(fields: Iterable[str]) -> list[str]:
 
 
 def rebuild_request(
-    name: str, prefix: Text | None, fields: Iterable[str] | None, unique: bool | None
+    name: str, prefix: Text | None, fields: Iterable[str] | None, unique: bool | None, filter: Filter | None = None
 ) -> indexes_pb2.RebuildIndexRequest:
     """None keeps a part of the definition. Raises InvalidRequest and TypeError."""
     request = indexes_pb2.RebuildIndexRequest(name=checked_name(name))
@@ -139,6 +164,8 @@ def rebuild_request(
     if unique is not None:
         check_bool("unique", unique)
         request.unique = unique
+    if filter is not None:
+        request.filter = canonical_filter(filter) or "{}"
     return request
 
 
@@ -157,7 +184,7 @@ def rebuilt_index(wanted: DeclaredIndex, index: DeclaredIndex | None) -> Declare
     if index is None or index.state is DeclaredIndexState.DROPPING:
         raise not_built(wanted.name, None)
     is_alike = (index.prefix, index.fields, index.unique) == (wanted.prefix, wanted.fields, wanted.unique)
-    if index.id >= wanted.id and is_alike and index.state is DeclaredIndexState.READY:
+    if index.id >= wanted.id and is_alike and index.filter == wanted.filter and index.state is DeclaredIndexState.READY:
         return index
     if index.successor is not None and index.successor.id == wanted.id:
         failure = not_built(wanted.name, index.successor).message
@@ -173,8 +200,9 @@ def outdated_text(index: DeclaredIndex) -> str:
     return f"has the rules of an earlier release: it {', and '.join(reasons)}" if reasons else ""
 
 
-def definition_text(fields: Iterable[str], prefix: bytes, *, unique: bool) -> str:
-    return f"{'unique ' if unique else ''}{list(fields)} under {format_key(prefix)}"
+def definition_text(fields: Iterable[str], prefix: bytes, *, unique: bool, filter: str | None) -> str:
+    matching = f" where {filter}" if filter else ""
+    return f"{'unique ' if unique else ''}{list(fields)} under {format_key(prefix)}{matching}"
 
 
 def not_built(name: str, index: DeclaredIndex | None) -> Conflict:

@@ -62,7 +62,7 @@ def refusal_for_first_release(request: Message) -> RingholdError | None:
 def needs_later_rules(sent: indexes_pb2.IndexDefinition) -> bool:
     """Whether a valid definition is beyond a node of version 0.2.0, which would ignore its rules or misread a path."""
     try:
-        IndexDefinition.parse(sent.name, sent.prefix, sent.fields, sent.unique, FIRST_RULES)
+        IndexDefinition.parse(sent.name, sent.prefix, sent.fields, sent.unique, FIRST_RULES, sent.filter)
     except InvalidRequest:
         return True
     return sent.rules > FIRST_RULES

@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
+from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.index_definitions import IndexDefinition
 from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
 from ..._internal.indexes.index_values import encode_index_value, large_floats, printed
@@ -67,7 +68,9 @@ class RecordChecker:
         for name, index in indexes.items():
             found = existing.get(index.definition.name)
             if found is not None and found.prefix == prefix and len(found.fields) == len(index.fields):
-                self._definitions[name] = IndexDefinition.parse(found.name, prefix, found.fields, rules=found.rules)
+                self._definitions[name] = IndexDefinition.parse(
+                    found.name, prefix, found.fields, rules=found.rules, filter_text=found.filter or ""
+                )
 
     def problems(self, record: Record) -> list[RecordProblem]:
         """At most one for each index."""
@@ -81,7 +84,12 @@ class RecordChecker:
             return [RecordProblem(key, "", message)]
         found = []
         for name, index in self._indexes.items():
-            if (field := missed_field(index, self._definitions[name], value, record.value)) is not None:
+            matching = self._definitions[name].filter
+            if matching is not None and not matching.matches(record.value):
+                if has_json_form(value) and matching.matches(unchecked_json(value)):
+                    message = f"the filter of index {name!r} leaves out {format_key(record.key)}: {OUTDATED}"
+                    found.append(RecordProblem(key, "", message, name))
+            elif (field := missed_field(index, self._definitions[name], value, record.value)) is not None:
                 cause = cause_of_miss(index, self._definitions[name], field, value, record.value)
                 message = f"index {name!r} does not find {format_key(record.key)} by {field.path!r}: {cause}"
                 found.append(RecordProblem(key, field.path, message, name))
@@ -154,12 +162,14 @@ def shown_values(field: ModelIndexField, value: Any) -> list[set[bytes]]:
     for each in values_at(value, field.names):
         with suppress(ModelMismatch, InvalidRequest, TypeError):  # a query for it raises this, and so misses nothing
             exact = field.exact_value(each)
+            if field.written.is_caseless and isinstance(exact, str):
+                exact = convert_text(exact, Conversion.CASELESS)
             found.append({encode_index_value(it) for it in (exact, *map(printed, large_floats([exact])))})
     return found
 
 
 def stored_values(definition: IndexDefinition, place: int, text: bytes) -> set[bytes]:
-    deriver = deriver_of(replace(definition, prefix=b"", fields=(definition.fields[place],)))
+    deriver = deriver_of(replace(definition, prefix=b"", fields=(definition.fields[place],), filter=None))
     try:
         return {value for _, value in deriver.entries(b"", text)}
     except NotIndexable:

@@ -1,5 +1,6 @@
 """The indexes that a model declares: their definitions, and the selections of queries in them."""
 
+import dataclasses
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -13,10 +14,10 @@ import msgspec
 
 from ..._internal.arguments import check_bool, check_str
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
-from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition
+from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, index_filter
 from ..._internal.indexes.index_fields import IndexField, escaped_name, parse_path, parse_zone
 from ...errors import ChangeRefused, InvalidRequest, Reason
-from ..operations import AnyOf, Between, FieldSelection, IndexSelection, StartsWith
+from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..results import Record, Value
 from .declared_indexes import DeclaredIndex, definition_text
 from .hints import warn_program
@@ -48,6 +49,8 @@ PYDANTIC_TIMES = {
 
 REBUILD = "call rebuild_indexes() of the collection, which is `ringhold index rebuild` with the model's fields"
 
+CASELESS = f":{Conversion.CASELESS}"
+
 NUMBERS = (int, float, Decimal)
 INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
 
@@ -57,16 +60,22 @@ class Index:
     """An index in the `__indexes__` of a model: its name, and one to four fields, with dots for nested ones.
 
     If it is `unique`, no two records of a collection have the same values in these fields. `zone` is that of its
-    datetimes without one, such as "UTC" or "+05:30".
+    datetimes without one, such as "UTC" or "+05:30". A field of text may end with ":caseless", so that
+    its case and Unicode form do not count. With a `filter`, in the terms of the model, the index has only the records
+    that match it.
     """
 
     name: str
     fields: tuple[str, ...]
     unique: bool
     zone: str | None
+    filter: Filter | None = dataclasses.field(hash=False)
 
-    def __init__(self, name: str, *fields: str, unique: bool = False, zone: str | None = None) -> None:
+    def __init__(
+        self, name: str, *fields: str, unique: bool = False, zone: str | None = None, filter: Filter | None = None
+    ) -> None:
         check_bool("unique", unique)
+        object.__setattr__(self, "filter", filter)
         object.__setattr__(self, "unique", unique)
         object.__setattr__(self, "zone", None if zone is None else parse_zone(check_str("zone", zone)).text)
         object.__setattr__(self, "name", check_str("name", name))
@@ -88,7 +97,7 @@ class ModelIndexField:
     numbers as text.
     """
 
-    def __init__(self, *, model: type, path: str, zone: str | None) -> None:
+    def __init__(self, *, model: type, path: str, zone: str | None, is_caseless: bool = False) -> None:
         self.path = path
         self._label = f"{model.__name__}.{path}"
         self.names = [each.replace("\\.", ".") for each in re.split(r"(?<!\\)\.", path)]
@@ -104,6 +113,10 @@ class ModelIndexField:
         if any(map(may_omit_default, steps)):
             raise self._error("is not stored if it has its default (omit_defaults), so an index would miss it")
         conversion = next(iter(conversions), None)
+        if is_caseless:
+            if conversion or not any(map(may_be_text, self._kinds)):
+                raise self._error("is no text, so it can't be caseless")
+            conversion = Conversion.CASELESS
         self.text_of_0_2 = ".".join(map(outdated_name, steps)) + (f":{conversion}" if conversion else "")
         self.written = IndexField(
             parse_path(".".join(escaped_name(each.stored_name) for each in steps if each.stored_name) or path),
@@ -135,7 +148,7 @@ class ModelIndexField:
             case Between(start, end):
                 return Between(self._index_value(start), self._index_value(end), include_end=given.include_end)
             case StartsWith():
-                if self.written.conversion or all(each in (*NUMBERS, bool) for each in self._kinds):
+                if self.written.is_typed or all(each in (*NUMBERS, bool) for each in self._kinds):
                     raise self._error("is no text, so it has no prefix")
                 return given
         value: FieldSelection | None = self.exact_value(given)
@@ -172,7 +185,7 @@ class ModelIndexField:
     def _index_value(self, value: Any) -> Any:
         if value is None:
             return None
-        if isinstance(value, str) and self.written.conversion:
+        if isinstance(value, str) and self.written.conversion and self.written.is_typed:
             try:
                 return convert_text(value, self.written.conversion, self.written.zone)
             except InvalidRequest as error:
@@ -207,6 +220,15 @@ def is_number(kind: Any) -> bool:
     return isinstance(kind, type) and issubclass(kind, int | float) and kind is not bool
 
 
+def may_be_text(kind: Any) -> bool:
+    """Any type that is not known may be written as a text, as addresses are."""
+    if get_origin(kind) is Literal:
+        return any(isinstance(each.value if isinstance(each, Enum) else each, str) for each in get_args(kind))
+    if isinstance(kind, type) and issubclass(kind, Enum):
+        return any(isinstance(each.value, str) for each in kind)
+    return not (isinstance(kind, type) and issubclass(kind, int | float | bytes))
+
+
 def may_omit_default(field: ModelField) -> bool:
     omits = issubclass(field.owner, msgspec.Struct) and field.owner.__struct_config__.omit_defaults
     return omits and not any(field.default is each for each in (None, msgspec.NODEFAULT, msgspec.UNSET))
@@ -232,14 +254,19 @@ class ModelIndex:
 
     def __init__(self, *, model: type, declared: Index, name: str, prefix: bytes) -> None:
         self._label = f"index {declared.name!r} of {model.__name__}"
+        from .model_filters import stored_filter  # it builds on this module
+
+        paths = [each.removesuffix(CASELESS) for each in declared.fields]
         try:
             self.fields = {
-                path: ModelIndexField(model=model, path=path, zone=declared.zone) for path in declared.fields
+                path: ModelIndexField(model=model, path=path, zone=declared.zone, is_caseless=path != text)
+                for path, text in zip(paths, declared.fields, strict=True)
             }
+            matching = index_filter(stored_filter(model, declared.filter) or "")
         except ModelMismatch as error:
             raise ModelMismatch(f"index {declared.name!r}: {error}", error.field) from None
-        fields = tuple(self.fields[path].stored for path in declared.fields)
-        self.definition = IndexDefinition(name, prefix, fields, declared.unique)
+        fields = tuple(self.fields[path].stored for path in paths)
+        self.definition = IndexDefinition(name, prefix, fields, declared.unique, filter=matching)
         if declared.zone and not any(field.zone for field in fields):
             raise ModelMismatch(f"{self._label} has a zone, but no field of the type datetime")
         self._model = model
@@ -251,9 +278,13 @@ class ModelIndex:
     def is_served_by(self, found: DeclaredIndex) -> bool:
         """Whether an existing index finds what the model writes. It may differ in what it makes of older records."""
         wanted = self.definition
-        if (found.prefix, found.unique, len(found.fields)) != (wanted.prefix, wanted.unique, len(wanted.fields)):
+        if not self._has_same_records(found) or len(found.fields) != len(wanted.fields):
             return False
         return all(map(ModelIndexField.is_found_by, self.fields.values(), map(IndexField.parse, found.fields)))
+
+    def _has_same_records(self, found: DeclaredIndex) -> bool:
+        wanted = self.definition
+        return (found.prefix, found.unique, found.filter or "") == (wanted.prefix, wanted.unique, wanted.filter_text)
 
     def is_current(self, found: DeclaredIndex) -> bool:
         return self.is_served_by(found) and (found.fields, found.rules) == (
@@ -268,11 +299,11 @@ class ModelIndex:
         """
         wanted = self.definition
         fields = self.fields_under(max(latest_rules, found.rules))
-        is_alike = (found.prefix, found.unique) == (wanted.prefix, wanted.unique)
+        is_alike = self._has_same_records(found)
         if is_alike and found.fields == fields:
             return
-        has = definition_text(found.fields, found.prefix, unique=found.unique)
-        needs = definition_text(fields, wanted.prefix, unique=wanted.unique)
+        has = definition_text(found.fields, found.prefix, unique=found.unique, filter=found.filter)
+        needs = definition_text(fields, wanted.prefix, unique=wanted.unique, filter=wanted.filter_text)
         problem = f"index {found.name!r} has another definition: {has}, but {self._model.__name__} needs {needs}"
         if self.is_served_by(found):
             effect = "It can be wrong for records that lack a field, or have an earlier name or a number as text"

@@ -6,7 +6,6 @@ docs/internals/pages.md.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import lru_cache
 from typing import NamedTuple
 
 from ....api.errors import RingholdError
@@ -15,16 +14,14 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ....ring.topology import Topology
 from ...replication.pending import WAIT_SHARE, KeysLocked
 from ...replication.replicas import ReplicaSet
-from ...statemachine.assumed_indexes import CATALOGS_CACHED_MAX, declared_in, serving_in
-from ...statemachine.catalog import READY, decode_catalog
 from ...statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ...statemachine.locks import ClaimName
 from ...statemachine.queries import FILTERS_MAX
 from ...statemachine.records import RecordStateMachine
 from ...statemachine.steps import CANDIDATES_MAX
-from ...storage.checksums import Damaged, decode_message, verify_checksum
+from ...storage.checksums import Damaged, decode_message
 from ...storage.engine import Engine
-from ...storage.keyspace import Kind, catalog_key, prefix
+from ...storage.keyspace import Kind, prefix
 from ..records import unreadable
 from ..routing.router import Router
 from ..transactions.claims import group_of_claim
@@ -35,7 +32,6 @@ ROUNDS_MAX = 3
 """How often the records of a claim are read, if it has changed each time."""
 
 NOT_DECLARED = 0
-UNSETTLED = -1
 """In place of the id of an index."""
 
 
@@ -130,13 +126,16 @@ class LocalClaims:
         """
         if not self._groups.has_read_lease(group) and not await self._local_queries.readable([group]):
             raise self._replica_set.not_leader(group)
+        machine = self._groups.state_machine(group)
+        assert isinstance(machine, RecordStateMachine), "claims are stored in partitions"
         try:
-            version, settled = settled_ids(self._engine.get(catalog_key(group)))
-        except (Damaged, ValueError) as error:
-            self._replica_set.rebuild_from_peers(group, f"the catalog of indexes can't be read: {error}")
+            outline = machine.indexes.outline(self._engine)
+        except Damaged as error:
+            self._replica_set.rebuild_from_peers(group, str(error))
             return None
+        settled = outline.settled_ids
         agrees = all(settled.get(name, NOT_DECLARED) == index_id for name, index_id in lookup.index_ids.items())
-        return version if agrees else None
+        return outline.stored.catalog.version if agrees else None
 
     async def _read_claim(self, group: int, lookup: Lookup, deadline: float) -> ClaimReading | None:
         """None if the claim stays locked or is damaged, or an index is not as assumed. Raises NotLeader."""
@@ -180,21 +179,3 @@ class LocalClaims:
             except ValueError as error:
                 raise unreadable("the record", error) from error
         return Holder(b"", b"", len(read))
-
-
-@lru_cache(maxsize=CATALOGS_CACHED_MAX)
-def settled_ids(stored_catalog: bytes | None) -> tuple[int, Mapping[str, int]]:
-    """The version of a catalog, and the id of the index that each declared name stands for, or UNSETTLED.
-
-    Once a successor is ready here, other partitions may have switched to it, and claim nothing for the old index.
-    Raises Damaged and ValueError.
-    """
-    if stored_catalog is None:
-        return 0, {}
-    catalog = decode_catalog(verify_checksum(stored_catalog))
-    ids = {name: each.entry.id if each.state == READY else UNSETTLED for name, each in serving_in(catalog).items()}
-    for stored, each in declared_in(catalog).items():
-        ids.setdefault(stored, UNSETTLED)  # a query that uses a stored name must fail, as in `check_assumed`
-        if each.entry.is_successor and each.state == READY:
-            ids[each.entry.name] = UNSETTLED
-    return catalog.catalog.version, ids

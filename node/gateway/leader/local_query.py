@@ -6,7 +6,7 @@ Concurrent queries share the view (passes.py). A query gets a timer only while i
 import asyncio
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import NamedTuple, TypeAlias, TypeVar
@@ -20,14 +20,8 @@ from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_slice
 from ...statemachine.aggregates import NodeAggregate, aggregate_in_slices
-from ...statemachine.assumed_indexes import (
-    Assumptions,
-    assumptions_of,
-    catalog_digests,
-    check_assumed,
-    check_not_outdated,
-    with_public_names,
-)
+from ...statemachine.assumed_indexes import check_assumed, is_as_assumed, with_public_names
+from ...statemachine.catalog import Outline
 from ...statemachine.filtered_queries import filtered_count, filtered_query
 from ...statemachine.queries import (
     GroupCount,
@@ -38,6 +32,8 @@ from ...statemachine.queries import (
     count_in_slices,
     query_in_slices,
 )
+from ...statemachine.records import RecordStateMachine
+from ...storage.checksums import Damaged
 from ...storage.engine import EngineView, ViewClosed
 from .passes import Passes
 
@@ -60,9 +56,6 @@ AGGREGATE_S_MAX = 0.2
 
 VIEWS_PER_QUERY_MAX = 3
 """If the engine closes this many views of a query, the query fails with Overloaded."""
-
-AGREEMENTS_MAX = 8_192
-"""Remembered pairs of a stored catalog and a kind of query that it has passed. With more, all are forgotten."""
 
 NO_MATCHES = NodeMatches((), has_more=False)
 NO_COUNTS: Sequence[GroupCount] = ()
@@ -107,14 +100,13 @@ WantedGroups: TypeAlias = tuple[SelectGroups, tuple[int, ...]]
 class ViewedGroups:
     """Selected groups as they were when a view was opened. `records` tell later whether a replica was replaced.
 
-    `agreed` has the assumptions that were checked in this view, against all catalogs of the groups.
+    `outlines` has the distinct catalogs of the groups, each with one of its groups.
     """
 
     selected: SelectedGroups
     records: Mapping[int, object]
     times: ReadTimes
-    has_catalogs: bool
-    agreed: set[Assumptions] = field(default_factory=set)
+    outlines: Mapping[Outline | None, int]
 
 
 class LocalQueries:
@@ -127,7 +119,6 @@ class LocalQueries:
         self._query_slots = asyncio.Semaphore(QUERIES_AT_ONCE_MAX)
         self._backlog = 0
         self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
-        self._agreements: set[tuple[object, Assumptions]] = set()
         self._led: tuple[int, ...] = ()
         self._passes = Passes(open_view=self._open_view, check=self._check_for_pass)
         self.refused = 0
@@ -253,10 +244,11 @@ class LocalQueries:
 
     def _viewed(self, selected: SelectedGroups) -> ViewedGroups:
         """There must be no await between the selection, this call, and the opening of the view."""
-        groups, machine_of, records = selected.groups, self._groups.state_machine, self._replica_set.records
-        has_catalogs = any(machine_of(group).state.catalog_stamp for group in groups)
+        groups = selected.groups
+        records = self._replica_set.records
+        outlines = {self._outline(group): group for group in groups}
         times = self._groups.read_times(groups)
-        return ViewedGroups(selected, {group: records[group] for group in groups}, times, has_catalogs)
+        return ViewedGroups(selected, {group: records[group] for group in groups}, times, outlines)
 
     async def _confirm_leaders(self, unconfirmed: Sequence[int]) -> frozenset[int]:
         """Return the groups for which a majority has confirmed this leader. Views opened afterwards are up to date."""
@@ -301,10 +293,9 @@ class LocalQueries:
         groups, refused, behind_ms = viewed.selected
         found, counts = NO_MATCHES, NO_COUNTS
         try:
-            if groups and (spec.declared or (spec.index and viewed.has_catalogs)):
-                self._check_catalogs(view, viewed, spec)
-            if groups and spec.outdated_from:
-                check_not_outdated(view, groups[0], spec)
+            for outline, group in viewed.outlines.items() if spec.index or spec.declared or spec.outdated_from else ():
+                if outline is None or not is_as_assumed(outline, spec):
+                    check_assumed(view, group, spec)  # raises, with the progress of builds or the damage
             steps = steps_of(view, groups, spec, viewed.times, until)
             while groups:
                 next(steps)
@@ -326,19 +317,15 @@ class LocalQueries:
         lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
         return NodeAnswer(found, refused, behind_ms, lost, counts)
 
-    def _check_catalogs(self, view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> None:
-        """Raises as `check_assumed`. Its result depends only on the stored catalog, so nothing remembered gets old."""
-        assumed = assumptions_of(spec)
-        if assumed in viewed.agreed:
-            return
-        groups, agreements = viewed.selected.groups, self._agreements
-        for group, digest in zip(groups, catalog_digests(view, groups), strict=True):
-            if (digest, assumed) not in agreements:
-                check_assumed(view, group, spec)
-                if len(agreements) >= AGREEMENTS_MAX:
-                    agreements.clear()
-                agreements.add((digest, assumed))
-        viewed.agreed.add(assumed)
+    def _outline(self, group: int) -> Outline | None:
+        """None if it can't be read, which only a query of an index must report."""
+        machine = self._groups.state_machine(group)
+        if not isinstance(machine, RecordStateMachine):  # a faulty node may ask for the system group
+            return None
+        try:
+            return machine.indexes.outline(self._replica_set.engine)
+        except Damaged:
+            return None
 
 
 async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:

@@ -15,6 +15,7 @@ from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.filters.parsing import Filter, parse_filter
 from ....api._internal.indexes.index_definitions import FIRST_RULES
 from ....api._internal.indexes.index_values import join_fields
+from ....api._internal.indexes.prefix_table import PrefixTable
 from ....api._internal.slicing import Sliced
 from ....api._internal.wire.filtered import FILTERS_LEVEL
 from ....api._internal.wire.hash_tags import tag_of, tagged_key
@@ -77,12 +78,15 @@ class KnownCatalog:
     version: int = 0
     indexes: Sequence[KnownIndex] = ()
     failed: Mapping[int, LocalIndex] = field(default_factory=dict)
+    by_prefix: PrefixTable[KnownIndex] = field(default_factory=lambda: PrefixTable(()))
 
     @classmethod
     def of(cls, catalog: GroupCatalog) -> "KnownCatalog":
         serving = [each for each in serving_in(catalog).values() if each.state != DROPPING]
         failed = {each.entry.id: each for each in serving if each.state == FAILED}
-        return cls(catalog.catalog.version, [known_index(each.entry) for each in serving], failed)
+        indexes = [known_index(each.entry) for each in serving]
+        by_prefix = PrefixTable((each.definition.prefix, each) for each in indexes)
+        return cls(catalog.catalog.version, indexes, failed, by_prefix)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -204,7 +208,7 @@ def choose(
 ) -> Sliced[Choice | RingholdError | None]:
     """The best index, None for a scan, or the error if neither can serve. `unready` has what partitions said, by id."""
     choices = []
-    for index in filter(wanted.may_use, catalog.indexes):
+    for index in filter(wanted.may_use, catalog.by_prefix.on_key(wanted.criteria.prefix)):
         access = yield from access_to(index.definition, wanted.root, wanted.order)
         if access is not None:
             choices.append(Choice(index, access))

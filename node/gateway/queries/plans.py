@@ -28,7 +28,7 @@ from ...storage.keyspace import Bounds, entry_range
 from ..records import is_stale
 from .coverage import Coverage
 from .filters import filter_identity, filter_of
-from .selections import check_combinations, check_lengths, check_paths, invalid, selected_ranges
+from .selections import check_combinations, check_lengths, check_paths, invalid, is_reversed, selected_ranges
 
 Answer = TypeVar("Answer")
 
@@ -178,9 +178,8 @@ class Planner:
                 "\\" in path and topology.feature_level < LATEST_RULES_LEVEL
             ):  # an older leader would leave the field out
                 raise not_enabled(LATEST_RULES_LEVEL, topology.feature_level)
-        start, end = request.range.start, request.range.end
-        if request.range.HasField("end") and start > end and not start.lstrip(b"+-")[:1].isdigit():
-            raise invalid("the range ends before it starts")  # no conversion changes the order of such bounds
+        if request.range.HasField("end") and is_reversed(request.range.start, request.range.end):
+            raise invalid("the range ends before it starts")
         if request.page_token:
             check_intact(request.page_token)
         if b"}" in request.hash_tag or len(request.hash_tag) > limits.key_bytes_max:

@@ -7,7 +7,7 @@ from math import prod
 from typing import TypeAlias
 
 from ....api._internal.documents.json_forms import TypeName, parse_index_value
-from ....api._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
+from ....api._internal.indexes.conversions import Conversion, caseless_value, convert_text, day_of, start_of_day
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField, parse_path
 from ....api._internal.indexes.index_values import (
@@ -71,6 +71,13 @@ def check_combinations(count: int) -> None:
         raise InvalidRequest(Reason.QUERY_INVALID, message, {"limit": str(RANGES_MAX)})
 
 
+def is_reversed(start: bytes, end: bytes) -> bool:
+    """Whether a range ends before it starts in any index. A conversion can change the order of digits and of texts."""
+    if start <= end or start.lstrip(b"+-")[:1].isdigit():
+        return False
+    return start >= TYPED_START or ((start + end).isascii() and start.lower() > end.lower())
+
+
 def fields_of(request: Selecting, definition: IndexDefinition | None) -> Sequence[kv_pb2.FieldSelection]:
     """What any kind of match selects in each field."""
     match request.WhichOneof("match"):
@@ -115,7 +122,7 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
     if choices:
         return sorted(keyspace.equals_bounds(value or b"") for value in choices[0])
     if given and given[0].HasField("prefix"):
-        return [keyspace.prefix_bounds(given[0].prefix)]
+        return [keyspace.prefix_bounds(ranges[0][0] or b"")]
     return [keyspace.range_bounds(*each) for each in ranges]
 
 
@@ -200,8 +207,9 @@ def _meanings(value: bytes | None, field: IndexField | None, infers: bool, limit
         return [value]
     if value.startswith(COMPOUND):
         raise invalid(f"the field {field} takes a value of its own, and the query has a compound value there")
-    if field.conversion:
+    if field.is_typed:
         return [_converted(value, field)]
+    value = _folded(value, field)
     spelled = (BOOLS.get(value) or _number(value)) if infers else None
     return [value, spelled] if spelled else [value]
 
@@ -211,13 +219,16 @@ def _value_ranges(
 ) -> list[ValueRange]:
     if selection.HasField("prefix"):
         limits.check_index_value(selection.prefix)
-        if field and field.conversion and selection.prefix:
+        prefix = _folded(selection.prefix, field)
+        if field and field.is_typed and prefix:
             raise invalid(f"the field {field} has no texts, so it has no prefix: give a range")
-        return [(selection.prefix, prefix_end(selection.prefix) or None)]
+        return [(prefix, prefix_end(prefix) or None)]
     start = selection.range.start if selection.range.HasField("start") else None
     end = selection.range.end if selection.range.HasField("end") else None
     for bound in (start, end):
         limits.check_index_value(bound or b"")
+    start = start and _folded(start, field)
+    end = end and _folded(end, field)
     if field and field.conversion is Conversion.DATETIME:
         start = start and _as_datetime(start, field)
         # An open range of dates ends with the next tag, which is that of datetimes.
@@ -228,7 +239,7 @@ def _value_ranges(
         last = None if end == TYPED_START else end
         zero = b"\x00" if last and last < TYPED_START and last.endswith(b"\x00") else b""
         last = last and last.removesuffix(zero)
-        if field.conversion:
+        if field.is_typed:
             ranges = [
                 (
                     None if start is None else _converted(start, field),
@@ -242,6 +253,16 @@ def _value_ranges(
     if not (ranges := [(low, high) for low, high in ranges if low is None or high is None or low <= high]):
         raise invalid("the range ends before it starts")
     return ranges
+
+
+def _folded(value: bytes, field: IndexField | None) -> bytes:
+    """Changes only a text for a caseless field. The zero with which a client includes or excludes a bound stays."""
+    if field is None or not field.is_caseless or value >= TYPED_START:
+        return value
+    try:
+        return caseless_value(value)
+    except InvalidRequest as error:
+        raise invalid(f"field {field}: {error.message}") from error
 
 
 def _as_datetime(bound: bytes, field: IndexField) -> bytes:

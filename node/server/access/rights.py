@@ -10,6 +10,7 @@ from dataclasses import KW_ONLY, dataclass
 from typing import Any, TypeAlias
 
 from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.indexes.selections import requested_definition
 from ....api._internal.wire.transactions import keys_of_transaction
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2, turns_pb2, usage_pb2
@@ -111,8 +112,9 @@ def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> 
 
 def check_index_creation(permissions: Permissions, request: indexes_pb2.CreateIndexRequest) -> None:
     """A build tells something about all records under the prefix. indexes/rights.py has what a new index needs."""
-    require(permissions, Right.INDEX, request.definition.name.encode())
-    require(permissions, Right.READ, request.definition.prefix)
+    definition = requested_definition(request)
+    require(permissions, Right.INDEX, definition.name.encode())
+    require(permissions, Right.READ, definition.prefix)
 
 
 def check_index_rebuild(

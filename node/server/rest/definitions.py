@@ -3,11 +3,12 @@
 They share no path with the queries of an index, or with the deletion of its matches.
 """
 
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeAlias
 
-from msgspec import Meta
+from msgspec import Meta, Raw, field
 
 from ....api._internal.documents.json_forms import json_bytes, parse_bytes
+from ....api._internal.filters.parsing import invalid_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, LATEST_RULES
 from ....api.client._core.declared_indexes import declared_index_of, outdated_text
 from ....api.proto.ringhold.v1 import indexes_pb2
@@ -22,6 +23,9 @@ STATE_NAMES: Final = {
     number: name.removeprefix("INDEX_STATE_") for name, number in indexes_pb2.IndexState.items() if number
 }
 
+FilterJson: TypeAlias = Annotated[Raw, Meta(extra_json_schema={"type": "object"})]
+"""Raw, so that no number passes a float."""
+
 
 class DefinitionParameters(Parameters, kw_only=True):
     name: IndexName
@@ -30,8 +34,9 @@ class DefinitionParameters(Parameters, kw_only=True):
 class DefinitionJson(models.RequestModel, kw_only=True):
     """An index on `fields` of the JSON records whose keys start with `prefix`.
 
-    A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid` or `:number`, and with the options
-    `:default=JSON`, `:was=EARLIER_NAME` and `:zone=UTC`. If the index is
+    A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid`, `:number` or `:caseless`, and with the
+    options `:default=JSON`, `:was=EARLIER_NAME` and `:zone=UTC`. With a `filter`, the index has only the records that
+    match it. If the index is
     `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`. `rules` is the version of
     the rules of derivation; by default that of the existing index, or else the latest.
     """
@@ -39,15 +44,17 @@ class DefinitionJson(models.RequestModel, kw_only=True):
     fields: Annotated[list[str], Meta(min_length=1, max_length=FIELDS_MAX)]
     prefix: models.Bytes = ""
     unique: bool = False
+    filter: FilterJson = field(default_factory=Raw)
     rules: Annotated[int, Meta(ge=FIRST_RULES, le=LATEST_RULES)] | None = None
 
 
 class RebuildJson(models.RequestModel, kw_only=True):
-    """The changes of a definition. What is left out stays as it is."""
+    """The changes of a definition. What is left out stays as it is, and the filter `{}` removes the filter."""
 
     fields: Annotated[list[str], Meta(min_length=1, max_length=FIELDS_MAX)] | None = None
     prefix: models.Bytes | None = None
     unique: bool | None = None
+    filter: FilterJson = field(default_factory=Raw)
 
 
 class IndexFailureJson(models.AnswerModel, kw_only=True):
@@ -62,7 +69,8 @@ class DeclaredIndexJson(models.AnswerModel, kw_only=True):
     """A definition with its state. `failures` has the first of the `records_failed` that the user may read.
 
     The index has a `successor` while it is rebuilt, and after that has failed. The successor keeps its `id` when it
-    replaces the index. `outdated` says how its answers can differ from those under the latest rules.
+    replaces the index. `outdated` says how its answers can differ from those under the latest rules. `filter` is
+    the JSON text of the filter of a partial index.
     """
 
     id: int
@@ -70,6 +78,7 @@ class DeclaredIndexJson(models.AnswerModel, kw_only=True):
     prefix: models.Written
     fields: list[str]
     unique: bool
+    filter: str | None
     rules: int
     state: Annotated[str, Meta(extra_json_schema={"enum": list(STATE_NAMES.values())})]
     records_done: int
@@ -100,6 +109,13 @@ class CancelledRebuildJson(models.AnswerModel, kw_only=True):
     existed: bool
 
 
+def filter_in(sent: Raw) -> str:
+    try:
+        return bytes(sent).decode()
+    except UnicodeDecodeError:
+        raise invalid_filter("the filter is not UTF-8") from None
+
+
 def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
     return DeclaredIndexJson(
         id=index.id,
@@ -107,6 +123,7 @@ def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
         prefix=json_bytes(index.definition.prefix),
         fields=list(index.definition.fields),
         unique=index.definition.unique,
+        filter=index.definition.filter or None,
         rules=index.definition.rules,
         state=STATE_NAMES[index.state],
         records_done=index.records_done,
@@ -139,7 +156,11 @@ async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredI
         unique=body.unique,
         rules=body.rules,
     )
-    return declared_index_json((await call.run(indexes_pb2.CreateIndexRequest(definition=wanted))).index)
+    request = indexes_pb2.CreateIndexRequest(definition=wanted)
+    if body.filter:
+        wanted.filter = filter_in(body.filter)
+        request = indexes_pb2.CreateIndexRequest(partial_definition=wanted)
+    return declared_index_json((await call.run(request)).index)
 
 
 async def list_definitions(call: RestCall, _given: Parameters) -> DeclaredIndexesJson:
@@ -170,6 +191,8 @@ async def rebuild_index(call: RestCall, given: DefinitionParameters) -> Declared
     )
     if body.unique is not None:
         request.unique = body.unique
+    if body.filter:
+        request.filter = filter_in(body.filter)
     return declared_index_json((await call.run(request)).index)
 
 

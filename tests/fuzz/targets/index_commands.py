@@ -9,7 +9,7 @@ from support.record_group import GROUP, START_MS, Group
 from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
 from ringhold.node.indexes.builder import next_step
-from ringhold.node.statemachine.catalog import encode_index_command, load_catalog, next_unfinished
+from ringhold.node.statemachine.catalog import encode_index_command, load_catalog, load_copy
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.derivation import additions_to
 from ringhold.node.statemachine.operations import Command, encode_set, parse_command, wrap_command
@@ -34,7 +34,7 @@ def command(choices: Choices, group: Group) -> bytes:
         return encode_index_command(IndexCommand(catalog=catalog(choices)))
     if kind == 1:
         return encode_index_command(choices.message(IndexCommand))
-    if kind == 2 and (index := next_unfinished(load_catalog(group.rows, GROUP))) is not None:
+    if kind == 2 and (index := load_copy(group.rows, GROUP).unfinished) is not None:
         return encode_index_command(IndexCommand(step=next_step(group.rows, GROUP, stamp, index)))
     explicit = [(choices.pick("ac"), b"v")] if kind == 3 else []
     written = (

@@ -43,18 +43,22 @@ class PartitionAtInstant(_message.Message):
     def __init__(self, marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
 
 class BackupDefinition(_message.Message):
-    __slots__ = ("name", "prefix", "fields", "unique", "rules")
+    __slots__ = ("name", "prefix", "fields", "unique", "rules", "filter", "partial_fields")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     UNIQUE_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_FIELDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     prefix: bytes
     fields: _containers.RepeatedScalarFieldContainer[str]
     unique: bool
     rules: int
-    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., rules: _Optional[int] = ...) -> None: ...
+    filter: str
+    partial_fields: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., rules: _Optional[int] = ..., filter: _Optional[str] = ..., partial_fields: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class RestoreFailure(_message.Message):
     __slots__ = ("key", "reason")

@@ -22,18 +22,20 @@ INDEX_STATE_DROPPING: IndexState
 INDEX_STATE_UNKNOWN: IndexState
 
 class IndexDefinition(_message.Message):
-    __slots__ = ("name", "prefix", "fields", "unique", "rules")
+    __slots__ = ("name", "prefix", "fields", "unique", "rules", "filter")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     UNIQUE_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     name: str
     prefix: bytes
     fields: _containers.RepeatedScalarFieldContainer[str]
     unique: bool
     rules: int
-    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., rules: _Optional[int] = ...) -> None: ...
+    filter: str
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., rules: _Optional[int] = ..., filter: _Optional[str] = ...) -> None: ...
 
 class IndexFailure(_message.Message):
     __slots__ = ("key", "reason", "other_key")
@@ -68,10 +70,12 @@ class DeclaredIndex(_message.Message):
     def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., state: _Optional[_Union[IndexState, str]] = ..., records_done: _Optional[int] = ..., records_total: _Optional[int] = ..., records_failed: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[IndexFailure, _Mapping]]] = ..., id: _Optional[int] = ..., successor: _Optional[_Union[DeclaredIndex, _Mapping]] = ..., silent_partitions: _Optional[int] = ...) -> None: ...
 
 class CreateIndexRequest(_message.Message):
-    __slots__ = ("definition",)
+    __slots__ = ("definition", "partial_definition")
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
+    PARTIAL_DEFINITION_FIELD_NUMBER: _ClassVar[int]
     definition: IndexDefinition
-    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ...) -> None: ...
+    partial_definition: IndexDefinition
+    def __init__(self, definition: _Optional[_Union[IndexDefinition, _Mapping]] = ..., partial_definition: _Optional[_Union[IndexDefinition, _Mapping]] = ...) -> None: ...
 
 class CreateIndexResponse(_message.Message):
     __slots__ = ("index",)
@@ -80,8 +84,10 @@ class CreateIndexResponse(_message.Message):
     def __init__(self, index: _Optional[_Union[DeclaredIndex, _Mapping]] = ...) -> None: ...
 
 class ListDefinitionsRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class ListDefinitionsResponse(_message.Message):
     __slots__ = ("indexes", "latest_rules")
@@ -104,16 +110,18 @@ class DropIndexResponse(_message.Message):
     def __init__(self, existed: bool = ...) -> None: ...
 
 class RebuildIndexRequest(_message.Message):
-    __slots__ = ("name", "prefix", "fields", "unique")
+    __slots__ = ("name", "prefix", "fields", "unique", "filter")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     UNIQUE_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     name: str
     prefix: bytes
     fields: _containers.RepeatedScalarFieldContainer[str]
     unique: bool
-    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ...) -> None: ...
+    filter: str
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., filter: _Optional[str] = ...) -> None: ...
 
 class RebuildIndexResponse(_message.Message):
     __slots__ = ("index",)

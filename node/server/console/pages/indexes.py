@@ -85,7 +85,9 @@ async def list_indexes(visit: Visit) -> RenderedPage:
 async def create_index(visit: Visit) -> RenderedPage | web.Response:
     with visit.showing_errors():
         fields = split_field_list(visit.text("fields"), FIELDS_MAX)
-        await visit.run(create_request(visit.text("name"), visit.key("prefix"), fields, bool(visit.text("unique"))))
+        unique = bool(visit.text("unique"))
+        matching = visit.text("filter").strip() or None
+        await visit.run(create_request(visit.text("name"), visit.key("prefix"), fields, unique, filter=matching))
         return visit.redirect(link("indexes", done="declared"))
     return await list_indexes(visit)
 

@@ -382,7 +382,7 @@ class Catalog(_message.Message):
     def __init__(self, version: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[CatalogEntry, _Mapping]]] = ...) -> None: ...
 
 class CatalogEntry(_message.Message):
-    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped", "is_unique", "has_failed", "rules", "is_successor", "token_id", "claims_cluster_id")
+    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped", "is_unique", "has_failed", "rules", "is_successor", "token_id", "claims_cluster_id", "filter")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -395,6 +395,7 @@ class CatalogEntry(_message.Message):
     IS_SUCCESSOR_FIELD_NUMBER: _ClassVar[int]
     TOKEN_ID_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    FILTER_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     prefix: bytes
@@ -407,7 +408,8 @@ class CatalogEntry(_message.Message):
     is_successor: bool
     token_id: int
     claims_cluster_id: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ..., is_unique: bool = ..., has_failed: bool = ..., rules: _Optional[int] = ..., is_successor: bool = ..., token_id: _Optional[int] = ..., claims_cluster_id: _Optional[str] = ...) -> None: ...
+    filter: str
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ..., is_unique: bool = ..., has_failed: bool = ..., rules: _Optional[int] = ..., is_successor: bool = ..., token_id: _Optional[int] = ..., claims_cluster_id: _Optional[str] = ..., filter: _Optional[str] = ...) -> None: ...
 
 class GroupCatalog(_message.Message):
     __slots__ = ("catalog", "indexes")
@@ -416,6 +418,21 @@ class GroupCatalog(_message.Message):
     catalog: Catalog
     indexes: _containers.RepeatedCompositeFieldContainer[LocalIndex]
     def __init__(self, catalog: _Optional[_Union[Catalog, _Mapping]] = ..., indexes: _Optional[_Iterable[_Union[LocalIndex, _Mapping]]] = ...) -> None: ...
+
+class GroupCatalogOutline(_message.Message):
+    __slots__ = ("catalog", "indexes")
+    class Index(_message.Message):
+        __slots__ = ("entry", "state")
+        ENTRY_FIELD_NUMBER: _ClassVar[int]
+        STATE_FIELD_NUMBER: _ClassVar[int]
+        entry: bytes
+        state: LocalIndex.State
+        def __init__(self, entry: _Optional[bytes] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ...) -> None: ...
+    CATALOG_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    catalog: bytes
+    indexes: _containers.RepeatedCompositeFieldContainer[GroupCatalogOutline.Index]
+    def __init__(self, catalog: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[GroupCatalogOutline.Index, _Mapping]]] = ...) -> None: ...
 
 class LocalIndex(_message.Message):
     __slots__ = ("entry", "state", "position", "records_done", "records_total", "records_failed", "failures")

@@ -1,0 +1,47 @@
+"""Finds the indexes on a key among all of a cluster, so that a write pays nothing for the others."""
+
+from bisect import bisect_right
+from collections.abc import Iterable
+from typing import Generic, TypeVar
+
+Item = TypeVar("Item")
+
+
+class PrefixTable(Generic[Item]):
+    """Items, each of which is on the keys that begin with its prefix.
+
+    >>> table = PrefixTable([(b"a/", 1), (b"", 2), (b"a/b", 3), (b"c", 4)])
+    >>> table.on_key(b"a/c"), table.longest(b"a/c"), table.longest(b"d")
+    ([1, 2], b'a/', b'')
+    """
+
+    def __init__(self, items: Iterable[tuple[bytes, Item]]) -> None:
+        self._numbered: dict[bytes, list[tuple[int, Item]]] = {b"": []}
+        for number, (prefix, item) in enumerate(items):
+            self._numbered.setdefault(prefix, []).append((number, item))
+        self.prefixes = sorted(self._numbered)
+        self._parents: dict[bytes, bytes] = {}
+        """For each prefix but the empty one, the longest other with which it begins."""
+        parent = b""
+        for prefix in self.prefixes[1:]:
+            while not prefix.startswith(parent):
+                parent = self._parents[parent]
+            self._parents[prefix] = parent
+            parent = prefix
+
+    def longest(self, key: bytes) -> bytes:
+        """The longest prefix of the key in the table, which has the same items as the key. It may be empty."""
+        # Whatever sorts between a prefix of the key and the key begins with that prefix, too.
+        prefix = self.prefixes[bisect_right(self.prefixes, key) - 1]
+        while not key.startswith(prefix):
+            prefix = self._parents[prefix]
+        return prefix
+
+    def on_key(self, key: bytes) -> list[Item]:
+        """In the order in which the items were given."""
+        prefix = self.longest(key)
+        found = [*self._numbered[prefix]]
+        while prefix:
+            prefix = self._parents[prefix]
+            found += self._numbered[prefix]
+        return [item for _, item in sorted(found)]
