@@ -13,7 +13,7 @@ from .._internal.arguments import to_bytes
 from .._internal.documents.relations import check_relation
 from .._internal.durations import NEVER, parse_ttl
 from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
-from ..client.operations import Compare, CompareField, CompareNumber, Comparison, Operation
+from ..client.operations import Compare, CompareField, CompareNumber, Comparison, JsonOperand, Operation
 from ..errors import InvalidRequest
 from .errors import CommandFailed, UsageError
 from .output import OutputView
@@ -128,6 +128,8 @@ def parse_relation(key: bytes, path: str, operator: Operator, text: str) -> Comp
     to_bytes("the path", path)
     check_relation(path, OPERATOR_SIGNS[operator], os.fsencode(text))
     operand = json.loads(text, parse_int=Decimal, parse_float=Decimal)
+    if path and isinstance(operand, Decimal | dict):  # a Decimal would also be compared with a text
+        operand = JsonOperand(text)
     return CompareField(key, path, operator, operand) if path else CompareNumber(key, operator, operand)
 
 

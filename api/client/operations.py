@@ -6,8 +6,10 @@ batch or a transaction. Pickles of programs name this module, so it keeps its pa
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
+from datetime import date
 from decimal import Decimal
 from typing import Any, ClassVar, Generic, Literal, TypeAlias, TypedDict
+from uuid import UUID
 
 from google.protobuf.message import Message
 from typing_extensions import TypeVar
@@ -230,12 +232,21 @@ class CompareField:
 
     It holds only if the field has the type of the operand, except that any field differs from None unless it is null.
     Texts are ordered by their code points. True, False and None take only "==" and "!=".
+
+    As in a filter, a Decimal, a datetime, a date or a UUID is compared with the value that a text stands for, and a
+    Decimal also with a number. Texts are read so from feature level 3 on.
     """
 
     key: Text
     field: str
     operator: Operator
-    operand: int | float | Decimal | str | bool | None
+    operand: int | float | Decimal | str | bool | date | UUID | None
+
+
+class JsonOperand(str):
+    """The JSON text of the operand of a `CompareField`, as the command line has it."""
+
+    __slots__ = ()
 
 
 Comparison: TypeAlias = Compare[Written_co] | CompareNumber | CompareField
@@ -315,14 +326,22 @@ def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
         path := to_bytes("field", check_str("field", compare.field)).decode()
     ):
         raise InvalidRequest(Reason.CONDITION_INVALID, "the field is empty: CompareNumber compares a whole value")
-    if path and isinstance(operand, str | bool | None):
+    if path and isinstance(operand, JsonOperand):
+        text = str(operand)
+    elif path and isinstance(operand, str | bool | None):
         text = encode_json(operand).decode()
+    elif path and isinstance(operand, date):
+        text = encode_json({"$date": operand.isoformat()}).decode()
+    elif path and isinstance(operand, UUID):
+        text = encode_json({"$uuid": str(operand)}).decode()
     elif path and not isinstance(operand, int | float | Decimal):
-        raise wrong_type("the operand", "a number, a str, a bool or None", operand)
+        raise wrong_type("the operand", "a number, a str, a bool, a datetime, a date, a UUID or None", operand)
     else:
         text = digits_of("the operand", operand)
     operator = OPERATOR_SIGNS.get(check_str("operator", compare.operator), kv_pb2.OPERATOR_UNSPECIFIED)
     check_relation(path, operator, text.encode())
+    if path and isinstance(operand, Decimal):  # it is valid as a plain number, which earlier releases get
+        text = encode_json({"$numberDecimal": text}).decode()
     return kv_pb2.Relation(field=path, operator=operator, operand=text)
 
 

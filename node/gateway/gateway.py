@@ -62,7 +62,7 @@ from .routing.router import Router
 from .submitter import Submitter
 from .transactions.coordinator import Coordinator
 from .transactions.plans import plan_transaction
-from .transactions.requests import cross_partition, operations_of, transact_response
+from .transactions.requests import check_operands_enabled, cross_partition, operations_of, transact_response
 from .transactions.resolver import Resolver
 from .turns import Turns
 from .usage.pages import UsagePages
@@ -255,6 +255,7 @@ class Gateway:
     ) -> kv_pb2.TransactResponse:
         """Raises the errors of its mutations."""
         lists = operations_of(request, self._limits)
+        check_operands_enabled(request, self._topology().feature_level)
         if sum(map(len, chain(*lists))) > SMALL_TRANSACTION_BYTES_MAX:
             await next_slice()  # planning and proposing parse it again (P8)
         outcome, header = await self._propose_transaction(request, keys_of_transaction(request), lists, deadline, user)

@@ -377,19 +377,20 @@ def count_in_slices(
             while True:
                 chunk = min(left, 2 * ROWS_PER_SLICE if spec.where else PAIRS_PER_SLICE)
                 (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.descending)
+                is_cut = False
                 if spec.all_indexes:
                     indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
                 else:
                     tagged = _selected_by_key(keys, skip, spec) if spec.hash_tag or spec.key_prefixes else keys
                     tested, live, size = yield from matching(group, tagged, tested_bytes)
-                    if len(tested) < len(tagged):
+                    if is_cut := len(tested) < len(tagged):
                         keys = keys[: keys.index(tested[-1]) + 1]
                     counted, tested_bytes = counted + len(live), tested_bytes + size
                     if spec.counted_fields:
                         values.update(_counted_values(group, live, spec))
                 left -= len(keys)
                 has_names_max = len(indexes) + len(values) >= names_left
-                if keys and (not left or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
+                if keys and (not left or is_cut or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
                     count = GroupCount(group, counted, keys[-1][skip:], indexes or (), tuple(values.items()))
                     return NodeCounts([*counts, count], spec.limit - left)
                 if (in_slice := in_slice + len(keys) + PAIRS_PER_SEEK) >= slice_max:

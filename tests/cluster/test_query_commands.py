@@ -2,6 +2,7 @@
 
 import json
 from contextlib import closing
+from datetime import date
 from http.client import HTTPConnection
 from urllib.parse import urlencode
 
@@ -223,3 +224,81 @@ async def test_a_view_of_the_asynchronous_client_stays_in_its_namespace(shared_o
             await client.drop_index("brief")
             with pytest.raises(Conflict, match="was dropped"):
                 await watch.poll(wait=60)
+
+
+LATE = {"day": {"$gte": date(2026, 1, 4)}}
+LATE_TEXT = '{"day":{"$gte":{"$date":"2026-01-04"}}}'
+
+
+def test_views_have_filters_and_a_user_finds_and_deletes_only_its_own_matches(shared_one, tokens, root):
+    """A page token is bound to its filter, and a filter that could match nothing is an error."""
+    with Client(shared_one.grpc, token=tokens["ann"]) as ann:
+        sales = ann.namespace("sale/a/").with_codec("json")
+        page = sales.scan(filter=LATE, limit=2)
+        assert [each.key for each in page] == [b"{t}3", b"{t}4"]
+        assert page.examined >= 5
+        assert list(sales.keys(filter=LATE_TEXT, page_token=page.next_page_token)) == [b"{t}5"]
+        with pytest.raises(InvalidRequest, match="another query"):
+            sales.scan(page_token=page.next_page_token)
+        with pytest.raises(InvalidRequest, match="msgpack"):
+            sales.with_codec("msgpack").count(filter=LATE)
+        with pytest.raises(AccessDenied):
+            ann.count(prefix="sale/", filter=LATE)
+        matches = ann.find("by_buyer", 8, filter=LATE)
+        assert ([each.key for each in matches], matches.examined) == ([b"sale/a/{t}3", b"sale/a/{t}5"], 0)
+        assert sales.count_matches("by_buyer", filter=LATE) == sales.count(filter=LATE) == 3
+        assert ann.delete_matches("by_buyer", 8, filter=LATE) == 2
+        assert sales.delete_range(prefix="", filter=LATE) == 1
+    assert (root.count(filter=LATE), root.count(filter={})) == (3, 9)
+
+
+def test_the_command_line_and_the_shell_have_filters(ringhold, root):
+    """An empty one, as from a variable that is not set, deletes nothing."""
+    lines = [
+        f"scan --prefix sale/b/ --keys-only --desc --limit 1 --filter {LATE_TEXT}",
+        """count --filter '{"buyer": {"$in": [7, 9]}}'""",
+        f"count --index by_buyer --group --filter {LATE_TEXT}",
+        f"find by_buyer 7 --filter {LATE_TEXT}",
+        f"delete-matches by_buyer 7 --yes --filter {LATE_TEXT}",
+        f"delete --prefix sale/ --dry-run --filter {LATE_TEXT}",
+        f"delete --prefix sale/a/ --yes --filter {LATE_TEXT}",
+    ]
+    result = ringhold("shell", "-o", "plain", stdin="\n".join(lines).encode())
+    assert (result.code, result.err) == (0, "")
+    shown = ["sale/b/{t}5", "6", "7\t2", "8\t4", "sale/a/{t}4", "sale/b/{t}4", "2", "4", "2"]
+    assert result.out.decode().splitlines() == shown
+    for wrong, hint in (("", "a filter is JSON"), ('{"day": {"$gtee": 1}}', "did you mean $gte")):
+        result = ringhold("delete", "--prefix", "sale/", "--yes", "--filter", wrong)
+        assert (result.code, hint in result.err) == (2, True)
+    assert ringhold("delete", "sale/a/{t}0", "--filter", LATE_TEXT).code == 2
+    assert root.count() == 8
+
+
+def test_the_command_line_converts_a_text_only_for_an_operand_in_extended_json(ringhold, root):
+    root.set("k", '{"price": "10.00"}')
+    for operand, holds in (("9", False), ('{"$numberDecimal": "9"}', True)):
+        result = ringhold("txn", "-", "-o", "json", stdin=f'field("k", "price") > {operand}\n\nget k\n'.encode())
+        assert json.loads(result.out)["succeeded"] is holds
+
+
+def test_rest_has_filters(shared_one, tokens, root):
+    """A filter is no selection of keys or values: a deletion still needs one of those."""
+
+    def ask(method, path, **parameters):
+        with closing(HTTPConnection(shared_one.http)) as connection:
+            query = urlencode({"filter": LATE_TEXT, **parameters})
+            connection.request(method, f"/v1/{path}?{query}", headers={"Authorization": f"Bearer {tokens['root']}"})
+            return json.load(connection.getresponse())
+
+    page = ask("GET", "scan", prefix="sale/a/", keys_only="true")
+    assert ([each["key"][-1] for each in page["records"]], page["examined"]) == (["3", "4", "5"], 6)
+    assert ask("GET", "count")["count"] == ask("GET", "count/by_buyer")["count"] == 6
+    assert [each["count"] for each in ask("GET", "values/by_buyer")["counts"]] == [2, 4]
+    found = ask("GET", "index/by_buyer", eq="7", fields="buyer")["matches"]
+    assert [each["record"]["value"] for each in found] == ['{"buyer":7}'] * 2
+    for wrong in ("", b"\xff", "[]", '{"a": {"$regex": "x"}}'):
+        assert ask("DELETE", "range", prefix="sale/", filter=wrong)["reason"] == "FILTER_INVALID"
+    assert ask("DELETE", "range")["reason"] == ask("DELETE", "matches/by_buyer")["reason"] == "QUERY_INVALID"
+    assert ask("DELETE", "range", prefix="sale/a/")["count"] == 3
+    assert ask("DELETE", "matches/by_buyer", all="true")["count"] == 3
+    assert root.count() == 6

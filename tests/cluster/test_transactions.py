@@ -4,8 +4,10 @@ import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from random import Random
+from uuid import UUID
 
 import pytest
 from support.fronts import NodeFront, client_over
@@ -90,7 +92,17 @@ def test_numbers_and_fields_are_compared_exactly(client: Client) -> None:
         CompareField("j", "o.s", ">=", 'ä"'): True,
         CompareField("j", "o.t", "!=", False): True,
         CompareField("j", "o.z", "==", None): True,
+        CompareField("t", "price", ">", Decimal("9.5")): True,
+        CompareField("t", "price", "!=", Decimal(10)): False,
+        CompareField("t", "price", "!=", Decimal(9)): True,
+        CompareField("t", "price", ">", 9): False,
+        CompareField("t", "prices", "==", Decimal(10)): False,
+        CompareField("t", "at", "!=", Decimal(10)): False,
+        CompareField("t", "at", ">", datetime(2026, 2, 1, tzinfo=UTC)): True,
+        CompareField("t", "at", "==", date(2026, 2, 1)): True,
+        CompareField("t", "id", "==", UUID(int=10)): True,
     }
+    view.set("t", f'{{"price": "10.00", "prices": ["10"], "at": "2026-01-31T23:30-01:00", "id": "{10:032X}"}}')
     assert {each: view.transact().when(each).commit().succeeded for each in cases} == cases
 
 

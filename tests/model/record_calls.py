@@ -3,6 +3,7 @@
 import re
 from abc import abstractmethod
 from dataclasses import KW_ONLY, dataclass, fields, replace
+from decimal import Decimal
 from typing import Any, ClassVar, Self
 
 import ringhold
@@ -353,7 +354,7 @@ class CompareField:
     @classmethod
     def draw(cls, palette: Palette) -> Self:
         dice = palette.dice
-        operand = dice.choice((*INDEX_VALUES, None))
+        operand = dice.choice((*INDEX_VALUES, None, Decimal(2), Decimal("1.5")))
         relation = dice.choice(["==", "!="] if isinstance(operand, bool | None) else list(RELATIONS))
         return cls(palette.key(), dice.choice(("u", "u", "n", "t", "o.x")), relation, operand)
 

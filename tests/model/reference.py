@@ -8,6 +8,7 @@ import json
 import re
 from copy import copy
 from dataclasses import dataclass, field, replace
+from decimal import Decimal
 from functools import cache
 from math import isfinite
 from operator import eq, ge, gt, le, lt, ne
@@ -218,5 +219,7 @@ def relates(found: Any, relation: str, operand: Any) -> bool:
         return False
     if operand is None:
         return RELATIONS[relation](found, None)
+    if isinstance(operand, Decimal) and isinstance(found, str) and found.isdigit():
+        found = Decimal(found)
     is_same_type = not isinstance(found, list | dict) and rank(found)[0] == rank(operand)[0]
     return is_same_type and RELATIONS[relation](found, operand)

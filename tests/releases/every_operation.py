@@ -8,6 +8,8 @@ import asyncio
 import json
 import sys
 from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
 
 import ringhold as r
 
@@ -178,6 +180,7 @@ LEVEL_2 = {
     "batch_patch": lambda c, k: batch(c, r.Patch(k, {"n": 2})) and json.loads(c.get(k).value) == {"n": 2},
     "transact_patch": lambda c, k: c.transact().then(r.Patch(k, {"n": 2})).commit() and c.get(k).value != VALUE,
     "compare_field": lambda c, k: not c.transact().when(r.CompareField(k, "n", ">", 1)).commit().succeeded,
+    "compare_decimal": lambda c, k: c.transact().when(r.CompareField(k, "n", "<", Decimal("1.5"))).commit().succeeded,
     "over_partitions": lambda c, k: c.transact().then(*(r.Set(each, "") for each in spread(k))).commit().succeeded,
     "consistent": lambda c, k: c.get_many([k, *spread(k)], consistent=True),
     "transaction": lambda c, k: [c.transaction(lambda t: t.set(k, t.get(k).value * 2))] and c.get(k).value == VALUE * 2,
@@ -198,6 +201,13 @@ LEVEL_2 = {
     "backup": in_instant,
 }
 LEVEL_3 = {
+    "filtered_find": lambda c, k: keys(c.find(k, "x", filter={"n": 2})) == [],
+    "filtered_scan": lambda c, k: list(c.scan(prefix=k, filter={"n": 2})) == [],
+    "filtered_count": lambda c, k: c.count(prefix=k, filter={"n": 2}) == 0,
+    "filtered_range": lambda c, k: c.delete_range(prefix=k, filter={"n": 2}) == 0,
+    "filtered_matches": lambda c, k: c.delete_matches(k, "x", filter={"n": 2}) == 0,
+    "filtered_index": lambda c, k: c.delete_matches(k, whole_index=True, filter={"n": 2}) == 0,
+    "compare_day": lambda c, k: not c.transact().when(r.CompareField(k, "n", ">", date.min)).commit().succeeded,
     "rules": lambda c, k: c.create_index(k + "2", prefix=k, fields=["n"], rules=2).rules == 2,
     "rebuild": lambda c, k: c.create_index(k + "2", prefix=k, fields=["n"]) and c.rebuild_index(k + "2").rules == 2,
     "cancel": lambda c, k: c.create_index(k + "2", prefix=k, fields=["n"]) and not c.cancel_rebuild(k + "2"),

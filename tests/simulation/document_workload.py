@@ -14,6 +14,8 @@ from itertools import product
 from math import inf
 from typing import Any, NamedTuple
 
+from model import filters
+
 from ringhold import (
     AnyOf,
     Between,
@@ -24,6 +26,7 @@ from ringhold import (
     Incomplete,
     InDoubt,
     KeyNotFound,
+    Match,
     Patch,
     RingholdError,
     Set,
@@ -31,10 +34,11 @@ from ringhold import (
     decode_index_value,
 )
 from ringhold.api._internal.indexes.selections import require_select
+from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.declared_indexes import create_request, rebuild_request
 from ringhold.api.client._core.pages import Pages
-from ringhold.api.client._core.wire import query_request
+from ringhold.api.client._core.wire import query_request, with_filter
 from ringhold.api.client.operations import branch_of, comparison_of
 from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
 from ringhold.node.statemachine.catalog import READY
@@ -47,6 +51,7 @@ from .impatience import GIVE_UP_CHANCE, patience_s
 from .index_checker import (
     UNIQUE_NAMES,
     Expected,
+    FilteredScan,
     IndexQuery,
     Selection,
     agreed_meanings,
@@ -108,6 +113,14 @@ LONG_LIST_CHANCE = 0.02
 
 TEXTS = ("", "a", "a\0", "b", "ü")
 """The values of all first fields, so that every query selects something under every definition."""
+
+FILTER_WORDS = filters.Vocabulary(
+    paths=("city", "city", "address.zip", "tags", "items", "items.sku", "day", "n"),
+    inner_paths=("sku",),
+    bounds=(*TEXTS, *TEXTS, 1, 2, 7, {"$date": "2024-02-28"}),
+    others=(None, [], {"zip": "a"}),
+)
+SCANNED_PREFIXES = (b"order/", b"user/", b"order/{0}", b"user/{1}")
 
 UNINDEXABLE = (
     {"city": {"name": "a"}},
@@ -218,6 +231,8 @@ class DocumentClient(WorkloadClient):
             (self.contend, 2, "patches"),
             (self._touch, 3, "ttls"),
             (self._delete_some, 3, "deletes_by_query"),
+            (self._scan_with_filter, 6, "filters"),
+            (self._delete_with_filter, 2 * draw.has("deletes_by_query"), "filters"),
         ]
         self._kinds = {operation: weight for operation, weight, feature in operations if draw.has(feature)}
 
@@ -581,9 +596,14 @@ class DocumentClient(WorkloadClient):
         where = [Selection(rng.choice([other, "plain"]), (rng.choice(TEXTS),))] if rng.random() < 0.2 else []
         return IndexQuery((first, *where), rng.random() < 0.4)
 
+    def _maybe_filter(self) -> str | None:
+        return filters.maybe_filter(self._rng, 0.5, FILTER_WORDS) if self._draw.has("filters") else None
+
     async def _find(self) -> None:
         consistency = "stale" if self._rng.random() < 0.15 else "linearizable"
-        await self.find(self._random_query(), self._rng.choice([4, 12, 200]), consistency)
+        await self.find(
+            replace(self._random_query(), filter=self._maybe_filter()), self._rng.choice([4, 12, 200]), consistency
+        )
 
     async def _look_up(self) -> None:
         """One value of a unique index, which goes through its claim (P19)."""
@@ -591,7 +611,7 @@ class DocumentClient(WorkloadClient):
         phone = str(rng.randrange(3 * len(self._keys)))
         first = Selection("email", (self._address(),)) if rng.random() < 0.7 else Selection("phones", (phone,))
         where = [Selection(rng.choice([*NAMES, "plain"]), (rng.choice(TEXTS),))] if rng.random() < 0.2 else []
-        await self.find(IndexQuery((first, *where)), rng.choice([1, 200]))
+        await self.find(IndexQuery((first, *where), filter=self._maybe_filter()), rng.choice([1, 200]))
 
     async def find(self, query: IndexQuery, page_size: int, consistency: str = "linearizable") -> None:
         """All pages must be right under one meaning of the names."""
@@ -639,7 +659,7 @@ class DocumentClient(WorkloadClient):
     async def _count_by_value(self) -> None:
         """A query for one value would count by the next field."""
         query = self._random_query()
-        query = IndexQuery((query.selections[0]._replace(texts=()), *query.selections[1:]))
+        query = IndexQuery((query.selections[0]._replace(texts=()), *query.selections[1:]), filter=self._maybe_filter())
         request, began, counts = request_of(query), self._now, Counter()
         require_select(request)
         request.count_by_value = True
@@ -658,18 +678,20 @@ class DocumentClient(WorkloadClient):
 
     async def _delete_some(self) -> None:
         selection = Selection(self._random_query().selections[0].name, (self._rng.choice(TEXTS), self._address()))
-        await self.delete_matches(selection, partial(asyncio.sleep, self._rng.uniform(0, 1)))
+        await self.delete_matches(selection, partial(asyncio.sleep, self._rng.uniform(0, 1)), self._maybe_filter())
 
-    async def delete_matches(self, selection: Selection, between_pages: Callable[[], Awaitable[None]]) -> None:
+    async def delete_matches(
+        self, selection: Selection, between_pages: Callable[[], Awaitable[None]], wanted: str | None = None
+    ) -> None:
         """It deletes only records that match at that moment, and all that have matched since it began."""
         ledger, began = self._ledger, self._now
+        query = IndexQuery((selection,), filter=wanted)
 
         def is_match(key: bytes, state: RecordState) -> bool:
             meanings = ledger.meanings_since(group_of(key), selection.name, began)
-            return any(selection.entries(meaning, key, state) for meaning in meanings)
+            return any(query.entries({selection.name: meaning}, key, state) for meaning in meanings)
 
         ledger.deletions.append(is_match)
-        query = IndexQuery((selection,))
         request = kv_pb2.DeleteMatchesRequest(query=request_of(query))
         require_select(request.query)
         while True:
@@ -688,6 +710,51 @@ class DocumentClient(WorkloadClient):
         ledger.deletions.remove(is_match)
         if is_steady(ledger, query, began):
             self._right_meanings(query, began, lambda found: (f"{pair} is not deleted" for pair in found.certain))
+
+    def _random_scan(self) -> FilteredScan:
+        """Its filter matches no record of another workload."""
+        written = {"$and": [filters.draw_filter(self._rng, FILTER_WORDS), {"write": {"$prefix": "#"}}]}
+        prefix = self._rng.choice(SCANNED_PREFIXES)
+        return FilteredScan(prefix=prefix, filter=json.dumps(written), descending=self._rng.random() < 0.4)
+
+    async def _scan_with_filter(self) -> None:
+        scan = self._random_scan()
+        request = with_filter(kv_pb2.ScanRequest(prefix=scan.prefix), scan.filter)
+        pages = Pages(query=request, page_size=self._rng.choice([2, 200]), descending=scan.descending)
+        after = None
+        while (call := self._core.page(pages, self._settings.timeout_s)) is not None:
+            invoked = self._now
+            records = await self._outcome(scan.prefix, call)
+            if isinstance(records, RingholdError):
+                self._check_failure(records, Incomplete)
+                return
+            token = request.page_token
+            until = (b"", page_token.decode_position(token, token[1:])) if token else None
+            matches = [Match(record.key, b"", record) for record in records]
+            expected = expected_matches(self._ledger, scan, {}, invoked)
+            self._report(scan, check_matches(scan, expected, matches, after, until))
+            self._trace.count("scanned with a filter", len(records))
+            after = until
+
+    async def _delete_with_filter(self) -> None:
+        """As `delete_matches`."""
+        scan, began = self._random_scan(), self._now
+        self._ledger.deletions.append(is_match := lambda key, state: bool(scan.entries({}, key, state)))
+        request = with_filter(kv_pb2.DeleteRangeRequest(prefix=scan.prefix), scan.filter)
+        while True:
+            page = await self._outcome(b"delete", self._core.bulk_read(request, self._settings.timeout_s))
+            if isinstance(page, RingholdError):
+                if not has_reason(page, "REQUEST_EXPIRED"):
+                    self._check_failure(page, Incomplete)
+                return
+            self._trace.count("deleted with a filter", page.count)
+            request.page_token = page.next_page_token
+            if not request.page_token:
+                break
+            await asyncio.sleep(self._rng.uniform(0, 0.3))
+        self._ledger.deletions.remove(is_match)
+        left = expected_matches(self._ledger, scan, {}, began).certain
+        self._report(scan, (f"{key!r} is not deleted" for _, key in left))
 
 
 class IndexAdministrator(DocumentClient):
@@ -880,4 +947,5 @@ def request_of(query: IndexQuery) -> kv_pb2.GetByIndexRequest:
         return AnyOf(*selection.texts) if len(selection.texts) > 1 else selection.texts[0]
 
     first, *others = query.selections
-    return query_request(first.name, wanted(first), None, None, None, {each.name: wanted(each) for each in others})
+    where = {each.name: wanted(each) for each in others}
+    return with_filter(query_request(first.name, wanted(first), None, None, None, where), query.filter)

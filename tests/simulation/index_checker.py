@@ -7,6 +7,8 @@ from itertools import pairwise, product
 from math import inf
 from typing import NamedTuple
 
+from model import filters
+
 from ringhold import Match
 from ringhold.node.statemachine.catalog import DROPPED, DROPPING, NAME_TAKEN, READY, load_catalog
 from ringhold.node.statemachine.contract import load_state
@@ -86,14 +88,18 @@ class Selection(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class IndexQuery:
-    """The matches of the first selection, among the records that have an entry in each of the others."""
+    """The matches of the first selection, among the records that have an entry in each of the others.
+
+    With a `filter`, which is JSON text, their values must also match that.
+    """
 
     selections: tuple[Selection, ...]
     descending: bool = False
+    filter: str | None = None
 
     def entries(self, meanings: Meanings, key: bytes, state: RecordState) -> dict[bytes, Fields]:
         first, *others = (each.entries(meanings[each.name], key, state) for each in self.selections)
-        return first if all(others) else {}
+        return first if first and all(others) and filters.matches(self.filter, state.value) else {}
 
     @property
     def is_lookup(self) -> bool:
@@ -102,6 +108,19 @@ class IndexQuery:
 
     def is_before(self, left: Pair, right: Pair) -> bool:
         return left > right if self.descending else left < right
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FilteredScan(IndexQuery):
+    """The records under a prefix that match a filter, as the matches of an index with one empty value."""
+
+    prefix: bytes
+    selections: tuple[Selection, ...] = ()
+    is_lookup = False
+
+    def entries(self, meanings: Meanings, key: bytes, state: RecordState) -> dict[bytes, Fields]:
+        is_match = state.value is not None and key.startswith(self.prefix) and filters.matches(self.filter, state.value)
+        return {b"": (None,)} if is_match else {}
 
 
 def agreed_meanings(ledger: Ledger, query: IndexQuery, moment: float) -> list[Meanings]:

@@ -21,7 +21,7 @@ from ringhold.node.gateway.transactions import claims, coordinator, resolver
 from ringhold.node.peers import links
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.statemachine import parts, rehearsal
+from ringhold.node.statemachine import filtered_queries, parts, rehearsal
 
 from . import seams
 from .patches import Replace, patched
@@ -66,6 +66,7 @@ FEATURES: Mapping[str, Feature] = {
     "rebuilds": Feature(0.5, needs=("documents",)),
     "partial_indexes": Feature(0.3, needs=("documents",), excludes=("previous_level",)),  # and caseless ones
     "many_indexes": Feature(0.08, needs=("documents",), excludes=("previous_level",)),  # and long lists
+    "filters": Feature(0.6, needs=("documents",), excludes=("previous_level",)),
     # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
     "first_level": Feature(0.08),
 }
@@ -161,6 +162,14 @@ LIMITS: Mapping[str, Limit] = {
             (seams.INSTANTS_STEP_ROWS_MAX, lambda _: 2),
             (seams.INSTANTS_SWEPT_ROWS_MAX, lambda _: 2),
             (seams.PAGES_PAGE_BYTES_MAX, lambda _: 600),
+        ],
+    ),
+    "filter_work": Limit(
+        0.5,
+        [
+            *constants("TESTED_BYTES_PER_PAGE_MAX", 3_000, filtered_queries),
+            *constants("WORK_PER_SLICE", 1, filtered_queries),
+            *constants("FILTER_WORK_MAX", 0, rehearsal),
         ],
     ),
     "rests": Limit(0.5, [*constants("REST_ROUNDS", 2, links), *constants("OVERDUE_ROUNDS", 6, links)]),

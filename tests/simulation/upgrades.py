@@ -25,7 +25,13 @@ from ringhold.api.proto.ringhold.v1.kv_pb2 import (
 )
 from ringhold.node.gateway.gateway import Gateway
 from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
-from ringhold.node.statemachine.operations import CONDITIONAL, KEEP_HISTORY, LEADER_KINDS, parse_command
+from ringhold.node.statemachine.operations import (
+    CONDITIONAL,
+    DELETE_FILTERED,
+    KEEP_HISTORY,
+    LEADER_KINDS,
+    parse_command,
+)
 from ringhold.node.statemachine.topology import decode_change
 from ringhold.node.storage.engine import EngineFailed
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState
@@ -198,6 +204,8 @@ def needed_level(group: int, command: bytes) -> int:
         decide = parsed.step.decide
         return 3 if decide.then.gained or decide.otherwise.gained or parsed.step.prepare.stores_no_report else 2
     newest = max((kind & ~CONDITIONAL for kind, _, _ in parsed.operations), default=0)
+    if newest >= DELETE_FILTERED:
+        return 3
     has_old_kinds = command[:1] not in LEADER_KINDS and newest <= KEEP_HISTORY  # the last kind of that release
     return OLD_LEVEL if has_old_kinds and parsed.owner is None else 2
 

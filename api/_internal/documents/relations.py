@@ -1,6 +1,5 @@
 """Compares a number, or a field of a JSON object, with the operand of a `Relation` of kv.proto."""
 
-import json
 import operator
 from collections.abc import Callable, Mapping
 from decimal import Decimal
@@ -11,6 +10,11 @@ import msgspec
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import KIB
 from ...proto.ringhold.v1 import kv_pb2
+from ..filters.comparisons import reading_of
+from ..filters.conditions import Operand
+from ..filters.documents import decoded
+from ..filters.parsing import ConditionParser, parse_json
+from ..slicing import finished
 from .merge_patch import NUMBER_CHARACTERS_MAX, NUMBER_LIMITS, PATH_LIMITS, exact_number, is_valid_path
 
 OPERAND_BYTES_MAX = 4 * KIB
@@ -24,6 +28,7 @@ ORDERS: Mapping[int, Callable[[Any, Any], bool]] = {
 OPERATORS = {**ORDERS, kv_pb2.OPERATOR_EQUAL: operator.eq, kv_pb2.OPERATOR_NOT_EQUAL: operator.ne}
 
 _CONSTANTS = (b"true", b"false", b"null")
+_WORDS = (*_CONSTANTS, b"Infinity", b"-Infinity")
 _decode_text = msgspec.json.Decoder(str).decode
 
 
@@ -39,9 +44,10 @@ def check_relation(field: str, relation: int, operand: bytes) -> None:
         raise _invalid(f"the operand of a relation has at most {OPERAND_BYTES_MAX} bytes")
     if operand in _CONSTANTS and relation in ORDERS:
         raise _invalid("true, false and null have no order: compare them with == or !=")
-    if operand not in _CONSTANTS and _number(operand) is None and _text(operand) is None:
+    if operand != b"null" and _operand(operand) is None:
         raise _invalid(
-            f"a field is compared with a JSON text, true, false, null or a number of at most {NUMBER_LIMITS}"
+            "a field is compared with a JSON text, true, false, null, a $date, $numberDecimal or $uuid, or a number of "
+            f"at most {NUMBER_LIMITS}"
         )
 
 
@@ -58,21 +64,47 @@ def number_relates(value: bytes, relation: int, operand: bytes) -> bool:
 def field_relates(field: bytes | None, relation: int, operand: bytes) -> bool:
     """Whether the JSON text of a field, None if it is missing, relates to an operand that has passed `check_relation`.
 
-    A field of any type differs from null.
+    The field is read as a filter reads it. But an array does not stand for its elements, and a field that is missing or
+    of another type is not "unequal", so that a comparison never holds by accident. Any field differs from null.
 
     >>> field_relates(b'"b"', kv_pb2.OPERATOR_GREATER, b'"a"'), field_relates(b'"1"', kv_pb2.OPERATOR_NOT_EQUAL, b"2")
     (True, False)
+    >>> field_relates(b'"10.00"', kv_pb2.OPERATOR_GREATER, b'{"$numberDecimal": "9.5"}')
+    True
     """
     if field is None:
         return False
-    if operand in _CONSTANTS:
-        return (operand == b"null" or field in _CONSTANTS[:2]) and OPERATORS[relation](field, operand)
-    if (right := _text(operand)) is not None:
-        # json also reads a lone surrogate.
-        return field.startswith(b'"') and OPERATORS[relation](json.loads(field), right)
-    if field in (b"NaN", b"Infinity", b"-Infinity"):  # each relates to all finite numbers alike
-        return bool(OPERATORS[relation](float(field), 0))
-    return number_relates(field, relation, operand)
+    if operand == b"null":
+        return OPERATORS[relation](field, operand)
+    wanted = _operand(operand)
+    assert wanted is not None, "the relation was not checked"
+    if field == b"NaN":  # it differs from all numbers
+        return relation == kv_pb2.OPERATOR_NOT_EQUAL and type(wanted.value) in (int, Decimal)
+    if not field.startswith(b'"') and field not in _WORDS and _number(field) is None:
+        return False  # an array, an object, or a number beyond the limits
+    found = reading_of(wanted)(finished(decoded(field)))
+    return found is not None and OPERATORS[relation](found, wanted.value)
+
+
+def is_converting(operand: bytes) -> bool:
+    """Whether an operand is in Extended JSON, which a leader below feature level 3 may not know."""
+    return operand.startswith(b"{")
+
+
+def _operand(text: bytes) -> Operand | None:
+    """None unless it is one value that is not null. Raises InvalidRequest for Extended JSON that is not valid."""
+    if is_converting(text):
+        try:
+            converting = ConditionParser().operand(parse_json(text.decode()))
+        except UnicodeDecodeError:
+            return None
+        except InvalidRequest as error:
+            raise _invalid(f"the operand is not valid: {error.message}") from error
+        return converting if converting.conversion else None
+    if text in _CONSTANTS[:2]:
+        return Operand(text == b"true")
+    value = _text(text) if text.startswith(b'"') else _number(text)
+    return None if value is None else Operand(value)
 
 
 def _number(text: bytes) -> Decimal | int | None:

@@ -27,9 +27,10 @@ def require_select(query: kv_pb2.GetByIndexRequest) -> None:
 
 def selects_whole_index(query: kv_pb2.GetByIndexRequest) -> bool:
     """Whether the match has all values or all texts, as it does when its bounds are missing or empty."""
-    if query.HasField("select") and not query.select.fields:
+    fields = (query.filtered if query.HasField("filtered") else query.select).fields
+    if query.WhichOneof("match") in ("select", "filtered") and not fields:
         return True
-    first = query.select.fields[0] if query.select.fields else query
+    first = fields[0] if fields else query
     if first.HasField("range"):
         return not first.range.start and (not first.range.HasField("end") or first.range.end == TYPED_START)
     return first.HasField("prefix") and not first.prefix

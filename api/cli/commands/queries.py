@@ -24,7 +24,7 @@ from ..views.records import (
     scan_view,
     value_counts_view,
 )
-from .records import PANEL, KeySelection, Stale, consistency_of, is_deletion_confirmed
+from .records import PANEL, FilterText, KeySelection, Stale, consistency_of, is_deletion_confirmed
 
 if TYPE_CHECKING:
     from ...client import Results
@@ -135,12 +135,14 @@ app = Commands(PANEL)
     "ringhold scan --prefix user:",
     "ringhold scan --prefix user: --keys-only -o plain",
     "ringhold scan --from user:1 --to user:5 --desc --limit 10",
+    """ringhold scan --prefix user: --filter '{"age": {"$gte": 18}}'""",
     cls=RecordCommand,
 )
 def scan_records(
     options: ClientOptions,
     *,
     keys: KeySelection,
+    filter: FilterText = None,
     keys_only: Annotated[bool, option("--keys-only", "Show only the keys.")] = False,
     paging: Paging,
 ) -> None:
@@ -150,7 +152,7 @@ def scan_records(
     """
     selection = keys.arguments()
     with options.connect() as client:
-        results = client.scan(**selection, keys_only=keys_only, **paging.arguments())
+        results = client.scan(**selection, filter=filter, keys_only=keys_only, **paging.arguments())
         show_results(options.output, results, scan_view(results), "records", paging)
 
 
@@ -169,6 +171,7 @@ def count_records(
     keys: KeySelection,
     index: Annotated[str | None, option("--index INDEX", "Count the matches of `find` in this index.")] = None,
     conditions: IndexConditions,
+    filter: FilterText = None,
     group: Annotated[bool, option("--group", "Count by the values of the next field of the index.")] = False,
 ) -> None:
     """Count records, or the matches of an index.
@@ -179,6 +182,7 @@ def count_records(
     if index is None and (value or group or any(conditions)):
         raise UsageError("VALUE, --type, --where and the like need --index; --prefix selects keys")
     query = keys.arguments() if index is None else conditions.arguments(value, *keys)
+    query["filter"] = filter
     with options.connect() as client, warnings_as_notes():
         if group and index is not None:
             counts = client.count_by_value(index, **query)
@@ -199,6 +203,7 @@ def count_records(
     "ringhold find born --desc --limit 3",
     "ringhold find age --type number --from 18",
     "ringhold find city Paris --where tag=new --typed-where 'age>=number:18'",
+    """ringhold find city Paris --filter '{"tags": "new", "age": {"$gte": 18}}'""",
     cls=RecordCommand,
 )
 def find_records(
@@ -208,6 +213,7 @@ def find_records(
     *,
     selected: ValueRange,
     conditions: IndexConditions,
+    filter: FilterText = None,
     values: Annotated[bool, option("--values", "Also show the values of the records.")] = False,
     fields: Annotated[
         list[str] | None, option("--field PATH", "Show only this field of JSON values. Repeatable.")
@@ -220,7 +226,7 @@ def find_records(
     Give a VALUE, a prefix or a range. If omitted, finds the whole index. Matches are sorted by index value, then by
     key.
     """
-    query = conditions.arguments(value, *selected)
+    query = {**conditions.arguments(value, *selected), "filter": filter}
     if explain and (fields or paging.stale or paging.allow_partial or paging.page_token):
         raise UsageError("--explain can't be combined with --field, --stale, --allow-partial or --page-token")
     with options.connect() as client, warnings_as_notes():
@@ -254,13 +260,14 @@ def delete_matches(
     *,
     selected: ValueRange,
     conditions: IndexConditions,
+    filter: FilterText = None,
     deletion: Deletion,
 ) -> None:
     """Delete the records that `find` finds.
 
     They are counted first, and deleted if you confirm it. Each is deleted only if it still matches then.
     """
-    query = {**conditions.arguments(value, *selected), "whole_index": deletion.whole_index}
+    query = {**conditions.arguments(value, *selected), "filter": filter, "whole_index": deletion.whole_index}
     has_selection = "value" in query or bool(selected.prefix or selected.start) or selected.end is not None
     if has_selection == deletion.whole_index:  # an empty prefix is often a variable of a shell that was not set
         raise UsageError("give either a VALUE, --any, a prefix or a range that is not empty, or --all")

@@ -57,6 +57,11 @@ IfVersion = Annotated[int | None, option("--if-version N", "Only if the record h
 Previous = Annotated[bool, option("--previous", "Also show the record before the change.")]
 
 
+FilterText = Annotated[
+    str | None, option("--filter JSON", """Select only JSON records that match, as in `'{"age": {"$gte": 18}}'`.""")
+]
+
+
 class KeySelection(NamedTuple):
     """The options that select keys."""
 
@@ -201,6 +206,7 @@ def consistency_of(stale: bool) -> "Consistency":
     "ringhold delete lock --if-version 7",
     "ringhold delete --prefix session:",
     "ringhold delete --from log/2025 --to log/2026 --yes",
+    """ringhold delete --prefix order: --filter '{"status": "cancelled"}'""",
     cls=RecordCommand,
 )
 def delete_records(
@@ -211,6 +217,7 @@ def delete_records(
     if_version: IfVersion = None,
     previous: Previous = False,
     keys: KeySelection,
+    filter: FilterText = None,
     dry_run: Annotated[bool, option("--dry-run", "Only count the selected records.")] = False,
     yes: Annotated[bool, option("--yes -y", "Delete the selected records without asking.")] = False,
 ) -> None:
@@ -223,11 +230,11 @@ def delete_records(
         raise UsageError("give either a KEY, or --prefix, or --from and --to")
     if key is None and (if_present or if_version or previous):
         raise UsageError("--if-present, --if-version and --previous need a KEY")
-    if key is not None and dry_run:
-        raise UsageError("--dry-run needs --prefix, or --from and --to")
+    if key is not None and (dry_run or filter is not None):
+        raise UsageError(f"{'--dry-run' if dry_run else '--filter'} needs --prefix, or --from and --to")
     if if_present and if_version:
         raise UsageError("give only one of --if-present and --if-version")
-    name, selection = None if key is None else as_bytes(key), keys.arguments()
+    name, selection = None if key is None else as_bytes(key), {**keys.arguments(), "filter": filter}
     with options.connect() as client:
         if name is not None and previous:
             version, before = client.delete(name, if_present=if_present, if_version=if_version, return_previous=True)

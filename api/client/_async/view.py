@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, 
 from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.keys import prefix_end
-from ...errors import ChangeRefused, Reason, RingholdError, format_key
+from ...errors import ChangeRefused, InvalidRequest, Reason, RingholdError, format_key
 from .._core.declared_indexes import DeclaredIndex
-from .._core.value_codecs import Codec, CodecName, Decoded, Model, codec_of, decoded_results
+from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model, codec_of, decoded_results
 from .._core.wire import delete_range_request
 from ..operations import (
     AggregateOptions,
@@ -376,6 +376,7 @@ class AsyncView(Generic[Decoded]):
 
         All namespaces share the indexes. The matches of others are fetched, too, and are left out here.
         """
+        self._check_filter(options)
         token = options.pop("page_token", None)
         return self.client.find(name, value, with_records=True, **options)._within(self.prefix, token, self._match)
 
@@ -397,6 +398,7 @@ class AsyncView(Generic[Decoded]):
 
         With a prefix, the keys of all matches are fetched, because the nodes would count those of others, too.
         """
+        self._check_filter(options)
         if not self.prefix:
             return await self.client.count_matches(name, value, **options)
         count = 0
@@ -408,6 +410,7 @@ class AsyncView(Generic[Decoded]):
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
     ) -> list[ValueCount]:
         """Like `AsyncClient.count_by_value`. With a prefix the keys of all matches are fetched; see `count_matches`."""
+        self._check_filter(options)
         if not self.prefix:
             return await self.client.count_by_value(name, value, **options)
         given = value if isinstance(value, tuple) else () if value is None else (value,)
@@ -432,6 +435,7 @@ class AsyncView(Generic[Decoded]):
         **options: Unpack[MatchOptions],
     ) -> int:
         """Removes the records of the view that `find` has, and returns their number."""
+        self._check_filter(options)
         return await self.client.delete_matches(
             name, value, key_prefix=self.prefix, whole_index=whole_index, dry_run=dry_run, **options
         )
@@ -446,6 +450,7 @@ class AsyncView(Generic[Decoded]):
         **options: Unpack[MatchOptions],
     ) -> QueryExplanation:
         """Like `AsyncClient.explain_query`. The page includes the matches of other namespaces."""
+        self._check_filter(options)
         return await self.client.explain_query(name, value, limit=limit, descending=descending, **options)
 
     async def watch(
@@ -462,8 +467,14 @@ class AsyncView(Generic[Decoded]):
         whole_key = NoDefault.NO_DEFAULT if only is None else self.key(only)
         return (await self.client.watch(whole_key, prefix=prefix, **options))._converted(self._change)
 
+    def _check_filter(self, options: RangeOptions | MatchOptions) -> None:
+        """Refuses a filter that could match no record of the view."""
+        if options.get("filter") and self.codec is CODECS["msgpack"]:
+            raise InvalidRequest(Reason.FILTER_INVALID, 'a filter reads JSON, and the codec of this view is "msgpack"')
+
     def _select(self, options: RangeOptions) -> None:
         """Turn a selection within the namespace into one of whole keys."""
+        self._check_filter(options)
         prefix, start, end = options.get("prefix"), options.get("start"), options.get("end")
         if prefix is not None or (start is None and end is None):
             options["prefix"] = self.key(b"" if prefix is None else prefix)

@@ -152,7 +152,12 @@ class ClientCore:
         if not keys:
             raise InvalidRequest(Reason.TRANSACTION_INVALID, "the transaction has no comparison and no operation")
         parse, timeout_s = partial(wire.transaction_result_of, request), self.call_timeout_s(timeout)
-        call = MutationCall(
+        kind: type[MutationCall[Any]] = MutationCall
+        if any(each.HasField("relation") for each in request.when):
+            from .decimal_comparisons import DecimalTransactionCall, decimal_relations
+
+            kind = DecimalTransactionCall if decimal_relations(request) else MutationCall
+        call = kind(
             self._context, keys[0], timeout_s, request, parse, self._request_id(request_id), check_anchor(anchor)
         )
         return call.with_other_keys(keys[1:])

@@ -84,8 +84,10 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
     if error.reason == Reason.CROSS_PARTITION and "ringhold cluster upgrade" not in error.message:
         return error_for(error.reason, f"{error.message}; or {HOW_TO_UPGRADE}", error.details)
     is_unknown_method = error.reason == Reason.UNIMPLEMENTED and hasattr(request, "criteria")
-    if is_unknown_method or has_refused_filter(error, request):
-        message = f"a filter needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
+    is_of_operand = error.reason == Reason.CONDITION_INVALID and "false, null or a number" in error.message
+    if is_unknown_method or is_of_operand or has_refused_filter(error, request):
+        part = "this operand of a comparison" if is_of_operand else "a filter"
+        message = f"{part} needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
     needing = refused_part(error, request) or refused_change(error, request)
     if needing is None:
@@ -101,7 +103,7 @@ def has_refused_filter(error: RingholdError, request: Message) -> bool:
     lacks_match = "has no value, prefix or range" in error.message or "has no prefix or range" in error.message
     if isinstance(request, kv_pb2.DeleteMatchesRequest):
         # It also does not see that all values are selected.
-        is_whole = request.whole_index and selects_whole_index(kv_pb2.GetByIndexRequest(select=request.query.filtered))
+        is_whole = request.whole_index and selects_whole_index(request.query)
         return bool(request.query.filter) and (lacks_match or (is_whole and "or whole_index" in error.message))
     return lacks_match and bool(getattr(request, "filter", ""))
 

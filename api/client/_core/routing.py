@@ -98,6 +98,8 @@ class Routing:
         self.nodes: Mapping[str, KnownNode] = {}
         """The serving nodes by their gRPC addresses."""
         self.cluster_id = ""
+        self.feature_level = 0
+        """The highest that a topology has named."""
         self.is_first_release = False
         """Whether the cluster runs release 21e0793. Its upgrade gives it another id."""
         self.metadata = credentials
@@ -288,6 +290,7 @@ class Routing:
             self.metadata = (*self.metadata, (CLUSTER_ID_KEY, topology.cluster_id))
         elif topology.cluster_id != self.cluster_id:
             raise cluster_mismatch(topology.cluster_id, self.cluster_id)
+        self.feature_level = max(self.feature_level, topology.feature_level)
         if self._unchecked:
             self._unchecked -= {source, *(node.grpc_address for node in topology.nodes)}
             self.endpoints_to_check = [address for address in self.endpoints_to_check if address in self._unchecked]

@@ -1,14 +1,16 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
 from ....api._internal.access_rules import Permissions
-from ....api._internal.documents.relations import check_relation
+from ....api._internal.documents.relations import check_relation, is_converting
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ....api._internal.wire.filtered import FILTERS_LEVEL
 from ....api._internal.wire.status import to_operation_error
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.hashing import partition_of
 from ...statemachine.encoding import Outcome
+from ...statemachine.levels import not_enabled
 from ...statemachine.operations import CHECK, CHECK_VALUE, COMPARE_FIELD, COMPARE_NUMBER, READ, encode_operation
 from ...statemachine.patches import encode_relation
 from ..mutations import (
@@ -49,6 +51,14 @@ def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:
     if relation.field:
         return encode_operation(COMPARE_FIELD, key, encode_relation(relation.field, relation.operator, operand))
     return encode_operation(COMPARE_NUMBER, key, bytes([relation.operator]) + operand)
+
+
+def check_operands_enabled(request: kv_pb2.TransactRequest, feature_level: int) -> None:
+    """Raises Unsupported for an operand that only some of the leaders would compare."""
+    if feature_level < FILTERS_LEVEL and any(
+        is_converting(it.relation.operand.encode().strip()) for it in request.when
+    ):
+        raise not_enabled(FILTERS_LEVEL, feature_level)
 
 
 def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> None:

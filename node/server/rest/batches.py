@@ -101,7 +101,7 @@ class ComparisonJson(RequestModel, kw_only=True):
     """What a transaction expects of a record: exactly one of `exists`, `version`, `value` and `operator`.
 
     `operator` compares the value, as a number, with `operand`. With `field`, a dotted path, it compares that field of a
-    JSON record, also with a text, true, false or null.
+    JSON record, also with a text, true, false, null, or an operand of a filter such as {"$numberDecimal": "9.50"}.
     """
 
     key: Bytes
@@ -110,8 +110,8 @@ class ComparisonJson(RequestModel, kw_only=True):
     value: Bytes | None = None
     operator: Operator | None = None
     # Raw, so that no number passes a float.
-    operand: Annotated[Raw, Meta(extra_json_schema={"type": ["number", "string", "boolean", "null"]})] = field(
-        default_factory=Raw
+    operand: Annotated[Raw, Meta(extra_json_schema={"type": ["number", "string", "boolean", "null", "object"]})] = (
+        field(default_factory=Raw)
     )
     path: Annotated[str, Meta(min_length=1)] | None = field(default=None, name="field")
 

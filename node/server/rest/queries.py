@@ -15,9 +15,11 @@ from ....api._internal.documents.json_forms import (
     parse_token,
     token_text,
 )
+from ....api._internal.filters.parsing import invalid_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.indexes.index_values import IndexValue, encode_index_range, encode_index_value
 from ....api._internal.indexes.selections import require_select, selects_whole_index
+from ....api._internal.wire.filtered import Request, set_filter
 from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import kv_pb2
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
@@ -47,6 +49,23 @@ class RangeParameters(PageParameters, kw_only=True):
     end: Annotated[str, Meta(description="The end of a range. It is not included.")] | None = field(
         default=None, name="to"
     )
+    filter: (
+        Annotated[str, Meta(description='JSON such as {"age": {"$gte": 18}}: select only records that match it.')]
+        | None
+    ) = None
+
+
+def with_filter(request: Request, given: RangeParameters) -> Request:
+    """Adds the filter, if there is one, to a request whose match is complete."""
+    if given.filter is None:
+        return request
+    if not given.filter:  # often a variable that was not set
+        raise invalid_filter("the filter is empty; {} matches all records")
+    try:
+        set_filter(request, raw_bytes(given.filter).decode())
+    except UnicodeDecodeError as error:
+        raise invalid_filter("the filter is not UTF-8") from error
+    return request
 
 
 class PageModel(models.ReadModel, kw_only=True):
@@ -111,7 +130,7 @@ async def count(call: RestCall, given: CountParameters) -> CountJson:
     """Count records by their keys."""
     consistency = consistency_of(stale=given.stale)
     request = kv_pb2.ScanRequest(count_only=True, consistency=consistency, **key_selection(given))
-    return await count_pages(call, request)
+    return await count_pages(call, with_filter(request, given))
 
 
 class ScanParameters(CountParameters, kw_only=True):
@@ -122,9 +141,10 @@ class ScanParameters(CountParameters, kw_only=True):
 
 
 class RecordsJson(PageModel, kw_only=True):
-    """A page of records. It is the last one if `next_page_token` is null."""
+    """A page of records. It is the last one if `next_page_token` is null. A filter has tested `examined` records."""
 
     records: list[models.RecordJson]
+    examined: int | UnsetType = UNSET
 
 
 async def scan(call: RestCall, given: ScanParameters) -> RecordsJson:
@@ -137,9 +157,10 @@ async def scan(call: RestCall, given: ScanParameters) -> RecordsJson:
         consistency=consistency_of(stale=given.stale),
         **key_selection(given),
     )
-    page = await call.run(request)
+    page = await call.run(with_filter(request, given))
+    examined = UNSET if given.filter is None else page.examined
     convert = (lambda record: models.RecordJson(key=json_bytes(record.key))) if given.keys_only else models.record_json
-    return RecordsJson(records=await models.in_slices(convert, page.records), **page_fields(page))
+    return RecordsJson(records=await models.in_slices(convert, page.records), examined=examined, **page_fields(page))
 
 
 class DeleteRangeParameters(RangeParameters, kw_only=True):
@@ -155,7 +176,8 @@ async def delete_range(call: RestCall, given: DeleteRangeParameters) -> CountJso
     selects_all = not (given.prefix or given.start or given.end is not None)
     if selects_all != given.all:  # an empty prefix is often a variable of a shell that was not set
         raise InvalidRequest(Reason.QUERY_INVALID, "give either a prefix or a range that is not empty, or all=true")
-    return await delete_pages(call, kv_pb2.DeleteRangeRequest(dry_run=given.dry_run, **key_selection(given)))
+    request = kv_pb2.DeleteRangeRequest(dry_run=given.dry_run, **key_selection(given))
+    return await delete_pages(call, with_filter(request, given))
 
 
 async def delete_pages(call: RestCall, request: kv_pb2.DeleteRangeRequest | kv_pb2.DeleteMatchesRequest) -> CountJson:
@@ -273,7 +295,7 @@ def query_of(given: SelectionParameters) -> kv_pb2.GetByIndexRequest:
     if given.hash_tag is not None:
         request.hash_tag = raw_bytes(given.hash_tag)
         require_select(request)
-    return request
+    return with_filter(request, given)
 
 
 class ValueCountJson(models.AnswerModel, kw_only=True):

@@ -11,6 +11,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 SCALARS = (
     *(b"0", b"-0", b"7", b"7.0", b"70e-1", b"9007199254740993", b"1e400", b"1e-9999999999", b"9" * 300, b"01", b"NaN"),
     *(b'"a"', b'"\\u00e9"', b'"\\ud800"', b'""', b"true", b"false", b"null", b"[7]", b"{}", b" 7 ", b""),
+    *(b'"7.0"', b'{"$numberDecimal":"7"}', b'"2026-01-31T12:00Z"', b'{"$date":"2026-01-31"}', b'{"$uuid":7}'),
 )
 SHAPES = (b"%b", b'{"a":%b}', b'{"a":{"b":%b}}', b'{"a":0,"a":%b}', b'{"a":%b', b'{"\\u0061":%b,"c":' + b"[" * 3_000)
 ORDER = ("LESS", "EQUAL", "GREATER", "LESS_OR_EQUAL", "GREATER_OR_EQUAL", "NOT_EQUAL")
