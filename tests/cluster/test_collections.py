@@ -305,3 +305,23 @@ def test_each_write_stores_what_was_meant_or_nothing(client, library):
                 assert records.get("k").value == value
 
     run()
+
+
+def test_a_filter_is_in_the_terms_of_the_model_in_each_method(tools, client):
+    """A record that lacks a field matches by its default. A filter that does not fit the model deletes nothing."""
+    client.set("tool/d", '{"name": "drill", "bought": "2026-06-01"}')
+    tools.patch("b", {"stock": 0})
+    in_stock = {"stock": {"$gt": 5}}
+    assert [each.key for each in tools.scan(filter=in_stock)] == [b"a", b"c", b"d"]
+    assert [each.key for each in tools.find("bought", JUNE, filter=in_stock)] == [b"c", b"d"]
+    assert tools.count(filter=in_stock) == tools.count_matches("name", filter=in_stock) == 3
+    assert tools.count_by_value("bought", filter=in_stock) == [(MAY, 1), (JUNE, 2)]
+    assert tools.explain_query("bought", MAY, filter=in_stock).matches == 1
+    for wrong in ({"stok": {"$ne": 0}}, {"stock": {"$ne": "0"}}):
+        with pytest.raises(ModelMismatch):
+            tools.delete_range(prefix="", filter=wrong)
+        with pytest.raises(ModelMismatch):
+            tools.delete_matches("bought", MAY, filter=wrong)
+    assert tools.delete_matches("bought", MAY, filter=in_stock) == 1
+    assert tools.delete_range(prefix="", filter={"stock": {"$ne": 10}}) == 1
+    assert list(tools.scan(keys_only=True)) == [b"c", b"d"]

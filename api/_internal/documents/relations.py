@@ -75,7 +75,7 @@ def field_relates(field: bytes | None, relation: int, operand: bytes) -> bool:
     if field is None:
         return False
     if operand == b"null":
-        return OPERATORS[relation](field, operand)
+        return bool(OPERATORS[relation](field, operand))
     wanted = _operand(operand)
     assert wanted is not None, "the relation was not checked"
     if field == b"NaN":  # it differs from all numbers
@@ -83,7 +83,7 @@ def field_relates(field: bytes | None, relation: int, operand: bytes) -> bool:
     if not field.startswith(b'"') and field not in _WORDS and _number(field) is None:
         return False  # an array, an object, or a number beyond the limits
     found = reading_of(wanted)(finished(decoded(field)))
-    return found is not None and OPERATORS[relation](found, wanted.value)
+    return found is not None and bool(OPERATORS[relation](found, wanted.value))
 
 
 def is_converting(operand: bytes) -> bool:

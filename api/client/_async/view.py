@@ -389,6 +389,7 @@ class AsyncView(Generic[Decoded]):
         self, filter: Filter | None = None, *, prefix: Text = b"", **options: Unpack[QueryOptions]
     ) -> AsyncQuery[Record[Decoded]]:
         """Returns the records of the view that match `filter`, like `AsyncClient.query`."""
+        self._check_filter(RangeOptions(filter=filter))
         return self.client.query(filter, prefix=self.key(prefix), **options)._of_records(self.decoded)
 
     async def count_matches(

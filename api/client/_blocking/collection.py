@@ -34,7 +34,7 @@ from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import warn_program
 from .._core.model_checks import RecordProblem
-from .._core.model_filters import index_advice, model_criteria
+from .._core.model_filters import index_advice, model_criteria, stored_filter
 from .._core.model_indexes import ModelIndex, ModelSelection
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_options import (
@@ -491,7 +491,7 @@ class Collection(Generic[Model]):
     ) -> Results[Any]:
         """Returns the records in the order of their keys, like `Client.scan`. See `find` for `on_mismatch`."""
         check_on_mismatch(on_mismatch)
-        self._check_range(options)
+        self._prepare_range(options)
         if check_bool("keys_only", keys_only):
             return self._namespace.keys(**options)
         self._namespace._select(options)
@@ -499,16 +499,19 @@ class Collection(Generic[Model]):
 
     def count(self, **options: Unpack[RangeOptions]) -> int:
         """Returns the number of records in the collection, or in a `prefix` or a range of its keys."""
-        self._check_range(options)
+        self._prepare_range(options)
         return self._namespace.count(**options)
 
     def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
         """Removes the records in a `prefix` or a range of keys, and returns their number. prefix="" is all."""
-        self._check_range(options)
+        self._prepare_range(options)
         return self._namespace.delete_range(dry_run=dry_run, **options)
 
-    def _check_range(self, options: RangeOptions) -> None:
+    def _prepare_range(self, options: RangeOptions) -> None:
+        """Checks the bounds, and turns a filter on objects into one on their records."""
         self._keys.check_bounds(options.get("prefix"), options.get("start"), options.get("end"))
+        if "filter" in options:
+            options["filter"] = stored_filter(self.model, options["filter"])
 
     def watch(
         self,
@@ -570,7 +573,8 @@ class Collection(Generic[Model]):
         """Returns the records that the model's index `name` has for `value`, or all, in the order of the index.
 
         `value` is a value, `AnyOf`, `Between` or `StartsWith`; a tuple of these for leading fields; or a mapping from
-        the names of these fields. `where` has the same for further indexes. See `Client.find` for the rest.
+        the names of these fields. `where` has the same for further indexes. `filter` has the names and the types of
+        the model, as in `query`. See `Client.find` for the rest.
 
         A record that does not fit raises ModelMismatch. With `on_mismatch` it is left out, and this function gets the
         error. It still counts for `limit`.
@@ -707,6 +711,8 @@ class Collection(Generic[Model]):
             "value": own,
             "where": {other.definition.name: selection for other, selection in others.items()},
         }
+        if "filter" in options:
+            query["filter"] = stored_filter(self.model, options["filter"])
         by_path = [
             pair
             for each, selection in [(index, own), *others.items()]

@@ -388,6 +388,7 @@ class View(Generic[Decoded]):
         self, filter: Filter | None = None, *, prefix: Text = b"", **options: Unpack[QueryOptions]
     ) -> Query[Record[Decoded]]:
         """Returns the records of the view that match `filter`, like `Client.query`."""
+        self._check_filter(RangeOptions(filter=filter))
         return self.client.query(filter, prefix=self.key(prefix), **options)._of_records(self.decoded)
 
     def count_matches(

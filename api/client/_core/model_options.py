@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TypeAlias, TypedDict
 
 from ..._internal.arguments import Duration, Text, wrong_type
-from ..operations import Consistency
+from ..operations import Consistency, Filter
 from .model_indexes import ModelSelection
 from .model_patches import Amount
 from .models import ModelMismatch, suggestion
@@ -17,6 +17,7 @@ class ModelMatchOptions(TypedDict, total=False):
     """The options of `Collection.count_matches`."""
 
     where: Mapping[str, ModelSelection] | None
+    filter: Filter | None
     hash_tag: Text | None
     timeout: Duration | None
 
