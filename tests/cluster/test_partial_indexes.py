@@ -199,6 +199,16 @@ def test_a_model_declares_its_filter_by_aliases_and_defaults(client):
         anybody.ensure_indexes()
     assert [each.filter for each in anybody.rebuild_indexes()] == [None]
     assert keys(anybody.find("login", "ÄNN")) == ["gone", "old"]
+    with pytest.raises(ChangeRefused, match="another filter"):
+        members.delete_matches("login", "änn")
+
+
+def test_a_caseless_shard_key_is_looked_for_in_all_shards(client):
+    anybody = client.collection(Anybody, prefix="sharded/", shard_key="login")
+    anybody.ensure_indexes()
+    for login in ("ann", "ANN"):
+        anybody.shard(login).set("1", Anybody(login=login))
+    assert len(keys(anybody.find("login", "Ann"))) == len(keys(anybody.query({"login": {"$caseless": "Ann"}}))) == 2
 
 
 @pytest.mark.parametrize(

@@ -717,10 +717,11 @@ class AsyncCollection(Generic[Model]):
         if "filter" in options:
             query["filter"] = stored_filter(self.model, options["filter"])
         by_path = [
-            pair
+            (path, wanted)
             for each, selection in [(index, own), *others.items()]
             if isinstance(selection, tuple)
-            for pair in zip(each.fields, selection, strict=False)
+            for (path, field), wanted in zip(each.fields.items(), selection, strict=False)
+            if not field.written.is_caseless  # it finds the values of several shards
         ]
         if (hash_tag := self._keys.hash_tag(options.get("hash_tag"), by_path)) is not None:
             query["hash_tag"] = hash_tag

@@ -322,6 +322,14 @@ class ModelIndex:
 
     def check_for_deleting(self, found: DeclaredIndex) -> None:
         """Raises ChangeRefused if an existing index may have a record under a value that the model does not show."""
+        folded = [IndexField.parse(text).is_caseless for text in found.fields]
+        folds_more = any(its and not own.is_caseless for its, own in zip(folded, self.definition.fields, strict=False))
+        if folds_more or (found.filter or "") != self.definition.filter_text:
+            raise ChangeRefused(
+                Reason.CHANGE_REFUSED,
+                f"index {found.name!r} has another filter or more caseless fields than {self._model.__name__} "
+                f"declares, so other records could be deleted than are meant. First {REBUILD}",
+            )
         for text in found.fields:
             if text not in self.fields_under(LATEST_RULES) and IndexField.parse(text).has_substitutes:
                 raise ChangeRefused(

@@ -425,14 +425,14 @@ class GroupCatalogOutline(_message.Message):
         __slots__ = ("entry", "state")
         ENTRY_FIELD_NUMBER: _ClassVar[int]
         STATE_FIELD_NUMBER: _ClassVar[int]
-        entry: bytes
+        entry: _containers.RepeatedScalarFieldContainer[bytes]
         state: LocalIndex.State
-        def __init__(self, entry: _Optional[bytes] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ...) -> None: ...
+        def __init__(self, entry: _Optional[_Iterable[bytes]] = ..., state: _Optional[_Union[LocalIndex.State, str]] = ...) -> None: ...
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
-    catalog: bytes
+    catalog: _containers.RepeatedScalarFieldContainer[bytes]
     indexes: _containers.RepeatedCompositeFieldContainer[GroupCatalogOutline.Index]
-    def __init__(self, catalog: _Optional[bytes] = ..., indexes: _Optional[_Iterable[_Union[GroupCatalogOutline.Index, _Mapping]]] = ...) -> None: ...
+    def __init__(self, catalog: _Optional[_Iterable[bytes]] = ..., indexes: _Optional[_Iterable[_Union[GroupCatalogOutline.Index, _Mapping]]] = ...) -> None: ...
 
 class LocalIndex(_message.Message):
     __slots__ = ("entry", "state", "position", "records_done", "records_total", "records_failed", "failures")
