@@ -113,7 +113,7 @@ class RecordStateMachine:
         self.indexes = DeclaredIndexes(group=group, state=state, parts=self.parts)
         self.instants = Instants(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
-        self._unique = UniqueEntries(group, state, self.indexes)
+        self._unique = UniqueEntries(group=group, state=state, indexes=self.indexes)
         self._index_rows = IndexRows(group=group, state=state, unique=self._unique)
         self._branches = Branches(
             state=state, locks=self.parts.locks, unique=self._unique, row=self._row, evaluate=self._evaluate

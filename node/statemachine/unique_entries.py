@@ -62,7 +62,7 @@ def name_of(entry: bytes) -> bytes:
 class UniqueEntries:
     """The unique indexes and the claims of one partition. Its methods raise Damaged."""
 
-    def __init__(self, group: int, state: GroupState, indexes: DeclaredIndexes) -> None:
+    def __init__(self, *, group: int, state: GroupState, indexes: DeclaredIndexes) -> None:
         self._indexes = indexes
         self._state = state
         self._index_prefix = prefix(Kind.INDEX, group)

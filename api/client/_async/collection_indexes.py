@@ -10,7 +10,8 @@ from ..._internal.indexes.index_definitions import LATEST_RULES
 from ...errors import AccessDenied, ChangeRefused, Conflict, Reason, RingholdError, format_key
 from .._core.declared_indexes import DeclaredIndex, IndexListing
 from .._core.model_checks import MissedRecords, RecordChecker, misplacement
-from .._core.model_indexes import ModelIndex, indexes_of_model
+from .._core.model_declarations import indexes_of_model
+from .._core.model_indexes import ModelIndex
 from .._core.model_shards import CollectionKeys, ShardedKeys
 from .._core.models import ModelMismatch, suggestion
 from .probes import warn_of_missing_unique

@@ -252,21 +252,19 @@ def fits(value: object, kind: Any) -> bool:
 class ModelIndex:
     """An index of a model, with its `definition` in the cluster. Raises ModelMismatch and InvalidRequest."""
 
-    def __init__(self, *, model: type, declared: Index, name: str, prefix: bytes) -> None:
+    def __init__(self, *, model: type, declared: Index, name: str, prefix: bytes, filter_text: str = "") -> None:
+        """`filter_text` is the filter of `declared` in the terms of stored records."""
         self._label = f"index {declared.name!r} of {model.__name__}"
-        from .model_filters import stored_filter  # it builds on this module
-
         paths = [each.removesuffix(CASELESS) for each in declared.fields]
         try:
             self.fields = {
                 path: ModelIndexField(model=model, path=path, zone=declared.zone, is_caseless=path != text)
                 for path, text in zip(paths, declared.fields, strict=True)
             }
-            matching = index_filter(stored_filter(model, declared.filter) or "")
         except ModelMismatch as error:
             raise ModelMismatch(f"index {declared.name!r}: {error}", error.field) from None
         fields = tuple(self.fields[path].stored for path in paths)
-        self.definition = IndexDefinition(name, prefix, fields, declared.unique, filter=matching)
+        self.definition = IndexDefinition(name, prefix, fields, declared.unique, filter=index_filter(filter_text))
         if declared.zone and not any(field.zone for field in fields):
             raise ModelMismatch(f"{self._label} has a zone, but no field of the type datetime")
         self._model = model
@@ -359,16 +357,3 @@ class ModelIndex:
             if name not in by_name:
                 raise ModelMismatch(f"{self._label} needs a value for {name!r} to select by a later field", name)
         return tuple(by_name[name] for name in leading)
-
-
-def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str, ModelIndex]:
-    """By the names in `__indexes__`. Raises TypeError, ModelMismatch and InvalidRequest."""
-    declared = getattr(model, "__indexes__", ())
-    if not isinstance(declared, tuple | list) or not all(isinstance(each, Index) for each in declared):
-        raise TypeError(f'{model.__name__}.__indexes__ must be a tuple like (Index("by_city", "city"),)')
-    indexes = {}
-    for each in declared:
-        if each.name in indexes:
-            raise ModelMismatch(f"{model.__name__} declares the index {each.name!r} twice")
-        indexes[each.name] = ModelIndex(model=model, declared=each, name=index_prefix + each.name, prefix=prefix)
-    return indexes
