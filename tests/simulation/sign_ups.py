@@ -62,7 +62,8 @@ class Registrar(TransactionClient):
         """The other record has had the value during the call, or would get it in the same transaction."""
         name, other, values_since = error.index, error.other_key, self._ledger.values_since
         wanted = {
-            key: {fields[name]} if name in fields else values_since(key, name, invoked) for key, fields in written
+            key: {fields[name].lower()} if name in fields else values_since(key, name, invoked)
+            for key, fields in written
         }
         held = wanted.pop(other, None) or values_since(other, name, invoked)
         self.require(any(held & each for each in wanted.values()), f"{written} is refused without a holder: {error}")

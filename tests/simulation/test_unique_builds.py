@@ -15,6 +15,7 @@ from ringhold.api.proto.ringhold.v1.indexes_pb2 import INDEX_STATE_FAILED, INDEX
 from ringhold.node.indexes import builder, claim_collector
 from ringhold.node.indexes.service import describe
 from ringhold.node.replication.pending import keys_locked
+from ringhold.node.statemachine.catalog import decode_copy
 from ringhold.node.statemachine.steps import CANDIDATES_MAX, GRANTS_MAX
 
 
@@ -101,7 +102,8 @@ def test_a_failure_names_the_other_key_only_to_who_may_read_it():
     """The failure itself is still listed."""
     entry = CatalogEntry(id=1, name="i", fields=["a"], is_unique=True)
     failures = [{"key": b"own/1", "other_key": b"own/2"}, {"key": b"own/3", "other_key": b"foreign"}]
-    copy = GroupCatalog(indexes=[LocalIndex(entry=entry, state=LocalIndex.STATE_FAILED, failures=failures)])
+    failed = LocalIndex(entry=entry, state=LocalIndex.STATE_FAILED, records_failed=2, failures=failures)
+    copy = decode_copy(GroupCatalog(indexes=[failed]).SerializeToString())
     index = describe(entry, [copy], Permissions("u", {Right.READ: (b"own/",)}))
     assert [(each.key, each.other_key) for each in index.failures] == [(b"own/1", b"own/2"), (b"own/3", b"")]
     assert b"foreign" not in index.SerializeToString()
