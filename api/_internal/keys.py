@@ -1,5 +1,9 @@
 """The order of keys, which is that of their bytes."""
 
+from ..limits import Limits
+
+KEY_BYTES_MAX = Limits().key_bytes_max
+
 
 def prefix_end(prefix: bytes) -> bytes:
     r"""The lowest key that is above all keys with a prefix. Empty if there is none.
@@ -9,3 +13,12 @@ def prefix_end(prefix: bytes) -> bytes:
     """
     stripped = prefix.rstrip(b"\xff")
     return stripped[:-1] + bytes([stripped[-1] + 1]) if stripped else b""
+
+
+def key_after(key: bytes) -> bytes:
+    r"""The lowest bound that is above a key, and no longer than a key may be.
+
+    >>> key_after(b"user:1")
+    b'user:1\x00'
+    """
+    return key + b"\x00" if len(key) < KEY_BYTES_MAX else prefix_end(key) or key + b"\x00"

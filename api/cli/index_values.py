@@ -51,8 +51,8 @@ def indexes_of(entries: Iterable[str], typed_entries: Iterable[str]) -> dict[str
 def conditions_of(terms: Iterable[str], typed_terms: Iterable[str]) -> "Where":
     """The conditions of `--where` and `--typed-where`. Raises CommandFailed.
 
-    >>> conditions_of(["city=Paris"], ["age>=number:18", "age<number:65"])
-    {'city': b'Paris', 'age': Between(start=Decimal('18'), end=Decimal('65'), include_end=False)}
+    >>> conditions_of(["city=Paris"], ["age>number:18", "age<number:65"])
+    {'city': b'Paris', 'age': Between(start=Decimal('18'), end=Decimal('65'), include_end=False, include_start=False)}
     """
     from ..client.operations import AnyOf, Between, StartsWith
 
@@ -69,12 +69,12 @@ def conditions_of(terms: Iterable[str], typed_terms: Iterable[str]) -> "Where":
                 conditions[name] = AnyOf(*(value for _, value in given))
             case ["^="] if isinstance(prefix := values["^="], bytes):
                 conditions[name] = StartsWith(prefix)
-            case ["<"] | [">="] | ["<", ">="]:
-                conditions[name] = Between(values.get(">="), values.get("<"))
-            case ["<="] | ["<=", ">="]:
-                conditions[name] = Between(values.get(">="), values["<="], include_end=True)
+            case ["<" | "<=" | ">" | ">="] | ["<" | "<=", ">" | ">="]:
+                start = values.get(">=", values.get(">"))
+                end = values.get("<=", values.get("<"))
+                conditions[name] = Between(start, end, include_end="<=" in values, include_start=">" not in values)
             case _:
-                message = f"--where: {name} can have `=`, one `^=` with a text, or a range of `>=` and `<` or `<=`"
+                message = f"--where: {name} can have `=`, one `^=` with a text, or one lower and one upper bound"
                 raise UsageError(message)
     return conditions
 

@@ -418,11 +418,15 @@ def consistency_of(consistency: Consistency) -> kv_pb2.Consistency:
 
 @dataclass(frozen=True, slots=True)
 class Between:
-    """Selects the index values with start <= value < end, or <= end with `include_end`. None means unbounded."""
+    """Selects the index values with start <= value < end, or <= end with `include_end`. None means unbounded.
+
+    With include_start=False it selects start < value.
+    """
 
     start: IndexValue | None = None
     end: IndexValue | None = None
     include_end: bool = field(default=False, kw_only=True)
+    include_start: bool = field(default=True, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -541,6 +545,7 @@ class WatchOptions(StreamOptions, total=False):
 class ScanOptions(RangeOptions, total=False):
     """The options of `Client.scan` that do not determine the type of its result."""
 
+    after: Text | None
     descending: bool
     limit: int | None
     allow_partial: bool

@@ -35,6 +35,7 @@ GUIDES = (
     "transactions",
     "declared-indexes",
     "queries",
+    "filters",
     "models",
     "changing-models",
     "aggregates",

@@ -186,12 +186,15 @@ class Selector(NamedTuple):
                 cls("any of", tuple(dice.few(INDEX_VALUES, 1, 4))),
                 cls("between" if bounds[1] is None or dice.chance(0.5) else "up to", bounds),
                 cls("starts with", (dice.choice("aA"),)),
+                cls("after", (start, dice.choice((end, None)))),
             )
         )
 
     def argument(self) -> Any:
-        if self.kind in ("between", "up to"):
-            return ringhold.Between(*self.operands, include_end=self.kind == "up to")
+        if self.kind in ("between", "up to", "after"):
+            return ringhold.Between(
+                *self.operands, include_end=self.kind == "up to", include_start=self.kind != "after"
+            )
         kinds: dict[str, Any] = {
             "is": lambda value: value,
             "any of": ringhold.AnyOf,
@@ -211,7 +214,7 @@ class Selector(NamedTuple):
         if ranked[0] != rank(end if start is None else start)[0]:
             return False
         is_before_end = end is None or ranked[1] < end or (self.kind == "up to" and ranked[1] == end)
-        return (start is None or start <= ranked[1]) and is_before_end
+        return (start is None or start < ranked[1] or (self.kind != "after" and start == ranked[1])) and is_before_end
 
 
 class Selection(NamedTuple):

@@ -238,7 +238,7 @@ async def test_the_indexes_of_a_model_serve_its_defaults_ranges_and_orders():
 
 @dataclass
 class Ticket:
-    __indexes__: ClassVar = (Index("by_rank", "rank"),)
+    __indexes__: ClassVar = (Index("by_rank", "rank"), Index("open_by_rank", "rank", filter={"is_open": True}))
 
     tenant: str
     rank: int
@@ -261,3 +261,6 @@ async def test_one_value_of_the_shard_key_asks_one_partition():
         ):
             assert ((await query.explain()).route, [each.key async for each in query]) == (route, keys)
             assert await query.count() == len(keys)
+        for wanted, index in (({"rank": 1, "is_open": True}, "open_by_rank"), ({"rank": 1}, "by_rank")):
+            explained = await tickets.query(wanted).explain()
+            assert (explained.index, explained.matches) == (index, 2)

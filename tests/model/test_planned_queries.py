@@ -2,7 +2,9 @@
 
 import json
 from collections import Counter
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from datetime import date, datetime
+from decimal import Decimal
 from functools import partial
 
 import pytest
@@ -12,8 +14,9 @@ from simulation.loop import simulate
 from support.planner_cases import Cases, entries_of
 from support.virtual_time import virtual_time
 
-from ringhold import Conflict, InvalidRequest, Set
+from ringhold import Between, Conflict, Index, InvalidRequest, Set
 from ringhold.api._internal.indexes.index_derivation import Deriver
+from ringhold.api._internal.indexes.index_values import UntypedText
 
 KEYS = [f"{table}/{tag}{number}".encode() for table in "rs" for tag in ("", "{a}", "{b}") for number in range(7)]
 
@@ -49,7 +52,9 @@ async def fill(client, cases):
     documents = {key: value for key, value in documents.items() if entries_of(deriver, key, value) is not None}
     await client.batch([Set(key, value) for key, value in {**documents, b"r/text": b"no JSON"}.items()])
     for each in definitions:
-        await client.create_index(each.name, prefix=each.prefix, fields=list(map(str, each.fields)))
+        await client.create_index(
+            each.name, prefix=each.prefix, fields=list(map(str, each.fields)), filter=each.filter_text or None
+        )
     return definitions, documents
 
 
@@ -220,9 +225,9 @@ async def test_a_refusal_says_what_to_do():
         since = {"$gte": {"$date": "2026-01-01T00:00:00Z"}}
         for wanted, options, message in (
             ({"name": "A", "at": since}, {}, "index create by_name_at --prefix u/ --field name --field at:datetime"),
-            ({"name": "A"}, {"order_by": "-age", "allow_scan": True}, "Index 'by_age' is in that order"),
+            ({"name": "A"}, {"order_by": "-age", "allow_scan": True}, "'by_age' is in that order.* --field age$"),
             ({"name": "A"}, {"order_by": "-at"}, "--field name --field at$"),
-            ({}, {"order_by": "at"}, "--field at. An index has no entry"),
+            ({}, {"order_by": "at"}, "An index has no entry .* --field at$"),
             ({"age": {"$ne": None}}, {"order_by": "age"}, "give age a value or a range"),
             ({"age": None}, {}, "all records under 'u/'. To read them all, give allow_scan"),
             ({"age": 1}, {"prefix": ""}, "only the keys under 'u/': give that prefix"),
@@ -255,3 +260,44 @@ async def test_find_and_scan_have_previous_pages(descending):
         assert await keys_of(client.scan(limit=4, page_token=back.next_page_token)) == later
         with pytest.raises(InvalidRequest, match="needs a limit"):
             client.scan(page_token=second.previous_page_token)
+
+
+@virtual_time
+async def test_a_bound_can_leave_out_its_value():
+    """Also after a conversion, for a day among times, and for a float that stands for two numbers."""
+    times = ("2026-01-30T23:00:00Z", "2026-01-31T00:00:00Z", "2026-01-31T12:00:00Z", "2026-02-01T00:00:00Z")
+    sizes = (5, 10**23, int(1e23), 10**24)
+    documents = {f"r/{n}": {"g": "x", "at": times[n], "total": f"{n}.0", "size": sizes[n]} for n in range(4)}
+
+    @dataclass
+    class Sale:
+        __indexes__ = (Index("at", "at"), Index("total", "g", "total"), Index("size", "size"))
+        g: str
+        at: datetime
+        total: Decimal
+        size: int
+
+    def after(start, end=None):
+        return Between(start, end, include_start=False)
+
+    async with client_of() as client:
+        await store(client, documents)
+        sales = client.collection(Sale, prefix="r/")
+        await sales.ensure_indexes()
+        for source in (client, sales):
+            for name, selection, expected in (
+                ("at", after(times[1]), "23"),
+                ("at", after(date(2026, 1, 31)), "3"),
+                ("at", after("2026-01-30", "2026-02-01"), "12"),
+                ("total", ("x", after("1")), "23"),
+                ("total", ("x", after(Decimal(1), Decimal(1))), ""),
+                ("size", after(1e23), "3"),
+                ("size", after(None, 6), "0"),
+            ):
+                assert bytes(key[-1] for key in await keys_of(source.find(name, selection))) == expected.encode()
+        assert await client.count_matches("size", after(UntypedText(b"5"))) == 3
+        assert await keys_of(client.scan(after="r/1", end="r/3")) == [b"r/2"]
+        assert await keys_of(sales.scan(after="2")) == [b"3"]
+        assert await keys_of(client.scan(after="r" * 4_096)) == []
+        with pytest.raises(InvalidRequest, match="only one of"):
+            client.scan(start="a", after="a")

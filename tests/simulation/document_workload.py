@@ -63,6 +63,7 @@ from .index_checker import (
 )
 from .index_ledger import GROUPS, KEYS, TAGS, Deletion, Ledger, Meanings, RecordState, Write, group_of, must_be_refused
 from .index_model import Definition, Fields, entries_under, object_in
+from .planned_queries import PlannedQuery
 from .rpc import ClientNetwork
 from .simulator import Simulator
 from .stale_reads import staleness_bound
@@ -222,6 +223,7 @@ class DocumentClient(WorkloadClient):
             (self._write_one, 30, "documents"),
             (self._retry, 10, "documents"),
             (self._find, 16, "documents"),
+            (self._query, 14, "planned_queries"),
             (self._look_up, 12, "unique_indexes"),
             (self._count_by_value, 4, "plain_indexes"),
             (self._write_batch, 24, "batches"),
@@ -604,6 +606,22 @@ class DocumentClient(WorkloadClient):
         await self.find(
             replace(self._random_query(), filter=self._maybe_filter()), self._rng.choice([4, 12, 200]), consistency
         )
+
+    async def _query(self) -> None:
+        query = PlannedQuery.draw(self._rng, TEXTS, self._address())
+        pages, began, records = query.pages(self._rng.choice([4, 12, 200])), self._now, []
+        while (request := pages.next_request()) is not None:
+            matches = await self._outcome(b"query", self._core.query(request, self._settings.timeout_s, pages.accept))
+            if isinstance(matches, RingholdError):
+                if pages.explanation and pages.explanation.index:
+                    self._check_query_failure(IndexQuery((Selection(pages.explanation.index),)), matches, began)
+                elif not (query.order_by and matches.reason in ("INDEX_NEEDED", "INDEX_NOT_READY")):
+                    self._check_failure(matches, Incomplete)
+                return
+            records += [match.record for match in matches]
+        is_lookup = pages.explanation.route == "CLAIM"
+        self._report(query, query.problems(self._ledger, began, records, is_lookup=is_lookup))
+        self._trace.count("found by a chosen index" if pages.explanation.index else "found by a scan", len(records))
 
     async def _look_up(self) -> None:
         """One value of a unique index, which goes through its claim (P19)."""

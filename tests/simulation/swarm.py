@@ -62,6 +62,7 @@ FEATURES: Mapping[str, Feature] = {
     "moves": Feature(0.6),
     "previous_level": Feature(0.25),
     "quotas": Feature(0.3, needs=("documents",), excludes=("previous_level",)),
+    "planned_queries": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
     "raised_level": Feature(0.6, needs=("previous_level",)),
     "rebuilds": Feature(0.5, needs=("documents",)),
     "partial_indexes": Feature(0.3, needs=("documents",), excludes=("previous_level",)),  # and caseless ones

@@ -3,10 +3,12 @@
 import json
 import random
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from model import filters
 
+from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable, check_defaults
 from ringhold.api.errors import InvalidRequest
@@ -22,7 +24,7 @@ THEMES = {
     "numbers": (
         (1, 2, 2.5, "2", "2.50", "10", "NaN", float("inf")),
         ["", ":number", ":number"],
-        [1, 2, 2.5, "2", "NaN", *({"$numberDecimal": each} for each in ("2", "2.5", "-Infinity", "1e5000"))],
+        [1, 2, 2.5, "2", "NaN", *({"$numberDecimal": each} for each in ("2", "2.5", "-Infinity", "1e4500"))],
     ),
     "times": (
         (*TIMES, *TIMES, *NAIVE_TIMES),
@@ -33,12 +35,18 @@ THEMES = {
             *({"$date": each, "$zone": zone} for each in (*NAIVE_TIMES, DAYS[1]) for zone in ("+14:00", BERLIN)),
         ],
     ),
+    "cases": (
+        ("a", "A", "ab", "AB", "Straße", "STRASSE", "e\u0301", "É", "e"),
+        ["", ":caseless", ":caseless"],
+        ["a", "A", "É", *({"$caseless": each} for each in ("A", "aB", "strasse", "é", "E"))],
+    ),
     "days": (DAYS, ["", ":date", ":date"], [*DAYS[:2], *({"$date": each} for each in (*DAYS, *TIMES[:3]))]),
     "uuids": (UUIDS, ["", ":uuid", ":uuid"], [*UUIDS, *({"$uuid": each} for each in UUIDS)]),
 }
 """The values of records, the conversions of fields, and the operands of filters."""
 
 PATHS = ("a", "a", "b", "b", "o.x", "o.x", "o.y", "o.y", "o.p.x", "a.0", "o.0.x")
+PREFIXES = ("a", "2", "", "N", "e", {"$caseless": "A"}, {"$caseless": "E"}, {"$caseless": "n"})
 PAIRS = (("a", "b"), ("b", "a"), ("o.x", "o.y"), ("o.y", "o.x"), ("a", "o.x", "o.y"))
 """The fields of half of the indexes."""
 
@@ -54,7 +62,7 @@ class Cases:
         self._operands = operands
         self._array_chance = dice.choice((0, 0.15, 0.4))
         self._words = filters.Vocabulary(
-            paths=PATHS, bounds=operands, others=(None, None, True, [], self._values[:1]), prefixes=("a", "2", "", "N")
+            paths=PATHS, bounds=operands, others=(None, None, True, [], self._values[:1]), prefixes=PREFIXES
         )
         if float("inf") in self._values[:1]:
             self._words = self._words._replace(others=(None,))
@@ -96,11 +104,12 @@ class Cases:
     def definition(self, name: str, prefix: bytes = b"") -> IndexDefinition:
         paths = dict.fromkeys(self.dice.choices(PATHS, k=self.dice.choice((1, 2, 2, 3))))
         paths = self.dice.choice((paths, self.dice.choice(PAIRS)))
+        own = json.dumps({self.dice.choice("ab"): self._condition()}) if self.dice.random() < 0.2 else "{}"
         while True:
             with suppress(InvalidRequest):  # a default that does not fit
                 definition = IndexDefinition.parse(name, prefix, map(self._field, paths))
                 check_defaults(definition)
-                return definition
+                return definition if own == "{}" else replace(definition, filter=parse_filter(own))
 
     def _condition(self) -> Any:
         dice = self.dice
@@ -148,6 +157,8 @@ class Cases:
                 parts.append({f"{path}.0": {"$exists": False}})
         if dice.random() < 0.2:
             parts.append(filters.draw_filter(dice, self._words, 1))
+        if definition.filter is not None and dice.random() < 0.7:
+            parts.append(json.loads(definition.filter.text))
         return json.dumps({"$and": parts})
 
 

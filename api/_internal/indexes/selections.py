@@ -1,5 +1,7 @@
 """What clients and gateways both need to know about requests for indexes and their queries."""
 
+from copy import copy
+
 from ...proto.ringhold.v1 import indexes_pb2, kv_pb2
 from .index_values import TYPED_START
 
@@ -25,12 +27,21 @@ def require_select(query: kv_pb2.GetByIndexRequest) -> None:
             query.select.fields.append(field)
 
 
+def exclude_start(query: kv_pb2.GetByIndexRequest) -> None:
+    """Leaves out the start of the range with which the match ends."""
+    require_select(query)
+    last = query.select.fields[-1]
+    last.range_after.CopyFrom(copy(last.range))
+
+
 def selects_whole_index(query: kv_pb2.GetByIndexRequest) -> bool:
     """Whether the match has all values or all texts, as it does when its bounds are missing or empty."""
     fields = (query.filtered if query.HasField("filtered") else query.select).fields
     if query.WhichOneof("match") in ("select", "filtered") and not fields:
         return True
     first = fields[0] if fields else query
+    if isinstance(first, kv_pb2.FieldSelection) and first.HasField("range_after"):
+        first = kv_pb2.FieldSelection(range=first.range_after)  # an empty start is often a variable that was not set
     if first.HasField("range"):
         return not first.range.start and (not first.range.HasField("end") or first.range.end == TYPED_START)
     return first.HasField("prefix") and not first.prefix

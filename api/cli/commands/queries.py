@@ -43,6 +43,10 @@ ValueType = Annotated[
 Leading = Annotated[
     str | None, option("--leading JSON", "The first fields of a compound index, as `-o json` shows them.")
 ]
+Limit = Annotated[int | None, option("--limit N", "Return at most N results.", min=1)]
+PageToken = Annotated[
+    str | None, option("--page-token TOKEN", "Continue where `--limit` has ended the command. `''` is the first page.")
+]
 
 
 class IndexConditions(NamedTuple):
@@ -53,7 +57,7 @@ class IndexConditions(NamedTuple):
         list[str] | None,
         option(
             "--where NAME=VALUE",
-            "A condition on a further index, with `=`, `^=` (starts with), `>=`, `<` or `<=`. Repeatable.",
+            "A condition on a further index, with `=`, `^=` (starts with), `>`, `>=`, `<` or `<=`. Repeatable.",
         ),
     ] = None
     typed_where: Annotated[
@@ -66,11 +70,14 @@ class IndexConditions(NamedTuple):
     hash_tag: Annotated[str | None, option("--hash-tag TAG", "Match only keys with this tag, in one partition.")] = None
 
     def arguments(
-        self, values: list[str] | None, prefix: str | None, start: str | None, end: str | None
+        self, values: list[str] | None, prefix: str | None, start: str | None, end: str | None, after: str | None
     ) -> dict[str, Any]:
         """For the client, with the selected values. `kind` is for the last field. Raises UsageError, InvalidRequest."""
-        from ...client.operations import AnyOf
+        from ...client.operations import AnyOf, Between
 
+        if after is not None and start is not None:
+            raise UsageError("give only one of --from and --after")
+        start = start if after is None else after
         if prefix is not None and (start is not None or end is not None):
             raise UsageError("give either --prefix, or --from and --to")
         if self.kind is not None and prefix is not None:
@@ -84,6 +91,8 @@ class IndexConditions(NamedTuple):
         for place, choices in enumerate(given, 1):
             parsed = [query_value(None if selected or place < len(given) else self.kind, each) for each in choices]
             fields.append(AnyOf(*parsed) if len(parsed) > 1 else parsed[0])
+        if after is not None:
+            fields.append(Between(selected.pop("start"), selected.pop("end", None), include_start=False))
         if fields:
             selected["value"] = tuple(fields)
         if self.hash_tag is not None:
@@ -97,16 +106,14 @@ class ValueRange(NamedTuple):
     prefix: Annotated[str | None, option("--prefix P", "Match values that start with P.")] = None
     start: Annotated[str | None, option("--from A", "Match values from A, inclusive.")] = None
     end: Annotated[str | None, option("--to B", "Match values up to B, exclusive.")] = None
+    after: Annotated[str | None, option("--after A", "Match values from A, exclusive.")] = None
 
 
 class Paging(NamedTuple):
     """The options of a command that lists results."""
 
-    limit: Annotated[int | None, option("--limit N", "Return at most N results.", min=1)] = None
-    page_token: Annotated[
-        str | None,
-        option("--page-token TOKEN", "Continue where `--limit` has ended the command. `''` is the first page."),
-    ] = None
+    limit: Limit = None
+    page_token: PageToken = None
     descending: Annotated[bool, option("--desc", "Sort in descending order.")] = False
     stale: Stale = False
     allow_partial: Annotated[
@@ -281,11 +288,19 @@ def delete_matches(
             options.show(number_view(count, f"deleted {count_text(count, 'record')}", {"deleted": count}))
 
 
+def tokens_in_line(results: "Results[Any]", number: int, limit: int | None) -> dict[str, str]:
+    """The page tokens in the JSON of a result."""
+    previous = results.previous_page_token if number == 1 else None
+    following = results.next_page_token if number == limit else None
+    return {name: token for name, token in (("previous_page_token", previous), ("next_page_token", following)) if token}
+
+
 def show_results(
     output: OutputFormat, results: "Results[Item]", view: ListView[Item], plural: str, paging: Paging
 ) -> None:
     """If more may follow the limit, their token is in the last line of JSON, or on stderr.
 
+    The token of the previous page is in the first line.
     A script that only limits the results gets no note.
     """
     if output is OutputFormat.TABLE:
@@ -300,12 +315,12 @@ def show_results(
         for number, result in enumerate(results, 1):
             if output is OutputFormat.PLAIN:
                 write_stdout(view.plain(result))
-            elif number == paging.limit and results.next_page_token:
-                write_stdout(json_line({**view.json(result), "next_page_token": results.next_page_token}))
             else:
-                write_stdout(json_line(view.json(result)))
+                write_stdout(json_line({**view.json(result), **tokens_in_line(results, number, paging.limit)}))
         sys.stdout.flush()
         token = results.next_page_token if output is OutputFormat.PLAIN else None
+    if output is not OutputFormat.JSON and paging.limit and results.previous_page_token:
+        print_note(f"for the previous page add --page-token {results.previous_page_token}")
     if token is not None and (paging.page_token is not None or sys.stderr.isatty()):
         print_note(f"for the next page add --page-token {token}")
     if results.missing_partitions:

@@ -9,6 +9,7 @@ import typer
 from ..._internal.documents.json_forms import TypeName
 from ..._internal.durations import NEVER, parse_ttl
 from ..._internal.escaping import escaped
+from ..._internal.keys import key_after
 from ...errors import format_key
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError
@@ -68,12 +69,17 @@ class KeySelection(NamedTuple):
     prefix: KeyPrefix = None
     start: Annotated[str | None, option("--from A", "Select keys from A, inclusive.")] = None
     end: Annotated[str | None, option("--to B", "Select keys up to B, exclusive.")] = None
+    after: Annotated[str | None, option("--after A", "Select keys from A, exclusive.")] = None
 
     def arguments(self) -> dict[str, Any]:
         """For the client. Raises UsageError if there are two selections."""
         given = {name: as_bytes(key) for name, key in self._asdict().items() if key is not None}
         if "prefix" in given and len(given) > 1:
             raise UsageError("give either --prefix, or --from and --to")
+        if "after" in given and "start" in given:
+            raise UsageError("give only one of --from and --after")
+        if "after" in given:
+            given["start"] = key_after(given.pop("after"))
         return given
 
 

@@ -221,18 +221,22 @@ def value_counts_view(counts: Sequence["ValueCount"]) -> OutputView:
     )
 
 
-def query_explanation_view(explained: "QueryExplanation") -> OutputView:
-    rows = [
-        ("fields", ", ".join(explained.fields) or "not declared"),
+def query_explanation_view(explained: "QueryExplanation", *, is_chosen: bool = False) -> OutputView:
+    """`is_chosen` says that the cluster has chosen the index, or a scan."""
+    rows = [("index", printable(explained.index.encode()) or "none, a scan")] if is_chosen else []
+    if explained.index or not is_chosen:
+        rows.append(("fields", ", ".join(explained.fields) or "not declared"))
+    rows += [
         ("route", explained.route.lower().replace("_", " ")),
         ("asked", f"{count_text(explained.partitions, 'partition')}, {count_text(explained.ranges, 'range')} in each"),
         ("matches", f"{explained.matches:,}"),
     ]
+    if explained.nodes or explained.examined:
+        rows.append(("examined", f"{explained.examined:,}"))
     if explained.nodes:
-        rows += [
-            ("examined", f"{explained.examined:,}"),
-            ("time", f"{explained.gather_ms:.1f} ms for the nodes, {explained.merge_ms:.1f} ms to merge"),
-        ]
+        rows.append(("time", f"{explained.gather_ms:.1f} ms for the nodes, {explained.merge_ms:.1f} ms to merge"))
+    if explained.advice:
+        rows.append(("advice", explained.advice))
     for each in explained.nodes:
         work = f"{each.examined:,} examined, {each.matches:,} sent, {each.elapsed_ms:.1f} ms"
         rows.append((f"node {each.node}", f"{count_text(each.partitions, 'partition')}, {work}"))

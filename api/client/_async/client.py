@@ -813,6 +813,7 @@ class AsyncClient:
         prefix: Text | None = None,
         start: Text | None = None,
         end: Text | None = None,
+        after: Text | None = None,
         filter: Filter | None = None,
         keys_only: bool = False,
         descending: bool = False,
@@ -829,13 +830,15 @@ class AsyncClient:
         They are ordered by key. With `keys_only` the iterator has only the keys. It fetches pages like that of `find`,
         with the same options. With a `filter` the nodes read all these records, and return those that match.
 
+        `after` takes the place of `start`, and leaves that key out.
+
         With `segment=(number, total)` it returns only one of `total` disjoint parts of these records, so that several
         scans can run in parallel. `total` is a power of two, at most the number of partitions, which is fastest.
         """
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
         pages = Pages(
-            query=wire.with_filter(wire.scan_request(prefix, start, end, segment), filter),
+            query=wire.with_filter(wire.scan_request(prefix, wire.start_of(start, after), end, segment), filter),
             page_size=page_size,
             limit=limit,
             consistency=consistency,

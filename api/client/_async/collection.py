@@ -495,6 +495,7 @@ class AsyncCollection(Generic[Model]):
         """Returns the records in the order of their keys, like `AsyncClient.scan`. See `find` for `on_mismatch`."""
         check_on_mismatch(on_mismatch)
         self._prepare_range(options)
+        self._keys.check_bounds(options.get("after"))
         if check_bool("keys_only", keys_only):
             return self._namespace.keys(**options)
         self._namespace._select(options)

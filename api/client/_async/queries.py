@@ -5,7 +5,7 @@ from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from ..results import QueryExplanation
 from .iterators import AsyncResults, Item
 
@@ -36,7 +36,7 @@ class AsyncQuery(AsyncResults[Item]):
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
         count = 0
         while True:
-            page = await self._send(request, lambda response: response)
+            page: QueryResponse = await self._send(request, lambda response: response)
             count += page.count
             if not page.next_page_token:
                 return count

@@ -492,6 +492,7 @@ class Collection(Generic[Model]):
         """Returns the records in the order of their keys, like `Client.scan`. See `find` for `on_mismatch`."""
         check_on_mismatch(on_mismatch)
         self._prepare_range(options)
+        self._keys.check_bounds(options.get("after"))
         if check_bool("keys_only", keys_only):
             return self._namespace.keys(**options)
         self._namespace._select(options)

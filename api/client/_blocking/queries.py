@@ -6,7 +6,7 @@ from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from ..results import QueryExplanation
 from .iterators import Item, Results
 
@@ -37,7 +37,7 @@ class Query(Results[Item]):
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
         count = 0
         while True:
-            page = self._send(request, lambda response: response)
+            page: QueryResponse = self._send(request, lambda response: response)
             count += page.count
             if not page.next_page_token:
                 return count

@@ -12,7 +12,7 @@ from ..._internal.keys import prefix_end
 from ...errors import ChangeRefused, InvalidRequest, Reason, RingholdError, format_key
 from .._core.declared_indexes import DeclaredIndex
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model, codec_of, decoded_results
-from .._core.wire import delete_range_request
+from .._core.wire import delete_range_request, start_of
 from ..operations import (
     AggregateOptions,
     AnyOf,
@@ -389,6 +389,7 @@ class View(Generic[Decoded]):
     ) -> Query[Record[Decoded]]:
         """Returns the records of the view that match `filter`, like `Client.query`."""
         self._check_filter(RangeOptions(filter=filter))
+        self._check_filter({"filter": filter})
         return self.client.query(filter, prefix=self.key(prefix), **options)._of_records(self.decoded)
 
     def count_matches(
@@ -475,6 +476,8 @@ class View(Generic[Decoded]):
     def _select(self, options: RangeOptions) -> None:
         """Turn a selection within the namespace into one of whole keys."""
         self._check_filter(options)
+        if (after := cast("ScanOptions", options).pop("after", None)) is not None:
+            options["start"] = start_of(options.get("start"), after)
         prefix, start, end = options.get("prefix"), options.get("start"), options.get("end")
         if prefix is not None or (start is None and end is None):
             options["prefix"] = self.key(b"" if prefix is None else prefix)

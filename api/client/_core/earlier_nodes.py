@@ -89,11 +89,22 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
         part = "this operand of a comparison" if is_of_operand else "a filter"
         message = f"{part} needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
+    if error.reason == Reason.QUERY_INVALID and "each field needs a selection" in error.message and ends_after(request):
+        return error_for(Reason.UNIMPLEMENTED, "this node runs an earlier release, which knows no excluded start")
     needing = refused_part(error, request) or refused_change(error, request)
     if needing is None:
         return error
     message = f"{needing} feature level 2, and this node runs an earlier release: {HOW_TO_UPGRADE}"
     return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "2", "feature_level": "1"})
+
+
+def ends_after(request: Message) -> bool:
+    """Whether a selection of a query ends with a range that excludes its start."""
+    query = request.query if isinstance(request, kv_pb2.DeleteMatchesRequest) else request
+    if not isinstance(query, kv_pb2.GetByIndexRequest):
+        return False
+    selections = [query.select, *(each.select for each in query.where)]
+    return any(field.HasField("range_after") for each in selections for field in each.fields[-1:])
 
 
 def has_refused_filter(error: RingholdError, request: Message) -> bool:

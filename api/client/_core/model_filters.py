@@ -92,9 +92,10 @@ def index_advice(model: type, given: Filter | None, order_by: OrderBy | None) ->
 
 def _translated(model: type, given: Filter) -> Written:
     try:
-        return Translation(model).of_filter(_decoded(given))
+        translated: Written = Translation(model).of_filter(_decoded(given))
     except RecursionError:
         raise invalid_filter("the filter is nested too deeply") from None
+    return translated
 
 
 def _decoded(given: Filter) -> Mapping[str, Any]:

@@ -146,7 +146,7 @@ class ModelIndexField:
             case Between() if self.written.conversion is Conversion.DATETIME:
                 return self._time_range(given)
             case Between(start, end):
-                return Between(self._index_value(start), self._index_value(end), include_end=given.include_end)
+                return replace(given, start=self._index_value(start), end=self._index_value(end))
             case StartsWith():
                 if self.written.is_typed or all(each in (*NUMBERS, bool) for each in self._kinds):
                     raise self._error("is no text, so it has no prefix")
@@ -155,17 +155,22 @@ class ModelIndexField:
         return value
 
     def _time_range(self, given: Between) -> Between:
-        """Either bound may be a date. An included end then includes its whole day."""
+        """Either bound may be a date. A bound then includes or excludes its whole day."""
         zone = self.written.zone
         try:
             first_day = day_of(given.start)
             last_day = day_of(given.end)
         except InvalidRequest as error:
             raise self._error(f"can't be in {given!r}: {error}") from None
-        start = start_of_day(first_day, zone) if first_day else self._index_value(given.start)
+        if first_day is None:
+            found = replace(given, start=self._index_value(given.start))
+        else:
+            start = start_of_day(first_day, zone, days_later=0 if given.include_start else 1)
+            found = replace(given, start=start, include_start=True)
         if last_day is None:
-            return Between(start, self._index_value(given.end), include_end=given.include_end)
-        return Between(start, start_of_day(last_day, zone, days_later=1 if given.include_end else 0))
+            return replace(found, end=self._index_value(given.end))
+        end = start_of_day(last_day, zone, days_later=1 if given.include_end else 0)
+        return replace(found, end=end, include_end=False)
 
     def exact_value(self, given: Any) -> Any:
         """The index value for a test of equality. For bytes, URLs and the like it is the text that the model writes.

@@ -34,7 +34,7 @@ def criteria_of(
 def order_fields(order_by: OrderBy | None) -> list[str]:
     if order_by is None or isinstance(order_by, str):
         return [] if order_by is None else [order_by]
-    if isinstance(order_by, bytes) or not isinstance(order_by, Sequence):
+    if not isinstance(order_by, list | tuple):
         raise wrong_type("order_by", 'a field like "-created", or a list of them', order_by)
     return [check_str("a field in order_by", each) for each in order_by]
 

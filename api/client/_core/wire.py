@@ -1,6 +1,7 @@
 """Converts the arguments of queries, watches and changes to protobuf requests, and all responses to results."""
 
 from collections.abc import Iterable, Mapping, MutableSequence
+from copy import copy
 from dataclasses import fields
 from typing import Any, Self, TypeAlias, TypeVar
 
@@ -28,6 +29,7 @@ from ..._internal.indexes.index_values import (
     large_floats,
 )
 from ..._internal.indexes.selections import require_select
+from ..._internal.keys import key_after
 from ..._internal.wire.changes import check_added_nodes, check_change, check_node_name, check_replication_factor
 from ..._internal.wire.status import from_operation_error
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
@@ -256,7 +258,7 @@ def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: 
         given = (field.start, field.end) if isinstance(field, Between) else getattr(field, "values", (field,))
         query.infer_types |= any(isinstance(each, UntypedText) for each in given)
         query.floats.extend(large_floats(given))
-    if len(fields) > 1 or isinstance(only := fields[0], AnyOf):
+    if len(fields) > 1 or isinstance(only := fields[0], AnyOf) or excludes_start(only):
         select_fields(query, fields, name)
     elif isinstance(only, Between | StartsWith):
         select_range(query, only)
@@ -264,11 +266,28 @@ def select_values(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, wanted: 
         query.equals = encode_index_value(only, name)  # type: ignore[arg-type]  # it refuses None
 
 
+def excludes_start(wanted: object) -> bool:
+    if not isinstance(wanted, Between):
+        return False
+    return not check_bool("include_start", wanted.include_start) and wanted.start is not None
+
+
+def start_of(start: Text | None, after: Text | None) -> Text | None:
+    """The first key of a range that begins at `start`, or `after` a key."""
+    if after is None:
+        return start
+    if start is not None:
+        raise InvalidRequest(Reason.QUERY_INVALID, "a scan takes only one of: start=; after=")
+    return key_after(to_bytes("after", after))
+
+
 def select_fields(query: kv_pb2.GetByIndexRequest | kv_pb2.IndexFilter, fields: Iterable[Any], name: str) -> None:
     for wanted in fields:
         field = query.select.fields.add()
         if isinstance(wanted, Between | StartsWith):
             select_range(field, wanted)
+            if excludes_start(wanted):
+                field.range_after.CopyFrom(copy(field.range))
             continue
         field.any_of.SetInParent()
         for each in wanted.values if isinstance(wanted, AnyOf) else (wanted,):

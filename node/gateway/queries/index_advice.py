@@ -40,13 +40,17 @@ def needs_index(
             remedies.append(remedy)
             break
     details = {}
-    if not remedies and (fields := (yield from _suggested_fields(root, order))):
-        details["fields"] = json.dumps(list(map(str, fields)), ensure_ascii=False)
-        remedies.append(f"Create one: {_command(fields, prefix)}")
-        if not _has_entry(fields[0], root):
-            remedies.append(_without_value(fields[0]))
+    fields = yield from _suggested_fields(root, order)
+    paths = list(map(own_path, fields))
+    is_declared = any(list(map(own_path, each.fields))[: len(paths)] == paths for each in definitions)
+    is_suggested = fields and not (remedies and is_declared)
+    if is_suggested and not remedies and not _has_entry(fields[0], root):
+        remedies.append(_without_value(fields[0]))
     if not order.fields:
         remedies.append("To read them all, give allow_scan")
+    if is_suggested:  # it comes last, so that no full stop is copied with it
+        details["fields"] = json.dumps(list(map(str, fields)), ensure_ascii=False)
+        remedies.append(f"To create an index: {_command(fields, prefix)}")
     return InvalidRequest(Reason.INDEX_NEEDED, ". ".join([problem, *remedies]), details)
 
 
@@ -93,7 +97,7 @@ def _suggested_fields(root: Scope, order: Order) -> Sliced[list[IndexField]]:
     last = [each if each.conversion else found.get(own_path(each), (each,))[0] for each in order.fields]
     last = last or [field for field, values in found.values() if not values.are_points][:1]
     taken = {own_path(each)[0] for each in last}
-    equalities = []
+    equalities: list[IndexField] = []
     for path, (field, values) in sorted(found.items(), key=lambda each: each[1][1].count):
         # Fields within one member bound an index together only under further conditions, and so do many combinations.
         if values.are_points and path[0] not in taken and (values.count == 1 or not equalities):

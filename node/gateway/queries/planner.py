@@ -115,6 +115,13 @@ class Wanted:
         return is_complete and self.choice in (None, index.token_id) and self.may_query(index)
 
 
+class Choice(NamedTuple):
+    """An index that can serve, and how."""
+
+    known: KnownIndex
+    access: Access
+
+
 class QueryPlanner:
     """Has the catalog that one gateway plans by."""
 
@@ -170,10 +177,10 @@ class QueryPlanner:
             if is_stale(reading.consistency):  # a replica may be behind
                 reading.ClearField("consistency")
             else:
-                unready[chosen.index.id] = serving_in(sent).get(chosen.index.definition.name)
+                unready[chosen.known.id] = serving_in(sent).get(chosen.known.definition.name)
         raise error_for(Reason.INDEX_NOT_READY, "the indexes of the query keep changing")
 
-    def _plan(self, wanted: Wanted, chosen: "Choice | None", groups: Sequence[int], outdated_from: int) -> QueryPlan:
+    def _plan(self, wanted: Wanted, chosen: Choice | None, groups: Sequence[int], outdated_from: int) -> QueryPlan:
         limits = self._coverage.limits
         prefix = wanted.criteria.prefix
         spec = QuerySpec(
@@ -190,17 +197,12 @@ class QueryPlanner:
         )
         if chosen is None:
             return QueryPlan(Plan(spec, groups, None, {}), wanted.filter, None, SCAN, hides_keys=False)
-        definition = chosen.index.definition
-        declared = {definition.name: chosen.index}
+        definition = chosen.known.definition
+        declared = {definition.name: chosen.known}
         spec = replace(spec, index=definition.stored_name, declared=assumed_ids(declared))
         plan = Plan(narrowed(spec, chosen.access, prefix), groups, definition, declared)
         hides_keys = wanted.user is not None and not wanted.user.allows(Right.READ, definition.prefix)
-        return QueryPlan(plan, wanted.filter, chosen.access, chosen.index.token_id, hides_keys)
-
-
-class Choice(NamedTuple):
-    index: KnownIndex
-    access: Access
+        return QueryPlan(plan, wanted.filter, chosen.access, chosen.known.token_id, hides_keys)
 
 
 def choose(
@@ -216,12 +218,12 @@ def choose(
         return ambiguity
     choices.sort(key=lambda each: each.access.rank())
     for each in choices:
-        if each.index.id not in unready:
+        if each.known.id not in unready:
             return each
     if wanted.may_scan:
         return None
     if choices:
-        return still_unready(choices[0].index, unready[choices[0].index.id], wanted.user)
+        return still_unready(choices[0].known, unready[choices[0].known.id], wanted.user)
     if wanted.choice not in (None, SCAN):
         return invalid_token("the index of the page token has been dropped or changed: begin the query again")
     prefix = wanted.criteria.prefix

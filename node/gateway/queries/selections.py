@@ -183,6 +183,8 @@ def _with_floats(start: bytes | None, end: bytes | None, in_json: Mapping[bytes,
     """Moves a bound that is a float, so that both numbers for which it stands are on the same side of it."""
     if start is not None and start in in_json:
         start = min(start, in_json[start])
+    elif start is not None and start.endswith(b"\x00") and start[:-1] in in_json:  # the start is excluded
+        start = max(start, in_json[start[:-1]] + b"\x00")
     if end is not None and end in in_json:
         end = min(end, in_json[end])
     elif end is not None and end.endswith(b"\x00") and end[:-1] in in_json:  # the end is included
@@ -223,8 +225,22 @@ def _value_ranges(
         if field and field.is_typed and prefix:
             raise invalid(f"the field {field} has no texts, so it has no prefix: give a range")
         return [(prefix, prefix_end(prefix) or None)]
-    start = selection.range.start if selection.range.HasField("start") else None
-    end = selection.range.end if selection.range.HasField("end") else None
+    if not selection.HasField("range_after"):
+        return _ranges_from(selection.range, field, infers, limits)
+    given = selection.range_after
+    if not given.HasField("start"):
+        raise invalid("a range after a value needs that value as its start")
+    next_day = b""
+    if field and field.conversion is Conversion.DATETIME and _as_datetime(given.start, field) != given.start:
+        next_day = _as_datetime(given.start + b"\x00", field)
+    after = [(next_day or (low or b"") + b"\x00", high) for low, high in _ranges_from(given, field, infers, limits)]
+    return [(low, None if high is None else max(low, high)) for low, high in after]
+
+
+def _ranges_from(given: kv_pb2.Range, field: IndexField | None, infers: bool, limits: Limits) -> list[ValueRange]:
+    """The stored values from the start of a range on, which is included, and before its end."""
+    start = given.start if given.HasField("start") else None
+    end = given.end if given.HasField("end") else None
     for bound in (start, end):
         limits.check_index_value(bound or b"")
     start = start and _folded(start, field)

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from functools import partial
 from typing import Annotated, Any, Final, TypeAlias
 
+from google.protobuf.message import Message
 from msgspec import UNSET, Meta, UnsetType, field
 
 from ....api._internal.documents.json_forms import (
@@ -18,7 +19,8 @@ from ....api._internal.documents.json_forms import (
 from ....api._internal.filters.parsing import invalid_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.indexes.index_values import IndexValue, encode_index_range, encode_index_value
-from ....api._internal.indexes.selections import require_select, selects_whole_index
+from ....api._internal.indexes.selections import exclude_start, require_select, selects_whole_index
+from ....api._internal.keys import key_after
 from ....api._internal.wire.filtered import Request, set_filter
 from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -53,6 +55,14 @@ class RangeParameters(PageParameters, kw_only=True):
         Annotated[str, Meta(description='JSON such as {"age": {"$gte": 18}}: select only records that match it.')]
         | None
     ) = None
+    after: Annotated[str, Meta(description="The start of a range, in place of `from`. It is not included.")] | None = (
+        None
+    )
+
+    def lower_bound(self) -> str | None:
+        if self.start is not None and self.after is not None:
+            raise InvalidRequest(Reason.QUERY_INVALID, "give only one of from and after")
+        return self.start if self.after is None else self.after
 
 
 def with_filter(request: Request, given: RangeParameters) -> Request:
@@ -105,7 +115,7 @@ async def pages(call: RestCall, request: Any) -> AsyncIterator[Any]:
             return
 
 
-async def count_pages(call: RestCall, request: kv_pb2.ScanRequest | kv_pb2.GetByIndexRequest) -> CountJson:
+async def count_pages(call: RestCall, request: Message) -> CountJson:
     counted = [page async for page in pages(call, request)]
     token = token_text(counted[-1].next_page_token) or None
     oldest = max(counted, key=lambda page: (not page.HasField("behind_ms"), page.behind_ms))
@@ -117,7 +127,10 @@ async def count_pages(call: RestCall, request: kv_pb2.ScanRequest | kv_pb2.GetBy
 
 def key_selection(given: RangeParameters) -> Fields:
     """The `match` and the page token of a request for keys. Without parameters it selects all."""
-    prefix, start, end = (None if text is None else raw_bytes(text) for text in (given.prefix, given.start, given.end))
+    texts = (given.prefix, given.lower_bound(), given.end)
+    prefix, start, end = (None if text is None else raw_bytes(text) for text in texts)
+    if given.after is not None:
+        start = key_after(start or b"")
     match = only_one({"prefix": prefix, "range": range_of(start, end)}, Reason.QUERY_INVALID, "prefix and from/to")
     return {**(match or {"prefix": b""}), "page_token": parse_token(given.page_token, Reason.BAD_PAGE_TOKEN)}
 
@@ -173,7 +186,7 @@ async def delete_range(call: RestCall, given: DeleteRangeParameters) -> CountJso
 
     This is not atomic.
     """
-    selects_all = not (given.prefix or given.start or given.end is not None)
+    selects_all = not (given.prefix or given.start or given.after or given.end is not None)
     if selects_all != given.all:  # an empty prefix is often a variable of a shell that was not set
         raise InvalidRequest(Reason.QUERY_INVALID, "give either a prefix or a range that is not empty, or all=true")
     request = kv_pb2.DeleteRangeRequest(dry_run=given.dry_run, **key_selection(given))
@@ -280,7 +293,8 @@ def query_of(given: SelectionParameters) -> kv_pb2.GetByIndexRequest:
     if given.type is not None and given.prefix is not None:
         raise InvalidRequest(Reason.QUERY_INVALID, "a prefix has no type")
     equals, start, end = (
-        None if text is None else parameter_value(text, given.type) for text in (given.eq, given.start, given.end)
+        None if text is None else parameter_value(text, given.type)
+        for text in (given.eq, given.lower_bound(), given.end)
     )
     prefix = None if given.prefix is None else raw_bytes(given.prefix)
     leading = [] if given.leading is None else decode_json(raw_bytes(given.leading), Leading, "leading")
@@ -292,6 +306,8 @@ def query_of(given: SelectionParameters) -> kv_pb2.GetByIndexRequest:
         page_token=parse_token(given.page_token, Reason.BAD_PAGE_TOKEN),
         **with_leading(leading, value_selection(equals, prefix, start, end)),
     )
+    if given.after is not None:
+        exclude_start(request)
     if given.hash_tag is not None:
         request.hash_tag = raw_bytes(given.hash_tag)
         require_select(request)

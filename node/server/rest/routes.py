@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from . import aggregates, batches, definitions, events, queries, records, usage
+from . import aggregates, batches, definitions, events, planned_queries, queries, records, usage
 from .call import JSON_TYPE, RestCall, Route
 from .models import AnswerModel
 from .parameters import Parameters
@@ -53,6 +53,7 @@ ROUTES: Final = (
     *records.ROUTES,
     *batches.ROUTES,
     *queries.ROUTES,
+    *planned_queries.ROUTES,
     *aggregates.ROUTES,
     *events.ROUTES,
     *definitions.ROUTES,

@@ -3,7 +3,7 @@
 from collections import Counter
 
 import pytest
-from support.planner_cases import Cases, entries_of
+from support.planner_cases import THEMES, Cases, entries_of
 
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
@@ -58,7 +58,7 @@ def test_no_match_lies_outside_the_ranges(seeds):
     for seed in seeds:
         assert (missed := missed_record(seed, seen)) is None, missed
     assert seen["plain", 2] > 20
-    assert all(seen[theme, 1] > 20 for theme in ("plain", "numbers", "times", "days", "uuids"))
+    assert all(seen[theme, 1] > 20 for theme in THEMES)
 
 
 @pytest.mark.parametrize(
@@ -70,10 +70,11 @@ def test_no_match_lies_outside_the_ranges(seeds):
         (field_bounds, "_of_any_text", lambda _: field_bounds.ANY_VALUE),
         (field_bounds, "ZONES_APART_MAX", field_bounds.timedelta()),
         (Scope, "is_object", lambda *_: True),
+        (index_choice, "has_own_filter", lambda *_: True),
     ],
     ids=lambda each: each if isinstance(each, str) else "",
 )
-@pytest.mark.long
+@pytest.mark.exhaustive
 def test_the_cases_notice_a_rule_that_is_left_out(monkeypatch, owner, name, wrong):
     monkeypatch.setattr(owner, name, wrong)
     assert any(missed_record(seed, Counter()) for seed in range(3_000))
@@ -92,6 +93,8 @@ def test_the_cases_notice_a_rule_that_is_left_out(monkeypatch, owner, name, wron
         ("a", {"$or": [{"a": 1, "b": 2}, {"a": 3}]}, [], 1, 1),
         ('a:default="x"', {"$or": [{"a": "x"}, {"a": NO_ARRAY}]}, [], 1, 1),
         ("a:was=b", {"$or": [{"a": 1}, {"a": NO_ARRAY, "b": 1}]}, [], 1, 1),
+        ("a:caseless", {"a": "X"}, ["a:caseless"], 1, 1),
+        ("a:caseless", {"a": {"$prefix": {"$caseless": "X"}}}, [], 0, 1),
         ("o.x o.y", {"o.x": 1, "o.y": 2}, [], 1, 1),
         ("o.x o.y", {"o.x": 1, "o.y": 2, "o.0": NO_ARRAY}, [], 2, 2),
         ("o.x o.y", {"o": {"$elemMatch": {"x": 1, "y": 2}}}, [], 2, 2),
@@ -119,6 +122,9 @@ def test_an_index_serves(fields, wanted, order, equalities, selected):
         ("a", {"a": {"$numberDecimal": "1"}}, []),
         ("a:number", {"a": {"$gte": ""}}, ["a"]),
         ("a:was=b", {"b": 1}, []),
+        ("a", {"a": {"$caseless": "x"}}, []),
+        ("a:caseless", {"a": {"$prefix": "x"}}, []),
+        ("a:caseless", {"a": "x"}, ["a"]),
         ("a.0", {"a.0": 1}, []),
         ("a b", {"b": 1}, []),
         ("a b", {"a": {"$gt": 1}}, ["b"]),

@@ -1,0 +1,38 @@
+"""`ringhold query`, and the bounds and tokens that it shares with `find` and `scan`, on a real node."""
+
+import json
+import shlex
+
+from ringhold import Client, Set
+from ringhold.node.cli.app import main
+
+
+def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys):
+    with Client(shared_one.grpc) as client:
+        client.batch([Set(f"song/{n}", json.dumps({"genre": "xy"[n % 2], "year": n})) for n in range(8)])
+
+    def run(*arguments):
+        return main([*arguments, "--endpoints", shared_one.grpc]), *capsys.readouterr()
+
+    def lines(*arguments):
+        return [json.loads(line) for line in run(*arguments, "-o", "json")[1].splitlines()]
+
+    query = ("query", '{"genre": "x"}', "--prefix", "song/")
+    newest = (*query, "--order-by", "-year", "--limit", "2")
+    code, _, error = run(*newest)
+    assert code
+    command = shlex.split(" ".join(error.split()).partition("To create an index: ringhold ")[2])[:9]
+    assert run(*command, "--wait")[0] == 0
+    try:
+        first = lines(*newest)
+        second = lines(*newest, "--page-token", first[-1]["next_page_token"])
+        assert [each["key"] for each in first + second] == ["song/6", "song/4", "song/2", "song/0"]
+        back = lines(*newest, "--page-token", second[0]["previous_page_token"])
+        assert [each["key"] for each in back] == ["song/6", "song/4"]
+        assert run(*query, "--count", "-o", "plain")[1] == "4\n"
+        assert "index\tby_genre_year\n" in run(*newest, "--explain", "-o", "plain")[1]
+        assert run(*newest, "--count")[0] == 2
+        assert run("find", "by_genre_year", "x", "--after", "4", "-o", "plain")[1] == "song/6\n"
+        assert run("scan", "--after", "song/6", "--to", "song0", "--keys-only", "-o", "plain")[1] == "song/7\n"
+    finally:
+        run("index", "drop", "by_genre_year", "--yes")

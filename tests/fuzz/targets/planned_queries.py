@@ -1,0 +1,34 @@
+"""A filter, on the next line an order, and then the fields of an index. The whole is also a token and a pair."""
+
+from contextlib import suppress
+from itertools import chain
+
+from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.slicing import finished
+from ringhold.api._internal.wire import page_token
+from ringhold.api.errors import InvalidRequest
+from ringhold.node.gateway.queries.field_bounds import Scope
+from ringhold.node.gateway.queries.index_advice import advice_on, needs_index
+from ringhold.node.gateway.queries.index_choice import access_to, parse_order
+from ringhold.node.gateway.queries.query_pages import Cursor
+from ringhold.node.storage.keyspace import leading_fields
+
+
+def check(data: bytes) -> None:
+    """What is valid has ascending ranges, or an error that says what to create."""
+    with suppress(InvalidRequest):
+        Cursor.decode(page_token.encode(data, bytes(8)), bytes(8))
+    assert data.startswith(leading_fields(data, 2))
+    wanted, order_line, *fields = (data.decode(errors="replace") + "\n").split("\n")
+    try:
+        root = Scope().within(parse_filter(wanted).root)
+        order = parse_order(order_line.split())
+        definition = IndexDefinition.parse("i", b"", filter(None, fields))
+    except InvalidRequest:
+        return
+    assert finished(needs_index(root, order, data, [definition])).reason == "INDEX_NEEDED"
+    if (access := finished(access_to(definition, root, order))) is not None:
+        edges = list(chain.from_iterable(access.ranges()))
+        assert edges == sorted(edges)
+        advice_on(access, root)

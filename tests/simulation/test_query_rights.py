@@ -1,0 +1,68 @@
+"""`query` shows a user nothing of the other keys in an index, and takes only indexes that the user may query."""
+
+import json
+
+import pytest
+from simulation.test_index_builds import settled, soon
+from support.simulated_cluster import cluster
+from support.virtual_time import virtual_time
+
+from ringhold.api._internal.access_rules import Permissions, Right
+from ringhold.api.errors import AccessDenied, InvalidRequest
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
+from ringhold.gossip.cluster_secrets import ClusterSecrets
+from ringhold.node.server.access.token_cipher import with_encrypted_tokens
+from ringhold.node.server.methods import METHODS, QUERIES
+
+ANN = Permissions("ann", {Right.READ: (b"ann/",), Right.QUERY: (b"shared",)})
+
+
+def request(wanted, prefix=b"ann/", **options):
+    return queries_pb2.QueryRequest(criteria={"filter": json.dumps(wanted), "prefix": prefix}, **options)
+
+
+def test_a_query_needs_the_right_to_read_its_whole_prefix():
+    check = METHODS[f"{QUERIES}/Query"].check
+    check(ANN, request({}, b"ann/1"))
+    for prefix in (b"", b"ann", b"bob/"):
+        with pytest.raises(AccessDenied):
+            check(ANN, request({}, prefix))
+
+
+@virtual_time
+async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records_of_others(monkeypatch):
+    async with cluster(1) as made:
+        node = made.node(0)
+        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_examined_max=3))
+        query = with_encrypted_tokens(node.gateway.query, ClusterSecrets([b"secret"]))
+
+        async def store(owner, count):
+            for number in range(count):
+                value = json.dumps({"tag": "ab"[number % 2], "n": number, "secret": 1}).encode()
+                await node.gateway.mutate(kv_pb2.SetRequest(key=b"%b/%d" % (owner, number), value=value), soon(node))
+
+        async def seen():
+            wanted, pages = {"tag": {"$in": ["a", "b"]}}, []
+            for asked in (request(wanted, order_by=["-n"], limit=2, explain=True), request(wanted, count_only=True)):
+                while not pages or asked.page_token or pages[-1][0] != asked.count_only:
+                    page = await query(asked, soon(node), ANN)
+                    asked.page_token = page.next_page_token
+                    assert b"bob" not in page.SerializeToString()
+                    assert not page.explanation.nodes
+                    pages.append((asked.count_only, [each.key for each in page.records], page.count, page.examined))
+            return pages
+
+        await store(b"ann", 3)
+        for name, fields in (("shared", ["tag", "n"]), ("private", ["secret"])):
+            definition = {"name": name, "fields": fields}
+            await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node), None)
+            await settled(node)
+        alone = await seen()
+        assert alone == [(False, [b"ann/2", b"ann/1"], 0, 0), (False, [b"ann/0"], 0, 0), (True, [], 3, 0)]
+        await store(b"bob", 40)
+        assert await seen() == alone
+        with pytest.raises(InvalidRequest, match="no index serves") as refused:
+            await query(request({"secret": 1}), soon(node), ANN)
+        assert "private" not in refused.value.message
+        assert len((await query(request({"secret": 1}), soon(node))).records) == 3

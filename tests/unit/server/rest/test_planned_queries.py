@@ -1,0 +1,74 @@
+"""`/v1/query`: pages in both directions, counts, explanations and refusals."""
+
+import json
+from dataclasses import replace
+from urllib.parse import urlencode
+
+import pytest
+from support.client_core import set_request
+from support.rest import rest_node
+
+
+async def fill(node):
+    await node.cluster.store(*(set_request(f"a/{n}", json.dumps({"n": n}), {"i": str(n)}) for n in range(8)))
+
+
+def query(path="/v1/query", **parameters):
+    given = {"prefix": "a/", "filter": '{"n": {"$gt": 1}}', "allow_scan": "true", **parameters}
+    return f"GET {path}?{urlencode(given)}"
+
+
+async def test_tokens_lead_forward_and_back_in_the_order_of_the_query():
+    async with rest_node() as node:
+        await fill(node)
+
+        async def page(token=""):
+            found = (await node.ask(query(limit=2, page_token=token))).json
+            return [each["key"] for each in found["records"]], found["previous_page_token"], found["next_page_token"]
+
+        first, none, token = await page()
+        second, _, token = await page(token)
+        third, token, _ = await page(token)
+        assert (first, none, second, third) == (["a/2", "a/3"], None, ["a/4", "a/5"], ["a/6", "a/7"])
+        keys, token, forward = await page(token)
+        assert (keys, (await page(token))[0], (await page(forward))[0]) == (second, first, third)
+        assert (await node.ask(query("/v1/query-count"))).json["count"] == 6
+        explained = (await node.ask(query(explain="true", fields="none"))).json
+        assert (explained["examined"], explained["explanation"]["index"]) == (8, None)
+        assert explained["records"][0]["value"] == "{}"
+        assert (await node.ask(query(filter="{}", page_token=forward))).problem == (422, "BAD_PAGE_TOKEN")
+
+
+@pytest.mark.parametrize(
+    ("parameters", "reason"),
+    [
+        ({"allow_scan": "false"}, "INDEX_NEEDED"),
+        ({"order_by": "-n,-m"}, "INDEX_NEEDED"),
+        ({"order_by": "a,b,c,d,e"}, "QUERY_INVALID"),
+        ({"order_by": ""}, "QUERY_INVALID"),
+        ({"fields": "a..b"}, "QUERY_INVALID"),
+        ({"hash_tag": "{a}"}, "QUERY_INVALID"),
+        ({"filter": "{n: 1}"}, "FILTER_INVALID"),
+        ({"filter": b'{"\xff": 1}'}, "MESSAGE_MALFORMED"),
+        ({"limit": 5_000}, "PAGE_LIMIT_TOO_LARGE"),
+        ({"page_token": "AAAA"}, "BAD_PAGE_TOKEN"),
+    ],
+)
+async def test_what_is_wrong_is_refused(parameters, reason):
+    async with rest_node() as node:
+        assert (await node.ask(query(**parameters))).problem[1] == reason
+
+
+async def test_a_query_needs_the_level_at_which_all_leaders_filter():
+    async with rest_node() as node:
+        node.cluster.topology = replace(node.cluster.topology, feature_level=2)
+        assert (await node.ask(query())).problem[1] == "FEATURE_NOT_ENABLED"
+
+
+async def test_after_leaves_out_a_key_or_an_index_value():
+    async with rest_node() as node:
+        await fill(node)
+        assert [each["key"] for each in (await node.ask("GET /v1/scan?after=a/6")).json["records"]] == ["a/7"]
+        assert [each["key"] for each in (await node.ask("GET /v1/index/i?after=2&to=4")).json["matches"]] == ["a/3"]
+        for wrong in ("GET /v1/scan?after=a&from=a", "GET /v1/index/i?after=1&eq=2", "DELETE /v1/matches/i?after="):
+            assert (await node.ask(wrong)).problem == (422, "QUERY_INVALID")
