@@ -55,7 +55,7 @@ _pair_of = itemgetter(0)
 class Examination:
     """Tests the records of one page, and counts what that takes. Its generators yield after each slice."""
 
-    def __init__(self, view: EngineView, spec: QuerySpec, times: ReadTimes) -> None:
+    def __init__(self, *, view: EngineView, spec: QuerySpec, times: ReadTimes) -> None:
         assert spec.filter is not None, "only a filter needs the values of records"
         self._view = view
         self._spec = spec
@@ -149,7 +149,7 @@ def filtered_count(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
 ) -> Generator[None, None, NodeCounts]:
     """`count_in_slices` for a query with a filter."""
-    return count_in_slices(view, groups, spec, times, Examination(view, spec, times).matching_keys)
+    return count_in_slices(view, groups, spec, times, Examination(view=view, spec=spec, times=times).matching_keys)
 
 
 def filtered_query(
@@ -160,7 +160,7 @@ def filtered_query(
     A full page may claim more matches although there are none: to find the next could take as long as the page.
     """
     assert spec.limit > 0, "a query for nothing"
-    examination = Examination(view, spec, times)
+    examination = Examination(view=view, spec=spec, times=times)
     found = yield from (_index_matches if spec.index else _scan_matches)(view, groups, spec, examination)
     matches = (yield from projected(found.matches, spec.fields)) if spec.fields and spec.with_records else found.matches
     return found._replace(matches=matches, examined=examination.examined)

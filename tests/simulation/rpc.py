@@ -34,6 +34,7 @@ from ringhold.gossip.core.wire import WireError
 from ringhold.gossip.ports import GossipRequestFailed
 from ringhold.node.gateway.watch.streams import WatchStream
 from ringhold.node.node import RunningNode
+from ringhold.node.server import methods
 
 from .loop import Process
 from .network import Channel, Network
@@ -181,6 +182,9 @@ class SimulatedGossip:
         return answer
 
 
+UNWRAPS = {each.request_type: each.unwrap for each in methods.METHODS.values() if each.unwrap}
+
+
 class ClientService:
     """Handles client calls as node/server/dispatcher.py does (deadlines, errors), without limits and metrics."""
 
@@ -238,7 +242,9 @@ class ClientService:
                     response: Message = await self._next_watch_response(*msgspec.msgpack.decode(body))
                 else:
                     kind, answer = self._methods[method]
-                    response = await answer(kind.FromString(body), self._now() + allowed_s)
+                    request = kind.FromString(body)
+                    request = UNWRAPS[kind](request) if kind in UNWRAPS else request
+                    response = await answer(request, self._now() + allowed_s)
         except RingholdError as error:
             return b"".join((b"\x01", to_status(error).SerializeToString()))
         return b"".join((b"\x00", response.SerializeToString()))

@@ -10,7 +10,7 @@ import pytest
 from simulation.test_index_builds import soon
 from simulation.test_unique_builds import built, store
 from support.simulated_cluster import cluster, put, value_of
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import InvalidRequest, Unsupported
 from ringhold.api._internal.access_rules import Permissions, Right
@@ -89,7 +89,7 @@ async def test_a_record_that_changes_all_the_time_is_deleted():
                 await gateway_node.gateway.mutate(patch, soon(gateway_node))
 
         writers = asyncio.gather(*(count_up(made.node(number)) for number in range(3)), return_exceptions=True)
-        await asyncio.sleep(0.05)
+        await pass_time(0.05)
         assert json.loads(await value_of(node, b"hot"))["a"] > 3
         assert await finish(node, *deletion(node, "range")) == 1
         assert {error.reason for error in await writers} == {"KEY_NOT_FOUND"}
@@ -140,7 +140,7 @@ async def test_a_lookup_through_a_claim_and_a_stale_page_have_the_filter():
         await built(node := made.node(0))
         await store(node, {b"1": "ann"}, state="open")
         await store(node, {b"2": "bob"}, state="paid")
-        await asyncio.sleep(1)
+        await pass_time(1)
         for name, keys in ((b"ann", [b"1"]), (b"bob", [])):
             select = {"fields": [{"any_of": {"values": [{"value": name}]}}]}
             for consistency, route in (("LINEARIZABLE", "CLAIM"), ("STALE", "ALL_PARTITIONS")):

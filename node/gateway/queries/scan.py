@@ -84,8 +84,7 @@ async def scan_page(
 
 def check_selection(request: RangeRequest, limits: Limits) -> None:
     """Raises InvalidRequest if the request selects no keys, or has a bound that no key can have."""
-    kind = request.WhichOneof("match")
-    if kind is None:
+    if request.WhichOneof("match") not in ("prefix", "range"):  # `selected_keys` would take another for all keys
         raise InvalidRequest(Reason.QUERY_INVALID, "the request has no prefix or range")
     for bound in (request.prefix, request.range.start, request.range.end):
         if len(bound) > limits.key_bytes_max:
