@@ -30,6 +30,7 @@ FIELDS = (
     r"a\.b",
     "t:datetime:zone=CET-1CEST,M3.5.0,M10.5.0/3",
 )
+PARTIAL = IndexDefinition.parse("i", b"", ["a:caseless", "b.c"], filter_text='{"u": {"$ne": {"$caseless": "É"}}}')
 SAMPLE = {
     "a": "text",
     "b": [{"c": [1, True]}, {"c": -2.5}],
@@ -48,6 +49,7 @@ def check(data: bytes) -> None:
     ]
     value = choices.json_text(SAMPLE)
     check_masking(value)
+    check_partial(value)
     with suppress(InvalidRequest, NotIndexable):
         definition = IndexDefinition.parse("i", b"", fields)
         assert IndexDefinition.parse("i", b"", map(str, definition.fields)) == definition
@@ -59,6 +61,19 @@ def check(data: bytes) -> None:
         assert all(len(each) <= VALUE_BYTES_MAX for _, each in entries)
         assert not entries or isinstance(json.loads(value, parse_int=str), dict)
         Deriver([replace(definition, rules=FIRST_RULES)]).entries(b"k", value)
+
+
+def check_partial(value: bytes) -> None:
+    """A partial index treats a record that matches as one without a filter does, and ignores all others."""
+
+    def outcome(definition: IndexDefinition) -> object:
+        try:
+            return Deriver([definition]).entries(b"k", value)
+        except NotIndexable as error:
+            return str(error)
+
+    assert PARTIAL.filter is not None
+    assert outcome(PARTIAL) == (outcome(replace(PARTIAL, filter=None)) if PARTIAL.filter.matches(value) else [])
 
 
 def check_masking(value: bytes) -> None:
