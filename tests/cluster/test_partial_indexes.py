@@ -185,7 +185,10 @@ def test_a_model_declares_its_filter_by_aliases_and_defaults(client):
     client.set("member/gone", '{"login": "änn", "isDeleted": true}')
     assert members.ensure_indexes() == members.ensure_indexes()
     # Another translation of the same model would make `ensure_indexes` refuse the indexes that users have.
-    assert client.list_indexes()[0].filter == '{"$or":[{"isDeleted":{"$eq":false}},{"isDeleted":{"$exists":false}}]}'
+    assert client.list_indexes()[0].filter == (
+        '{"$or":[{"isDeleted":{"$eq":false}},{"deleted":{"$eq":false},"isDeleted":{"$exists":false}},'
+        '{"deleted":{"$exists":false},"isDeleted":{"$exists":false}}]}'
+    )
     members.set("bob", Member(login="bob"))
     assert (list(members.check()), members.rebuild_indexes()) == ([], [])
     assert keys(members.find("login", "ÄNN")) == keys(members.find("login", StartsWith("a"))) == ["old"]
