@@ -34,6 +34,7 @@ QUOTAS_MAX = 100
 
 QUOTA_PREFIX_BYTES_MAX = 256
 QUOTA_BYTES_MAX = 2**53 - 1
+ENDED_SESSIONS_LEVEL = 3
 NODES_MAX = 4_096
 REPLICATION_FACTOR_MAX = 9
 TEXT_CHARACTERS_MAX = 256
@@ -142,6 +143,8 @@ class Topology:
         if self.feature_level < ROLE_LIMITS_LEVEL and any(role.has_limits for role in self.access.roles):
             raise InvalidTopology(f"the limits of roles need feature level {ROLE_LIMITS_LEVEL}")
         _check_quotas(self)
+        if self.feature_level < ENDED_SESSIONS_LEVEL and self.access.ended_sessions:
+            raise InvalidTopology(f"ending a session needs feature level {ENDED_SESSIONS_LEVEL}")
         _check_targets(self)
         _check_size(self)
 

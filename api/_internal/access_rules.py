@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import cached_property
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import Any, TypeAlias
 
 import msgspec
@@ -23,6 +23,9 @@ EXPIRY_MS_MAX = 2**53 - 1
 RATE_MAX = 2**53 - 1
 HASH_BYTES = 32
 TOKEN_ID_CHARACTERS = 12
+SESSION_ID_BYTES = 16
+ENDED_SESSIONS_MAX = 32
+"""For each token."""
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}", re.ASCII)
 
 
@@ -156,7 +159,27 @@ class RevokeToken:
     id: str
 
 
-AccessOperation: TypeAlias = User | Role | Token | DeleteUser | DeleteAllUsers | DeleteRole | RevokeToken
+@dataclass(frozen=True, slots=True)
+class EndSession:
+    """Ends a session of the console that has begun with a token. The ids of sessions ascend with their beginning."""
+
+    token_id: str
+    session_id: bytes
+
+    def __post_init__(self) -> None:
+        if len(self.session_id) != SESSION_ID_BYTES:
+            raise InvalidAccessRules(f"the id of a session has {SESSION_ID_BYTES} bytes, not {len(self.session_id)}")
+
+
+def has_ended(session_id: bytes, ended: Sequence[bytes]) -> bool:
+    """`ended` are the ids that the rules have for the session's token.
+
+    A full list also stands for all earlier sessions. So it can drop its first id without a look at any clock.
+    """
+    return session_id in ended or (len(ended) == ENDED_SESSIONS_MAX and session_id < ended[0])
+
+
+AccessOperation: TypeAlias = User | Role | Token | DeleteUser | DeleteAllUsers | DeleteRole | RevokeToken | EndSession
 """A change of the rules. A User, Role or Token is created, or replaces the one of the same name."""
 
 
@@ -214,11 +237,14 @@ class AccessRules:
     users: tuple[User, ...] = ()
     roles: tuple[Role, ...] = ()
     tokens: tuple[Token, ...] = field(default=(), repr=False)
+    ended_sessions: tuple[tuple[str, tuple[bytes, ...]], ...] = field(default=(), repr=False)
+    """The id of a token with those of its sessions, both in ascending order. See `has_ended`."""
 
     def __post_init__(self) -> None:
         _check_ordered("users", self.users, attrgetter("name"))
         _check_ordered("roles", self.roles, attrgetter("name"))
         _check_ordered("tokens", self.tokens, attrgetter("sha256"))
+        _check_ended_sessions(self.ended_sessions)
         for name in (*(user.name for user in self.users), *(role.name for role in self.roles)):
             _check_name(name)
         roles, users = {ADMIN_ROLE.name, *(role.name for role in self.roles)}, {user.name for user in self.users}
@@ -245,17 +271,21 @@ class AccessRules:
     def document(self) -> dict[str, object]:
         """What is encoded as JSON. Limits appear only in roles that have one: release 8549a2d rejects these fields."""
         roles = [role if role.has_limits else {"name": role.name, "grants": role.grants} for role in self.roles]
-        return {"users": self.users, "roles": roles, "tokens": self.tokens}
+        document: dict[str, object] = {"users": self.users, "roles": roles, "tokens": self.tokens}
+        if self.ended_sessions:  # version 0.2.0 rejects the field
+            document["ended_sessions"] = self.ended_sessions
+        return document
 
     def permissions(self) -> Mapping[str, Permissions]:
         """The rights of each user, by name."""
         return PermissionsByUser(self)
 
-    def changed(self, operations: Iterable[AccessOperation]) -> "AccessRules":
+    def changed(self, operations: Iterable[AccessOperation]) -> "AccessRules":  # noqa: C901 - a case for each kind
         """The rules after all operations. Deleting what does not exist has no effect. Raises InvalidAccessRules."""
         users = {user.name: user for user in self.users}
         roles = {role.name: role for role in self.roles}
         tokens = {token.id: token for token in self.tokens}
+        ended = dict(self.ended_sessions)
         may_end_without_users = not users
         for operation in operations:
             match operation:
@@ -274,12 +304,15 @@ class AccessRules:
                     roles.pop(name, None)
                 case RevokeToken(token_id):
                     tokens.pop(token_id, None)
+                case EndSession(token_id, session_id):
+                    ended[token_id] = tuple(sorted({*ended.get(token_id, ()), session_id})[-ENDED_SESSIONS_MAX:])
         if not users and not may_end_without_users:
             raise InvalidAccessRules("the last user can't be deleted like this: every request would be allowed")
         return AccessRules(
             tuple(sorted(users.values(), key=attrgetter("name"))),
             tuple(sorted(roles.values(), key=attrgetter("name"))),
             tuple(sorted(tokens.values(), key=attrgetter("sha256"))),
+            tuple(sorted(each for each in ended.items() if each[0] in tokens)),
         )
 
 
@@ -345,6 +378,14 @@ def _check_ordered(what: str, items: Sequence[Any], key: Callable[[Any], Any]) -
     keys = [key(item) for item in items]
     if keys != sorted(set(keys)):
         raise InvalidAccessRules(f"the {what} are not in ascending order, or not unique")
+
+
+def _check_ended_sessions(by_token: Sequence[tuple[str, Sequence[bytes]]]) -> None:
+    _check_ordered("tokens with ended sessions", by_token, itemgetter(0))
+    for _, ended in by_token:
+        _check_ordered("ended sessions", ended, bytes)
+        if len(ended) > ENDED_SESSIONS_MAX:
+            raise InvalidAccessRules(f"a token has at most {ENDED_SESSIONS_MAX} ended sessions")
 
 
 def _check_name(name: str) -> None:

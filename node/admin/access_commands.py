@@ -2,12 +2,13 @@
 
 from collections.abc import Callable, Sequence
 from functools import partial
+from math import ceil
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.access_rules import AccessOperation, Right, Role
+from ...api._internal.access_rules import AccessOperation, EndSession, Right, Role
 from ...api._internal.wire.access import operations_of, rules_message
-from ...api.errors import RingholdError
+from ...api.errors import RateLimited, Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
     ChangeAccessReply,
@@ -20,7 +21,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ...api.proto.ringhold.v1 import auth_pb2
 from ...gossip.core.member import Member
 from ...ring import changes
-from ...ring.topology import QUOTAS_LEVEL, ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
+from ...ring.topology import ENDED_SESSIONS_LEVEL, QUOTAS_LEVEL, ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
 from ..gateway.routing.router import Router
 from ..membership.topology_follower import wait_until_adopted
 from ..rebalance.authors import check_author
@@ -28,6 +29,10 @@ from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
 from ..statemachine.levels import BACKUPS_LEVEL, INDEXES_LEVEL, not_enabled
+
+SIGN_OUTS_AT_ONCE_MAX = 20
+SIGN_OUT_INTERVAL_S = 3.0
+"""For each user at each node. Signing out needs no right, and makes all nodes fetch a new topology."""
 
 
 class AccessCommands:
@@ -47,6 +52,8 @@ class AccessCommands:
         self._router = router
         self._members = members
         self._clock = clock
+        self._sign_outs_paid_at: dict[str, float] = {}
+        """For each user, when its sign-outs would be over if they had kept the interval."""
 
     async def list_access(self, _request: auth_pb2.ListAccessRequest, _deadline: float) -> auth_pb2.ListAccessResponse:
         """All rules that this node knows, without the hashes of tokens."""
@@ -69,6 +76,8 @@ class AccessCommands:
             raise not_enabled(BACKUPS_LEVEL, level)
         if level < QUOTAS_LEVEL and Right.QUOTA in granted:
             raise not_enabled(QUOTAS_LEVEL, level)
+        if any(isinstance(each, EndSession) for each in operations):
+            self._admit_sign_out(operations, author, level)
 
         async def forward(leader: str, timeout_s: float) -> int:
             forwarded = Request(change_access=ChangeAccessRequest(change=request.SerializeToString(), author=author))
@@ -78,6 +87,20 @@ class AccessCommands:
         epoch = await self._router.call_leader(SYSTEM_GROUP, deadline, commit, forward)
         unconfirmed = await wait_until_adopted(partial(self._nodes_without, epoch), self._clock, deadline)
         return auth_pb2.ChangeAccessResponse(epoch=epoch, unconfirmed_nodes=unconfirmed)
+
+    def _admit_sign_out(self, operations: Sequence[AccessOperation], author: Author | None, level: int) -> None:
+        """Raises AccessDenied, Unsupported and RateLimited."""
+        if author is None or not is_sign_out(operations, author):
+            raise error_for(Reason.PERMISSION_DENIED, "a session is ended with its own token, and by itself")
+        if level < ENDED_SESSIONS_LEVEL:
+            raise not_enabled(ENDED_SESSIONS_LEVEL, level)
+        now = self._clock.now()
+        paid_at = max(now, self._sign_outs_paid_at.get(author.user, now)) + SIGN_OUT_INTERVAL_S
+        wait_s = paid_at - now - SIGN_OUTS_AT_ONCE_MAX * SIGN_OUT_INTERVAL_S
+        if wait_s > 0:
+            details = {"retry_after_ms": str(ceil(wait_s * 1000))}
+            raise RateLimited(Reason.RATE_LIMITED, f"user {author.user} signs out too often", details)
+        self._sign_outs_paid_at[author.user] = paid_at
 
     def _nodes_without(self, epoch: int) -> list[str]:
         """The names of the nodes that have not reported this epoch. One that gossip can't reach may still serve."""
@@ -119,10 +142,20 @@ class AccessCommands:
 
         def change(before: Topology) -> Topology:
             after = changes.change_access(before, operations)
-            if after is not before:  # else it may be the retry of a change that has taken its own author's right
+            # Without a difference, it may be the retry of a change that has taken its own author's right.
+            if after is not before and not (author is not None and is_sign_out(operations, author)):
                 check_author(author, Right.ADMIN, before.access)
             return after
 
         with errors_for_clients():
             _, committed = await self._topology_changes.commit(change)
         return committed.epoch
+
+
+def is_sign_out(operations: Sequence[AccessOperation], author: Author) -> bool:
+    """Whether a change does nothing but end a session of its author's token."""
+    match operations:
+        case [EndSession(token_id)]:
+            return token_id == author.token_id != ""
+        case _:
+            return False

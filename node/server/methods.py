@@ -218,7 +218,7 @@ METHODS: Final = {method.name: method for method in (
     administration(f"{AUTH}/ListAccess", auth_pb2.ListAccessRequest, lambda node: node.access.list_access,
                    check=needs(Right.ADMIN)),
     administration(f"{AUTH}/ChangeAccess", auth_pb2.ChangeAccessRequest, lambda node: node.access.change_access,
-                   kind="change", check=needs(Right.ADMIN), can_create_users=True,
+                   kind="change", check=rights.check_rules_change, can_create_users=True,
                    check_lists=check_access_change, long_list_reason=Reason.CHANGE_INVALID),
 
     Method(f"{INDEXES}/CreateIndex", indexes_pb2.CreateIndexRequest, lambda node: node.indexes.create,

@@ -8,12 +8,13 @@ from simulation.fault_free import FaultFreeCluster, run_without_faults
 from simulation.network import Channel
 from support.virtual_time import pass_time
 
-from ringhold.api._internal.access_rules import DeleteAllUsers, DeleteUser, RevokeToken, Token, User
+from ringhold.api._internal.access_rules import DeleteAllUsers, DeleteUser, EndSession, RevokeToken, Token, User
 from ringhold.api._internal.wire.access import message_of
-from ringhold.api.errors import AccessDenied
+from ringhold.api.errors import AccessDenied, RateLimited
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest
+from ringhold.node.admin.access_commands import SIGN_OUT_INTERVAL_S, SIGN_OUTS_AT_ONCE_MAX
 from ringhold.node.membership.topology_contact import LEASE_S
 from ringhold.ring.topology import SYSTEM_GROUP
 
@@ -62,6 +63,27 @@ def test_a_change_that_takes_the_right_of_its_author_can_be_repeated() -> None:
         for operations, author in ((USERS, Author()), ((DeleteAllUsers(),), OLD)):
             first, again = [await change_access(cluster, "n1", *operations, author=author) for _ in range(2)]
             assert first.epoch == again.epoch
+
+    run_without_faults(scenario)
+
+
+def test_a_user_without_rights_ends_only_its_own_sessions_and_not_too_many() -> None:
+    """Each node knows of it when the call returns, whichever node was called."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await change_access(cluster, "n1", *USERS, User("old"))
+        ended = [EndSession(TOKEN.id, bytes([number]) * 16) for number in range(100)]
+        for machine, operation in zip(cluster.machines, ended, strict=False):
+            await change_access(cluster, machine.name, operation, author=OLD)
+            assert all(operation.session_id in each.node.access_rules.ended_sessions[0][1] for each in cluster.machines)
+        for operations, author in (([ended[9]], Author(user="root")), ([ended[9], User("old", ("admin",))], OLD)):
+            with pytest.raises(AccessDenied):
+                await change_access(cluster, "n1", *operations, author=author)
+        with pytest.raises(RateLimited):  # noqa: PT012 - time passes meanwhile, so it is open which one is refused
+            for operation in ended[: 2 * SIGN_OUTS_AT_ONCE_MAX]:
+                await change_access(cluster, "n1", operation, author=OLD)
+        await pass_time(SIGN_OUT_INTERVAL_S)
+        await change_access(cluster, "n1", ended[-1], author=OLD)
 
     run_without_faults(scenario)
 

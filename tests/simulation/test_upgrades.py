@@ -11,6 +11,7 @@ from simulation.upgrades import OLD_LEVEL, RAISE, run_upgrade
 from simulation.workload import WorkloadSettings
 
 from ringhold.api.errors import Unsupported
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.node.gateway import gateway
 from ringhold.node.membership.feature_levels import FeatureLevels
@@ -58,6 +59,10 @@ async def limits_wait_for_the_level(simulator, releases):
     await start(simulator, releases)
     with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
         await put_role()
+    sign_out = ChangeAccessRequest(operations=[{"end_session": {"token_id": "t", "id": bytes(16)}}])
+    access = simulator.machines[1].node.administration.access_commands
+    with pytest.raises(Unsupported, match="feature level 3"):
+        await access.change_access(sign_out, 0, Author(user="u", token_id="t"))
     await upgrade_first_node(simulator, releases)
     assert await simulator.membership.change_topology(RAISE)
     await put_role()

@@ -10,6 +10,7 @@ from ..access_rules import (
     DeleteAllUsers,
     DeleteRole,
     DeleteUser,
+    EndSession,
     Grant,
     InvalidAccessRules,
     RevokeToken,
@@ -44,6 +45,8 @@ def operation_of(message: auth_pb2.AccessOperation) -> AccessOperation:
             return Token(token.sha256, token.user, token.expires_at_ms, token.description)
         case "revoke_token":
             return RevokeToken(message.revoke_token)
+        case "end_session":
+            return EndSession(message.end_session.token_id, message.end_session.id)
         case _:
             raise InvalidAccessRules("an operation is empty, or of a kind that this version does not know")
 
@@ -68,6 +71,8 @@ def message_of(operation: AccessOperation) -> auth_pb2.AccessOperation:
             return auth_pb2.AccessOperation(put_token=token)
         case RevokeToken(token_id):
             return auth_pb2.AccessOperation(revoke_token=token_id)
+        case EndSession(token_id, session_id):
+            return auth_pb2.AccessOperation(end_session=auth_pb2.Session(token_id=token_id, id=session_id))
         case _:
             raise TypeError(f"a change of access takes operations such as User, not {type(operation).__name__}")
 

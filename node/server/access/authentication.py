@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from hashlib import sha256
 from time import time
 
-from ....api._internal.access_rules import TOKEN_ID_CHARACTERS, AccessRules, Permissions
+from ....api._internal.access_rules import TOKEN_ID_CHARACTERS, AccessRules, Permissions, has_ended
 from ....api.errors import Reason, RingholdError, error_for
 from .caller import Caller
 
@@ -27,6 +27,7 @@ class Authentication:
         self._indexed = AccessRules()
         self._permissions: Mapping[str, Permissions] = {}
         self._tokens: Mapping[bytes, tuple[int, str]] = {}
+        self._ended_sessions: Mapping[str, tuple[bytes, ...]] = {}
         self._known_credentials: dict[str | bytes, tuple[int, Permissions]] = {}
         """The headers of valid tokens that have been used, so that they are not hashed again."""
 
@@ -35,6 +36,7 @@ class Authentication:
         if rules is not self._indexed:
             self._permissions = rules.permissions()
             self._tokens = {each.sha256: (each.expires_at_ms, each.user) for each in rules.tokens}
+            self._ended_sessions = dict(rules.ended_sessions)
             self._known_credentials.clear()
             self._indexed = rules
         for name, value in caller.headers:
@@ -42,6 +44,8 @@ class Authentication:
                 expires_at_ms, permissions = self._known_credentials.get(value) or self._find_token(value)
                 if expires_at_ms and self._now_ms() >= expires_at_ms:
                     raise unauthenticated(f"the token of user {permissions.user} has expired")
+                if caller.session_id and has_ended(caller.session_id, self._ended_sessions.get(token_id(caller), ())):
+                    raise unauthenticated("the session has ended: its user has signed out")
                 break
         else:
             owner = caller.certificate()  # nodes ask for one only with `tls_client_auth`

@@ -18,6 +18,8 @@ class Caller(msgspec.Struct):
     certificate: Callable[[], Subject | None]
     """The owner of the client's certificate. TLS has verified that the CA in `tls_ca_file` has signed it."""
     has_gone: Callable[[], bool]
+    session_id: bytes = b""
+    """Only if the token is from the cookie of the console."""
 
     permissions: Permissions | None = None
     """Set by `AccessControl.identify`. None if the cluster has no users."""

@@ -13,7 +13,7 @@ from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.selections import requested_definition
 from ....api._internal.wire.transactions import keys_of_transaction
 from ....api.errors import Reason, RingholdError, error_for, format_key
-from ....api.proto.ringhold.v1 import indexes_pb2, kv_pb2, turns_pb2, usage_pb2
+from ....api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
 from ...gateway.delete_matches import affected_prefixes
 from ...gateway.queries.scan import RangeRequest, selected_keys
 from ...gateway.usage.service import readable_scopes
@@ -145,6 +145,12 @@ def check_usage(permissions: Permissions, request: usage_pb2.CountUsageRequest) 
 
 def check_quota(permissions: Permissions, request: usage_pb2.ChangeQuotaRequest) -> None:
     require(permissions, Right.QUOTA, request.prefix)
+
+
+def check_rules_change(permissions: Permissions, request: auth_pb2.ChangeAccessRequest) -> None:
+    """Any user may sign out of the console. admin/access_commands.py checks that the session is its own."""
+    if len(request.operations) != 1 or not request.operations[0].HasField("end_session"):
+        require(permissions, Right.ADMIN)
 
 
 def check_watch(permissions: Permissions, request: kv_pb2.WatchRequest) -> None:

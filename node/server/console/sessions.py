@@ -1,7 +1,8 @@
 """The cookie of a browser that has signed in, and the checks that keep other sites from using it.
 
-No node stores a session. The cookie is the user's token, encrypted under a key that is derived from the cluster secret.
-So every node accepts it, it ends when the token does, and it is of no use at the API.
+The cookie is the user's token, encrypted under a key that is derived from the cluster secret. So every node accepts it,
+it ends when the token does, and it is of no use at the API. Only sessions that were signed out of are stored, in the
+access rules.
 """
 
 import base64
@@ -9,10 +10,12 @@ import hmac
 import os
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import NamedTuple
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
+from ....api._internal.access_rules import SESSION_ID_BYTES
 from ....api._internal.documents.json_forms import token_text
 from ....api.errors import Reason, error_for
 from ....gossip.cluster_secrets import ClusterSecrets, prove
@@ -23,18 +26,26 @@ NONCE_BYTES = 16
 """The cipher is deterministic. With these, no two sessions have the same cookie and the same proof in their forms."""
 
 
+class Session(NamedTuple):
+    """`id` is the beginning of the cookie's content: the time of its end, and a part of its nonce."""
+
+    token: str
+    id: bytes
+
+
 def session_cookie(token: str, secrets: ClusterSecrets, now_ms: int) -> str:
     content = (now_ms + SESSION_MS_MAX).to_bytes(TIME_BYTES) + os.urandom(NONCE_BYTES) + token.encode()
     return token_text(session_cipher(secrets.first).encrypt(content, None))
 
 
-def token_in(cookie: str, secrets: ClusterSecrets, now_ms: int) -> str | None:
+def session_in(cookie: str, secrets: ClusterSecrets, now_ms: int) -> Session | None:
     """The inverse of `session_cookie`. None if the cookie is too old, damaged, or made with another secret."""
     for secret in secrets.accepted if cookie else ():
         with suppress(InvalidTag, ValueError):
             content = session_cipher(secret).decrypt(base64.urlsafe_b64decode(cookie + "=="), None)
             is_valid = now_ms < int.from_bytes(content[:TIME_BYTES])
-            return content[TIME_BYTES + NONCE_BYTES :].decode() if is_valid else None
+            token = content[TIME_BYTES + NONCE_BYTES :].decode()
+            return Session(token, content[:SESSION_ID_BYTES]) if is_valid else None
     return None
 
 

@@ -18,7 +18,7 @@ from ..rest.api import CONSOLE_PREFIX
 from ..rest.call import RestCall
 from ..rest.problems import malformed
 from .context import ConsoleContext
-from .sessions import token_in
+from .sessions import session_in
 from .texts import typed_key
 
 METHOD_BY_REQUEST: Final = {method.request_type: method for method in METHODS.values()}
@@ -61,7 +61,8 @@ class Visit:
 
     def identify(self, token: str | None = None) -> None:
         """Find the user of a token, or else of the cookie or the certificate. Raises RingholdError."""
-        token = token or token_in(self.cookie, self.context.secrets, wall_clock_ms())
+        if token is None and (session := session_in(self.cookie, self.context.secrets, wall_clock_ms())):
+            token, self.call.session_id = session
         self.call.request_headers = [] if token is None else [("authorization", f"Bearer {token}")]
         self.call.admit(METHOD_BY_REQUEST[TopologyRequest])  # which any user may call, also during an outage
         self.is_identified = True

@@ -47,6 +47,7 @@ class RestCall:
         self.request = request
         self.limits = limits
         self.request_headers: list[tuple[str, str]] = []
+        self.session_id = b""
         self.headers: list[tuple[str, str]] = []
         self.body = b""
         self.timeout_s = limits.deadline_default_s
@@ -58,6 +59,7 @@ class RestCall:
     def admit(self, method: Method) -> None:
         """Comes before the body is received, and before `run` and `watch`. Raises RingholdError."""
         self._method, self.caller = method, http_caller(self.request, self.request_headers)
+        self.caller.session_id = self.session_id
         self._dispatcher.admit(method, self.caller)
 
     async def run(self, request: Message) -> Any:

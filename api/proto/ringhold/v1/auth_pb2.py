@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)ringhold/api/proto/ringhold/v1/auth.proto\x12\x0bringhold.v1\":\n\x05Grant\x12!\n\x05right\x18\x01 \x01(\x0e\x32\x12.ringhold.v1.Right\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\"u\n\x04Role\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\"\n\x06grants\x18\x02 \x03(\x0b\x32\x12.ringhold.v1.Grant\x12\x1a\n\x12requests_per_s_max\x18\x03 \x01(\x04\x12\x1f\n\x17written_bytes_per_s_max\x18\x04 \x01(\x04\"#\n\x04User\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\"]\n\x05Token\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x15\n\rexpires_at_ms\x18\x03 \x01(\x04\x12\x13\n\x0b\x64\x65scription\x18\x04 \x01(\t\x12\x0e\n\x06sha256\x18\x05 \x01(\x0c\"\xa1\x02\n\x0f\x41\x63\x63\x65ssOperation\x12%\n\x08put_user\x18\x01 \x01(\x0b\x32\x11.ringhold.v1.UserH\x00\x12\x15\n\x0b\x64\x65lete_user\x18\x02 \x01(\tH\x00\x12%\n\x08put_role\x18\x03 \x01(\x0b\x32\x11.ringhold.v1.RoleH\x00\x12\x15\n\x0b\x64\x65lete_role\x18\x04 \x01(\tH\x00\x12\'\n\tput_token\x18\x05 \x01(\x0b\x32\x12.ringhold.v1.TokenH\x00\x12\x16\n\x0crevoke_token\x18\x06 \x01(\tH\x00\x12\x1a\n\x10\x64\x65lete_all_users\x18\x07 \x01(\x08H\x00\x12-\n\x10put_limited_role\x18\x08 \x01(\x0b\x32\x11.ringhold.v1.RoleH\x00\x42\x06\n\x04kind\"\x0f\n\rWhoAmIRequest\"\x7f\n\x0eWhoAmIResponse\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\"\n\x06grants\x18\x02 \x03(\x0b\x32\x12.ringhold.v1.Grant\x12\x1a\n\x12requests_per_s_max\x18\x03 \x01(\x04\x12\x1f\n\x17written_bytes_per_s_max\x18\x04 \x01(\x04\"\x13\n\x11ListAccessRequest\"|\n\x12ListAccessResponse\x12 \n\x05users\x18\x01 \x03(\x0b\x32\x11.ringhold.v1.User\x12 \n\x05roles\x18\x02 \x03(\x0b\x32\x11.ringhold.v1.Role\x12\"\n\x06tokens\x18\x03 \x03(\x0b\x32\x12.ringhold.v1.Token\"G\n\x13\x43hangeAccessRequest\x12\x30\n\noperations\x18\x01 \x03(\x0b\x32\x1c.ringhold.v1.AccessOperation\"@\n\x14\x43hangeAccessResponse\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x19\n\x11unconfirmed_nodes\x18\x02 \x03(\t*\xeb\x01\n\x05Right\x12\x15\n\x11RIGHT_UNSPECIFIED\x10\x00\x12\x0e\n\nRIGHT_READ\x10\x01\x12\x0f\n\x0bRIGHT_WRITE\x10\x02\x12\x0f\n\x0bRIGHT_QUERY\x10\x03\x12\x16\n\x12RIGHT_CLUSTER_VIEW\x10\x04\x12\x18\n\x14RIGHT_CLUSTER_CHANGE\x10\x05\x12\x11\n\rRIGHT_METRICS\x10\x06\x12\x0f\n\x0bRIGHT_ADMIN\x10\x07\x12\x0f\n\x0bRIGHT_WATCH\x10\x08\x12\x0f\n\x0bRIGHT_INDEX\x10\t\x12\x10\n\x0cRIGHT_BACKUP\x10\n\x12\x0f\n\x0bRIGHT_QUOTA\x10\x0b\x32\xed\x01\n\x04\x41uth\x12\x41\n\x06WhoAmI\x12\x1a.ringhold.v1.WhoAmIRequest\x1a\x1b.ringhold.v1.WhoAmIResponse\x12M\n\nListAccess\x12\x1e.ringhold.v1.ListAccessRequest\x1a\x1f.ringhold.v1.ListAccessResponse\x12S\n\x0c\x43hangeAccess\x12 .ringhold.v1.ChangeAccessRequest\x1a!.ringhold.v1.ChangeAccessResponseB2\n\x0bringhold.v1B\tAuthProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n)ringhold/api/proto/ringhold/v1/auth.proto\x12\x0bringhold.v1\":\n\x05Grant\x12!\n\x05right\x18\x01 \x01(\x0e\x32\x12.ringhold.v1.Right\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\"u\n\x04Role\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\"\n\x06grants\x18\x02 \x03(\x0b\x32\x12.ringhold.v1.Grant\x12\x1a\n\x12requests_per_s_max\x18\x03 \x01(\x04\x12\x1f\n\x17written_bytes_per_s_max\x18\x04 \x01(\x04\"#\n\x04User\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\"]\n\x05Token\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x15\n\rexpires_at_ms\x18\x03 \x01(\x04\x12\x13\n\x0b\x64\x65scription\x18\x04 \x01(\t\x12\x0e\n\x06sha256\x18\x05 \x01(\x0c\"\xce\x02\n\x0f\x41\x63\x63\x65ssOperation\x12%\n\x08put_user\x18\x01 \x01(\x0b\x32\x11.ringhold.v1.UserH\x00\x12\x15\n\x0b\x64\x65lete_user\x18\x02 \x01(\tH\x00\x12%\n\x08put_role\x18\x03 \x01(\x0b\x32\x11.ringhold.v1.RoleH\x00\x12\x15\n\x0b\x64\x65lete_role\x18\x04 \x01(\tH\x00\x12\'\n\tput_token\x18\x05 \x01(\x0b\x32\x12.ringhold.v1.TokenH\x00\x12\x16\n\x0crevoke_token\x18\x06 \x01(\tH\x00\x12\x1a\n\x10\x64\x65lete_all_users\x18\x07 \x01(\x08H\x00\x12-\n\x10put_limited_role\x18\x08 \x01(\x0b\x32\x11.ringhold.v1.RoleH\x00\x12+\n\x0b\x65nd_session\x18\t \x01(\x0b\x32\x14.ringhold.v1.SessionH\x00\x42\x06\n\x04kind\"\'\n\x07Session\x12\x10\n\x08token_id\x18\x01 \x01(\t\x12\n\n\x02id\x18\x02 \x01(\x0c\"\x0f\n\rWhoAmIRequest\"\x7f\n\x0eWhoAmIResponse\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\"\n\x06grants\x18\x02 \x03(\x0b\x32\x12.ringhold.v1.Grant\x12\x1a\n\x12requests_per_s_max\x18\x03 \x01(\x04\x12\x1f\n\x17written_bytes_per_s_max\x18\x04 \x01(\x04\"\x13\n\x11ListAccessRequest\"|\n\x12ListAccessResponse\x12 \n\x05users\x18\x01 \x03(\x0b\x32\x11.ringhold.v1.User\x12 \n\x05roles\x18\x02 \x03(\x0b\x32\x11.ringhold.v1.Role\x12\"\n\x06tokens\x18\x03 \x03(\x0b\x32\x12.ringhold.v1.Token\"G\n\x13\x43hangeAccessRequest\x12\x30\n\noperations\x18\x01 \x03(\x0b\x32\x1c.ringhold.v1.AccessOperation\"@\n\x14\x43hangeAccessResponse\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x19\n\x11unconfirmed_nodes\x18\x02 \x03(\t*\xeb\x01\n\x05Right\x12\x15\n\x11RIGHT_UNSPECIFIED\x10\x00\x12\x0e\n\nRIGHT_READ\x10\x01\x12\x0f\n\x0bRIGHT_WRITE\x10\x02\x12\x0f\n\x0bRIGHT_QUERY\x10\x03\x12\x16\n\x12RIGHT_CLUSTER_VIEW\x10\x04\x12\x18\n\x14RIGHT_CLUSTER_CHANGE\x10\x05\x12\x11\n\rRIGHT_METRICS\x10\x06\x12\x0f\n\x0bRIGHT_ADMIN\x10\x07\x12\x0f\n\x0bRIGHT_WATCH\x10\x08\x12\x0f\n\x0bRIGHT_INDEX\x10\t\x12\x10\n\x0cRIGHT_BACKUP\x10\n\x12\x0f\n\x0bRIGHT_QUOTA\x10\x0b\x32\xed\x01\n\x04\x41uth\x12\x41\n\x06WhoAmI\x12\x1a.ringhold.v1.WhoAmIRequest\x1a\x1b.ringhold.v1.WhoAmIResponse\x12M\n\nListAccess\x12\x1e.ringhold.v1.ListAccessRequest\x1a\x1f.ringhold.v1.ListAccessResponse\x12S\n\x0c\x43hangeAccess\x12 .ringhold.v1.ChangeAccessRequest\x1a!.ringhold.v1.ChangeAccessResponseB2\n\x0bringhold.v1B\tAuthProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,8 +22,8 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'ringhold.api.proto.ringhold
 if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['DESCRIPTOR']._options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013ringhold.v1B\tAuthProtoP\001Z\026ringhold/v1;ringholdv1'
-  _globals['_RIGHT']._serialized_start=1094
-  _globals['_RIGHT']._serialized_end=1329
+  _globals['_RIGHT']._serialized_start=1180
+  _globals['_RIGHT']._serialized_end=1415
   _globals['_GRANT']._serialized_start=58
   _globals['_GRANT']._serialized_end=116
   _globals['_ROLE']._serialized_start=118
@@ -33,19 +33,21 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['_TOKEN']._serialized_start=274
   _globals['_TOKEN']._serialized_end=367
   _globals['_ACCESSOPERATION']._serialized_start=370
-  _globals['_ACCESSOPERATION']._serialized_end=659
-  _globals['_WHOAMIREQUEST']._serialized_start=661
-  _globals['_WHOAMIREQUEST']._serialized_end=676
-  _globals['_WHOAMIRESPONSE']._serialized_start=678
-  _globals['_WHOAMIRESPONSE']._serialized_end=805
-  _globals['_LISTACCESSREQUEST']._serialized_start=807
-  _globals['_LISTACCESSREQUEST']._serialized_end=826
-  _globals['_LISTACCESSRESPONSE']._serialized_start=828
-  _globals['_LISTACCESSRESPONSE']._serialized_end=952
-  _globals['_CHANGEACCESSREQUEST']._serialized_start=954
-  _globals['_CHANGEACCESSREQUEST']._serialized_end=1025
-  _globals['_CHANGEACCESSRESPONSE']._serialized_start=1027
-  _globals['_CHANGEACCESSRESPONSE']._serialized_end=1091
-  _globals['_AUTH']._serialized_start=1332
-  _globals['_AUTH']._serialized_end=1569
+  _globals['_ACCESSOPERATION']._serialized_end=704
+  _globals['_SESSION']._serialized_start=706
+  _globals['_SESSION']._serialized_end=745
+  _globals['_WHOAMIREQUEST']._serialized_start=747
+  _globals['_WHOAMIREQUEST']._serialized_end=762
+  _globals['_WHOAMIRESPONSE']._serialized_start=764
+  _globals['_WHOAMIRESPONSE']._serialized_end=891
+  _globals['_LISTACCESSREQUEST']._serialized_start=893
+  _globals['_LISTACCESSREQUEST']._serialized_end=912
+  _globals['_LISTACCESSRESPONSE']._serialized_start=914
+  _globals['_LISTACCESSRESPONSE']._serialized_end=1038
+  _globals['_CHANGEACCESSREQUEST']._serialized_start=1040
+  _globals['_CHANGEACCESSREQUEST']._serialized_end=1111
+  _globals['_CHANGEACCESSRESPONSE']._serialized_start=1113
+  _globals['_CHANGEACCESSRESPONSE']._serialized_end=1177
+  _globals['_AUTH']._serialized_start=1418
+  _globals['_AUTH']._serialized_end=1655
 # @@protoc_insertion_point(module_scope)

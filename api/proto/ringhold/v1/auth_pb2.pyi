@@ -76,7 +76,7 @@ class Token(_message.Message):
     def __init__(self, id: _Optional[str] = ..., user: _Optional[str] = ..., expires_at_ms: _Optional[int] = ..., description: _Optional[str] = ..., sha256: _Optional[bytes] = ...) -> None: ...
 
 class AccessOperation(_message.Message):
-    __slots__ = ("put_user", "delete_user", "put_role", "delete_role", "put_token", "revoke_token", "delete_all_users", "put_limited_role")
+    __slots__ = ("put_user", "delete_user", "put_role", "delete_role", "put_token", "revoke_token", "delete_all_users", "put_limited_role", "end_session")
     PUT_USER_FIELD_NUMBER: _ClassVar[int]
     DELETE_USER_FIELD_NUMBER: _ClassVar[int]
     PUT_ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -85,6 +85,7 @@ class AccessOperation(_message.Message):
     REVOKE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     DELETE_ALL_USERS_FIELD_NUMBER: _ClassVar[int]
     PUT_LIMITED_ROLE_FIELD_NUMBER: _ClassVar[int]
+    END_SESSION_FIELD_NUMBER: _ClassVar[int]
     put_user: User
     delete_user: str
     put_role: Role
@@ -93,7 +94,16 @@ class AccessOperation(_message.Message):
     revoke_token: str
     delete_all_users: bool
     put_limited_role: Role
-    def __init__(self, put_user: _Optional[_Union[User, _Mapping]] = ..., delete_user: _Optional[str] = ..., put_role: _Optional[_Union[Role, _Mapping]] = ..., delete_role: _Optional[str] = ..., put_token: _Optional[_Union[Token, _Mapping]] = ..., revoke_token: _Optional[str] = ..., delete_all_users: bool = ..., put_limited_role: _Optional[_Union[Role, _Mapping]] = ...) -> None: ...
+    end_session: Session
+    def __init__(self, put_user: _Optional[_Union[User, _Mapping]] = ..., delete_user: _Optional[str] = ..., put_role: _Optional[_Union[Role, _Mapping]] = ..., delete_role: _Optional[str] = ..., put_token: _Optional[_Union[Token, _Mapping]] = ..., revoke_token: _Optional[str] = ..., delete_all_users: bool = ..., put_limited_role: _Optional[_Union[Role, _Mapping]] = ..., end_session: _Optional[_Union[Session, _Mapping]] = ...) -> None: ...
+
+class Session(_message.Message):
+    __slots__ = ("token_id", "id")
+    TOKEN_ID_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    token_id: str
+    id: bytes
+    def __init__(self, token_id: _Optional[str] = ..., id: _Optional[bytes] = ...) -> None: ...
 
 class WhoAmIRequest(_message.Message):
     __slots__ = ()

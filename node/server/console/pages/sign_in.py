@@ -5,11 +5,13 @@ from typing import Final
 
 from aiohttp import web
 
-from .....api.client._core.access import check_token
-from ...access.authentication import wall_clock_ms
+from .....api._internal.access_rules import EndSession
+from .....api.client._core.access import change_access_request, check_token
+from .....api.errors import Reason, RingholdError
+from ...access.authentication import token_id, wall_clock_ms
 from ...rest.api import CONSOLE_PREFIX
 from ..sessions import session_cookie
-from ..visit import PageRoute, RenderedPage, Visit, page
+from ..visit import PageRoute, RenderedPage, Visit, link, page
 
 OWN_ADDRESS = re.compile(rf"{CONSOLE_PREFIX}(?!sign-)[a-z/-]*(\?[!-~]*)?")
 
@@ -43,12 +45,33 @@ async def sign_in(visit: Visit) -> RenderedPage | web.Response:
 
 
 async def sign_out(visit: Visit) -> web.Response:
-    response = visit.redirect(CONSOLE_PREFIX)
+    """The browser loses its cookie in any case, because its user may walk away. The next page says what else holds."""
+    response = visit.redirect(link("sign-in", ended=await end_session(visit)))
     response.del_cookie(visit.cookie_name, path=CONSOLE_PREFIX)
     return response
 
 
+async def end_session(visit: Visit) -> str:
+    """Returns where a copy of the cookie has stopped working, as templates/sign_in.html names it."""
+    try:
+        visit.identify()
+        if visit.permissions is None or not visit.call.session_id:
+            return "everywhere"
+        operation = EndSession(token_id(visit.call.caller), visit.call.session_id)
+        answer = await visit.run(change_access_request((operation,)))
+    except RingholdError as error:
+        if error.reason == Reason.UNAUTHENTICATED:
+            return "everywhere"  # it had ended before
+        return "below-level" if error.reason == Reason.FEATURE_NOT_ENABLED else "here"
+    return "soon" if answer.unconfirmed_nodes else "everywhere"
+
+
+async def signed_out(_visit: Visit) -> RenderedPage:
+    return page("sign_in", then="")
+
+
 ROUTES: Final = (
+    PageRoute("GET", "sign-in", signed_out, needs_user=False),
     PageRoute("POST", "sign-in", sign_in, needs_user=False),
     PageRoute("POST", "sign-out", sign_out, needs_user=False),
 )
