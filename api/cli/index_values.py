@@ -3,7 +3,7 @@
 import json
 import os
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -99,14 +99,14 @@ def parse_terms(
     return parsed
 
 
-def index_value_text(value: bytes) -> str:
-    """An index value for a table.
+def index_value_text(value: bytes, show: Callable[[bytes], str] = printable) -> str:
+    """An index value for a table. `show` formats each field.
 
     >>> index_value_text(bytes.fromhex("f9 c0 02 19 99")), index_value_text(b"Paris")
     ('19.99', 'Paris')
     """
     if value.startswith(COMPOUND):
         with suppress(ValueError):
-            return ", ".join("null" if each is None else index_value_text(each) for each in split_fields(value))
+            return ", ".join("null" if each is None else index_value_text(each, show) for each in split_fields(value))
     typed = typed_text(value)
-    return printable(typed[1].encode() if typed else value)
+    return show(typed[1].encode() if typed else value)

@@ -170,6 +170,10 @@ def test_top_shows_keys_as_text(nodes, ringhold: RunCommand) -> None:
         terminal.wait_for(lambda lines: any(line.split()[:2] == ["node-3", "0"] for line in lines))
         terminal.type("\x03")
         assert terminal.exit_code() == 130
+    with on_terminal(["top", "--endpoints", nodes[1].grpc, "--interval", "3600"], {}) as terminal:
+        terminal.wait_for(lambda lines: "Press q to quit." in lines)
+        terminal.type("xq")
+        assert terminal.exit_code() == 0
 
 
 def test_doctor_finds_a_node_that_stopped_while_its_collector_hung(nodes, receiver, ringhold: RunCommand) -> None:

@@ -33,8 +33,8 @@ from ..views.records import (
     record_fields,
     record_plain,
     record_view,
+    records_table,
     resolution_view,
-    scan_table,
     ttl_text,
 )
 
@@ -167,7 +167,8 @@ def get_records(
 ) -> None:
     """Show the records stored under one or more keys.
 
-    With one key and `-o plain`, prints only the bytes of the value. The exit code is 3 if a key does not exist.
+    On a terminal, JSON is indented. With one key and `-o plain`, prints only the bytes of the value. The exit code is 3
+    if a key does not exist.
     """
     if stale and consistent:
         raise UsageError("give either --stale or --consistent: stale reads are not of one instant")
@@ -183,7 +184,7 @@ def get_records(
             is_json = options.output is OutputFormat.JSON
             write_stdout(json_line(record_view(record).json()) if is_json else record_plain(record))
     elif found:
-        show_table(scan_table(found))
+        show_table(records_table(found))
         if stale:
             ages = [record.behind_ms for record in found]
             show_table(age_line(None if None in ages else max(age or 0 for age in ages)))

@@ -25,11 +25,15 @@ def show_top(
 ) -> None:
     """Show load, hot keys, heavy callers and slow requests.
 
-    On a terminal the tables are renewed until Ctrl-C. Otherwise they are printed once, after one interval.
+    On a terminal the tables are renewed until you press q. Otherwise they are printed once, after one interval.
     """
     with options.connect() as client:
         if not once and options.output is OutputFormat.TABLE and console().is_terminal:
-            show_live(client, limit, interval)
+            from ..keyboard import ending_on_q
+
+            with ending_on_q():
+                show_live(client, limit, interval)
+            return
         before = client.admin.activity(limit=limit)
         time.sleep(interval)
         options.show(activity_view(before, client.admin.activity(limit=limit)))
@@ -41,13 +45,15 @@ def show_live(client: "Client", limit: int, interval_s: float) -> NoReturn:
 
     before = client.admin.activity(limit=limit)
     tables = activity_view(before, before).table()
-    with Live(tables, console=console(), auto_refresh=False) as live:
+    hint = styled("Press q to quit.", "dim")  # it comes first, because a low terminal loses the last lines
+    with Live(stacked(hint, tables), console=console(), auto_refresh=False) as live:
         while True:
             time.sleep(interval_s)
             try:
                 latest = client.admin.activity(limit=limit)
             except TRANSIENT_ERRORS as error:
-                live.update(stacked(styled(f"not current: {error_message(error)}", "bold red"), tables), refresh=True)
+                problem = styled(f"not current: {error_message(error)}", "bold red")
+                live.update(stacked(hint, problem, tables), refresh=True)
                 continue
             tables, before = activity_view(before, latest).table(), latest
-            live.update(tables, refresh=True)
+            live.update(stacked(hint, tables), refresh=True)

@@ -5,12 +5,15 @@ from dataclasses import asdict
 from itertools import accumulate
 from typing import TYPE_CHECKING, NamedTuple
 
-from ..output import OutputView, borderless_table, printable, size_text, stacked, styled, tab_separated
+from ..output import OutputView, borderless_table, console, printable, size_text, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from ...client.results import ClusterActivity, NodeActivity, SlowRequest
+
+WIDE_COLUMNS_MIN = 120
+"""On a narrower terminal a slow request has only its longest stage, and texts are cut so that each row has one line."""
 
 
 class NodeRates(NamedTuple):
@@ -72,8 +75,12 @@ def tables_of(rates: Sequence[NodeRates], activity: "ClusterActivity") -> "Itera
     yield from ("", table_of(["hot key"], ["reads/s", "writes/s"], keys, "no hot keys"))
     callers = [(each.caller, rate_text(each.operations_per_s)) for each in activity.heavy_callers]
     yield from ("", table_of(["caller"], ["operations/s"], callers, "no callers"))
-    slow = [slow_row(each) for each in activity.slow_requests]
-    columns = ["slow request", "key", "caller", "way", "longest stages"]
+    if is_narrow():
+        slow = [short_slow_row(each) for each in activity.slow_requests]
+        columns = ["slow request", "key", "caller", "node", "stage"]
+    else:
+        slow = [slow_row(each) for each in activity.slow_requests]
+        columns = ["slow request", "key", "caller", "way", "longest stages"]
     yield from ("", table_of(columns, ["took", "ago"], slow, "no slow requests"))
 
 
@@ -81,9 +88,25 @@ def table_of(
     columns: Sequence[str], figures: Sequence[str], rows: Sequence[Sequence[str]], if_empty: str
 ) -> "RenderableType":
     table = borderless_table(*columns, figures=figures)
+    is_cut = is_narrow()
+    for column in table.columns[len(columns) :]:
+        column.no_wrap = is_cut  # then only the other columns shrink, the widest first
     for row in rows:
-        table.add_row(*map(styled, row))
+        cells = [styled(text) for text in row]
+        for cell in cells:
+            cell.no_wrap = is_cut
+        table.add_row(*cells)
     return table if rows else styled(if_empty, "dim")
+
+
+def is_narrow() -> bool:
+    return console().width < WIDE_COLUMNS_MIN
+
+
+def short_slow_row(slow: "SlowRequest") -> Sequence[str]:
+    method, key, caller, _, _, took, ago = slow_row(slow)
+    stages = asdict(slow.stages)
+    return method, key, caller, slow.node, max(stages, key=stages.__getitem__).removesuffix("_s"), took, ago
 
 
 def slow_row(slow: "SlowRequest") -> Sequence[str]:

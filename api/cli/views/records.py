@@ -1,5 +1,6 @@
 """Formats records and lists of them. See docs/reference/cli.md."""
 
+import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict
 from itertools import chain
@@ -13,6 +14,7 @@ from ..output import (
     Json,
     OutputView,
     borderless_table,
+    console,
     count_text,
     field_table,
     is_cut,
@@ -23,6 +25,7 @@ from ..output import (
     styled,
     tab_separated,
 )
+from .whole_records import is_json, value_on_screen, whole_text
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -90,7 +93,7 @@ def resolution_view(key: bytes, resolution: "Resolution") -> OutputView:
 
 def record_view(record: "Record") -> OutputView:
     return OutputView(
-        table=lambda: record_table(record),
+        table=lambda: record_on_screen(record) if sys.stdout.isatty() else record_table(record),
         json=lambda: {**record_fields(record), **age_json(record)},
         plain=lambda: raw_value(record.value),
     )
@@ -120,18 +123,39 @@ def age_text(behind_ms: int | None) -> str:
 
 
 def record_table(record: "Record") -> "RenderableType":
-    fields = [
-        ("key", printable(record.key)),
-        ("value", printable(record.value)),
+    """For a pipe or a file, in which each field has one line."""
+    fields = [("key", printable(record.key)), ("value", printable(record.value)), *record_facts(record, printable)]
+    return with_hint_if_cut(field_table(fields), [record.key, record.value])
+
+
+def record_on_screen(record: "Record") -> "RenderableType":
+    value, is_whole = value_on_screen(record.value, *console().size)
+    table = field_table([("key", whole_text(record.key))])
+    table.add_row(styled("value", "dim"), value)
+    for name, text in record_facts(record, whole_text):
+        table.add_row(styled(name, "dim"), styled(text))
+    return with_hint_if_cut(table, [] if is_whole else [record.value])
+
+
+def record_facts(record: "Record", show: Callable[[bytes], str]) -> list[tuple[str, str]]:
+    """The rows that follow the key and the value."""
+    return [
         ("version", str(record.version)),
         *([] if record.ttl_s is None else [("expires in", ttl_text(record.ttl_s))]),
         *(
-            (f"index {printable(name.encode())}", ", ".join(map(index_value_text, values)))
+            (f"index {printable(name.encode())}", ", ".join(index_value_text(each, show) for each in values))
             for name, values in record.indexes.items()
         ),
+        *([("stale", age_text(record.behind_ms))] if record.stale else []),
     ]
-    table = field_table([*fields, ("stale", age_text(record.behind_ms))] if record.stale else fields)
-    return with_hint_if_cut(table, [record.key, record.value])
+
+
+def records_table(records: Sequence["Record"]) -> "RenderableType":
+    """The result of `get` with several keys. On a terminal, a row for each is only for short values."""
+    if not sys.stdout.isatty() or not any(is_cut(r.key) or is_cut(r.value) or is_json(r.value) for r in records):
+        return scan_table(records)
+    blocks = [part for record in records for part in (record_on_screen(record), "")]
+    return stacked(*blocks[:-1])
 
 
 def with_hint_if_cut(table: "Table", cells: Iterable[bytes]) -> "RenderableType":
