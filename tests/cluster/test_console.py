@@ -3,7 +3,7 @@
 import re
 import ssl
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -92,6 +92,20 @@ def test_a_session_is_only_for_the_console_and_ends_with_its_token(served: Serve
     assert (refused.status, refused.form["then"]) == (401, "/console/record?key=a%2Fk")
     assert browser.sign_in(served.tokens["ann"], refused.form["then"]).headers["Location"] == refused.form["then"]
     assert "Max-Age=0" in browser.post("sign-out").headers["Set-Cookie"]
+
+
+def test_signing_out_ends_the_copies_of_a_cookie(served: Served) -> None:
+    """It needs no right. The token and its other sessions stay, and signing out again is no error."""
+    browser, other = served.browser("nobody"), served.browser("nobody")
+    copy = replace(browser, headers=dict(browser.headers))
+    assert copy.get("indexes").status == 200
+    assert browser.post("sign-out").headers["Location"] == "/console/sign-in?ended=everywhere"
+    refused = copy.get("indexes")
+    assert (refused.status, "The session has ended" in refused.text) == (401, True)
+    assert b"UNAUTHENTICATED" in copy.get("watch/events").body
+    assert copy.post("sign-out").headers["Location"].endswith("everywhere")
+    assert other.get("indexes").status == 200
+    assert "You have signed out." in browser.get("sign-in", ended="everywhere").text
 
 
 def test_each_route_needs_a_user_and_a_right(served: Served) -> None:
@@ -225,6 +239,43 @@ def test_queries_and_changes_of_access(served: Served) -> None:
     with Client(served.node.grpc, token=token, timeout=60) as client:
         assert client.get("q1").value == b"v"
     assert "own session" in browser.post("access", action="put_user", name="root").text
+
+
+def test_the_boxes_of_a_compound_index_take_numbers_without_a_type(served: Served) -> None:
+    """Also for a range of the next field. A gap between them is an error."""
+    browser = served.browser()
+    served.client.create_index("seat", prefix="seat/", fields=["row", "place"])
+    for row, place in ((1, 2), (1, 10), (2, 2)):
+        served.client.set(f"seat/{row}-{place}", f'{{"row": {row}, "place": {place}}}')
+
+    def found(**fields: str) -> list[str]:
+        return re.findall(r"seat/(\S+)", browser.get("query", index="seat", **fields).text)
+
+    assert "row equals place equals" in browser.get("query", index="seat").text
+    assert found(field1="1") == ["1-2", "1-10"]
+    assert found(field1="1", field2="2") == ["1-2"]
+    assert found(field1="1", **{"from": "3"}) == ["1-10"]
+    assert "field 1 is empty" in browser.get("query", index="seat", field2="2").text
+    served.client.drop_index("seat")
+
+
+def test_json_has_columns_and_an_indented_form(served: Served) -> None:
+    """An edit stores it on one line again. A value that was broken before can get a TTL."""
+    browser, stored = served.browser(), b'{"id":12345678901234567890123,"price":1.50,"price":2.50,"n":NaN}'
+    served.client.set("j/1", stored)
+    assert "Key id price n Size j/1 12345678901234567890123 2.50 NaN" in browser.get("records", prefix="j/").text
+    assert "Key n Size j/1 NaN" in browser.get("records", prefix="j/", columns="n").text
+    assert stored.decode() in browser.get("records", prefix="j/", stored="on").text
+    form = browser.get("record/edit", key="j/1").form
+    assert form["value"].startswith('{\r\n  "id": 1234')
+    assert (
+        "line 3, column 17"
+        in browser.post("record/edit", **form | {"value": form["value"].replace("1.5", "1.5 ")}).text
+    )
+    assert browser.post("record/edit", **form | {"value": form["value"].replace("2.50", "3")}).status == 303
+    assert served.client.get("j/1").value == stored.replace(b"2.50", b"3")
+    served.client.set("j/2", "{broken")
+    assert browser.post("record/edit", **browser.get("record/edit", key="j/2").form | {"ttl": "1h"}).status == 303
 
 
 def test_an_outdated_plan_is_shown_again(served: Served) -> None:

@@ -2,22 +2,24 @@
 
 import base64
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
-
-import msgspec
+from typing import Final
 
 from ....api._internal.documents.json_forms import parse_bytes
+from ....api._internal.documents.json_layout import indented, on_one_line, readable_json
 from ....api._internal.escaping import UNSAFE, escape_of, escaped
+from ....api._internal.slicing import Sliced
 from ....api.cli.words import ESCAPE, QUOTED, bytes_of_escape, quoted_word
 from ....api.limits import KIB
+from .pausing import TOKEN_WORK, joined
 
 SUMMARY_CHARACTERS_MAX = 160
-SHOWN_BYTES_MAX = 64 * KIB
+SHOWN_CHARACTERS_MAX = 64 * KIB
 DUMPED_BYTES_MAX = KIB
-INDENTED_BRACKETS_MAX = 300
+INDENTED_CHARACTERS_MAX = 192 * KIB
 """Indenting JSON multiplies its size by its depth."""
 PIECE_CHARACTERS = 2 * KIB
 
@@ -63,27 +65,52 @@ def pieces(text: str) -> Iterator[str]:
 
 @dataclass(frozen=True, slots=True)
 class ShownValue:
-    """`kind` is for people. `parts` stand for the first `size` bytes."""
+    """`kind` is for people. Each part has a class of the style sheet, which may be empty, and a text."""
 
     kind: str
-    parts: Iterator[str]
-    size: int
+    parts: Iterable[tuple[str, str]]
+    is_whole: bool
 
 
-def shown_value(value: bytes) -> ShownValue:
-    """JSON is indented, other text has escapes for its controls, and binary data is dumped like `hexdump -C`."""
+def shown_value(value: bytes, *, indents: bool = True) -> Sliced[ShownValue]:
+    """JSON is indented, text has escapes for its controls, and binary data is dumped like `hexdump -C`."""
     text = text_in(value)
     if text is None:
-        size = min(len(value), DUMPED_BYTES_MAX)
-        return ShownValue("binary", (dumped_line(value, start) for start in range(0, size, 16)), size)
-    kind, size = "text", min(len(value), SHOWN_BYTES_MAX)
-    if size < len(value):
-        text = value[:size].decode(errors="ignore")
-    elif text.startswith(("{", "[")) and text.count("{") + text.count("[") <= INDENTED_BRACKETS_MAX:
-        with suppress(msgspec.DecodeError):
-            kind, text = "JSON", msgspec.json.format(text)
-    parts = (UNSAFE.sub(lambda sign: sign[0] if sign[0] in "\n\t" else escape_of(sign), each) for each in pieces(text))
-    return ShownValue(kind, parts, size)
+        lines = (("", dumped_line(value, start)) for start in range(0, min(len(value), DUMPED_BYTES_MAX), 16))
+        return ShownValue("binary", lines, len(value) <= DUMPED_BYTES_MAX)
+    is_json = (yield from readable_json(value)) is not None
+    if is_json and indents:
+        return (yield from shown_json(text))
+    parts = (("", safe_lines(each)) for each in pieces(text[:SHOWN_CHARACTERS_MAX]))
+    return ShownValue("JSON" if is_json else "text", parts, len(text) <= SHOWN_CHARACTERS_MAX)
+
+
+def shown_json(text: str) -> Sliced[ShownValue]:
+    parts: list[tuple[str, str]] = []
+    room = SHOWN_CHARACTERS_MAX
+    for token in indented(text):
+        if token == ":":  # noqa: S105 - it is no secret
+            parts[-1] = ("name", parts[-1][1])
+        for piece in pieces(token[:room]):
+            parts.append((token_kind(token), safe_lines(piece)))
+            yield TOKEN_WORK * (2 + len(piece))
+        room -= len(token)
+        if room < 0:
+            break
+    return ShownValue("JSON", parts, room >= 0)
+
+
+def token_kind(token: str) -> str:
+    """The class in the style sheet for JSON that begins like this."""
+    if token[0] == '"':
+        return "string"
+    if token[0] in "-0123456789NI":
+        return "number"
+    return "constant" if token[0] in "tfn" else ""
+
+
+def safe_lines(text: str) -> str:
+    return UNSAFE.sub(lambda sign: sign[0] if sign[0] in "\n\t" else escape_of(sign), text)
 
 
 def dumped_line(value: bytes, start: int) -> str:
@@ -93,20 +120,35 @@ def dumped_line(value: bytes, start: int) -> str:
 
 
 class Notation(StrEnum):
-    """How the text in a form stands for a value. A browser sends all line ends alike, so text has only one kind."""
+    """How the text in a form stands for a value. A browser sends all line ends alike, so text has only one kind.
+
+    COMPACT and SPACED are JSON that the form indents, and that is stored on one line again.
+    """
 
     LF = "lf"
     CRLF = "crlf"
+    COMPACT = "compact"
+    SPACED = "spaced"
     BASE64 = "base64"
 
 
-def editable_value(value: bytes) -> tuple[Notation, str]:
+SPACE_OF_JSON: Final = {Notation.COMPACT: "", Notation.SPACED: " "}
+"""What follows each comma and colon."""
+
+
+def editable_value(value: bytes) -> Sliced[tuple[Notation, str]]:
     r"""A value for a form. Text with mixed line ends is treated like binary data.
 
-    >>> [editable_value(value)[0].value for value in (b"a\nb", b"a\r\nb", b"a\r\nb\n", b"\xff")]
-    ['lf', 'crlf', 'base64', 'base64']
+    JSON is indented only if `edited_value` gives back exactly its bytes.
+
+    >>> from ringhold.api._internal.slicing import finished
+    >>> values = b"a\nb", b"a\r\nb", b"a\r\nb\n", b"\xff", b"[1,2]", b"[1, 2]", b"[1 ,2]"
+    >>> [finished(editable_value(value))[0].value for value in values]
+    ['lf', 'crlf', 'base64', 'base64', 'compact', 'spaced', 'lf']
     """
     if (text := text_in(value)) is not None:
+        if as_json := (yield from editable_json(text)):
+            return as_json
         if "\r" not in text:
             return Notation.LF, text
         if text.count("\r") == text.count("\n") == text.count("\r\n"):
@@ -114,9 +156,27 @@ def editable_value(value: bytes) -> tuple[Notation, str]:
     return Notation.BASE64, base64.b64encode(value).decode()
 
 
-def edited_value(notation: Notation, text: str) -> bytes:
-    """The inverse of `editable_value`, after a browser has replaced the line ends. Raises InvalidRequest."""
+def editable_json(text: str) -> Sliced[tuple[Notation, str] | None]:
+    if len(text) > SHOWN_CHARACTERS_MAX or (yield from readable_json(text.encode())) is None:
+        return None
+    for notation, space in SPACE_OF_JSON.items():
+        if text == (yield from joined(on_one_line(text, space))):
+            lines = yield from joined(indented(text))
+            return (notation, lines) if len(lines) <= INDENTED_CHARACTERS_MAX else None
+    return None
+
+
+def typed_value(notation: Notation, text: str) -> bytes:
+    """The content of the form, after a browser has replaced the line ends. Raises InvalidRequest."""
     if notation is Notation.BASE64:
         return parse_bytes({"base64": text.encode().translate(None, b" \t\r\n").decode()}, "value")
     value = text.encode().replace(b"\r\n", b"\n")
     return value.replace(b"\n", b"\r\n") if notation is Notation.CRLF else value
+
+
+def edited_value(notation: Notation, typed: bytes) -> Sliced[bytes]:
+    """After `typed_value`, the inverse of `editable_value`. What is not JSON keeps its white space."""
+    if notation not in SPACE_OF_JSON or (yield from readable_json(typed)) is None:
+        return typed
+    line = yield from joined(on_one_line(typed.decode(), SPACE_OF_JSON[notation]))
+    return line.encode()

@@ -36,13 +36,13 @@ def page(template: str, /, **values: object) -> RenderedPage:
     return RenderedPage(template, values)
 
 
-def link(path: str, /, **fields: object) -> str:
-    """The address of a page. Empty fields are left out.
+def link(path: str, kept: Mapping[str, str] | None = None, /, **fields: object) -> str:
+    """The address of a page. `fields` replace those that are `kept`. Empty fields are left out.
 
     >>> link("record", key="a/b c", done="")
     '/console/record?key=a%2Fb+c'
     """
-    query = urlencode({name: value for name, value in fields.items() if value})
+    query = urlencode({name: value for name, value in {**(kept or {}), **fields}.items() if value})
     return f"{CONSOLE_PREFIX}{path}{'?' * bool(query)}{query}"
 
 

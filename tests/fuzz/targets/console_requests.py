@@ -12,12 +12,23 @@ from support.rest import request_bytes
 from support.small_cluster import small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
+from ringhold.api._internal.escaping import UNSAFE
+from ringhold.api._internal.slicing import finished
+from ringhold.api.proto.ringhold.v1.kv_pb2 import GetResponse
 from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.server.admission.unchecked_bytes import UncheckedBytes
+from ringhold.node.server.console.record_table import record_table
 from ringhold.node.server.console.rendering import Templates
 from ringhold.node.server.console.sessions import form_proof, session_cookie
 from ringhold.node.server.console.site import ROUTES, ConsoleSite
-from ringhold.node.server.console.texts import editable_value, edited_value, key_text, shown_value, typed_key
+from ringhold.node.server.console.texts import (
+    editable_value,
+    edited_value,
+    key_text,
+    shown_value,
+    typed_key,
+    typed_value,
+)
 from ringhold.node.server.http_connections import HttpConnection
 
 SERVED = [route for route in ROUTES if route[1] not in ("", "ring", "activity")]
@@ -57,8 +68,11 @@ def any_request(choices: Choices, cluster_id: str) -> bytes:
 @virtual_time
 async def check(data: bytes) -> None:
     """Any bytes return from a form as they were. Each request gets a page, and gives back its part of the limits."""
-    assert typed_key(key_text(data)) == edited_value(*editable_value(data)) == data
-    assert "\0" not in "".join(shown_value(data).parts)
+    notation, text = finished(editable_value(data))
+    assert typed_key(key_text(data)) == finished(edited_value(notation, typed_value(notation, text))) == data
+    assert all("\0" not in text for _, text in finished(shown_value(data)).parts)
+    table = finished(record_table([(b"k", GetResponse(value=data))], ()))
+    assert not any(UNSAFE.search(cell.text) for cell in (*table.columns, *(table.rows[0].cells or ())))
     choices, errors = Choices(data), []
     async with small_cluster("a") as cluster:
         dispatcher = dispatcher_for(cluster, choices.pick((NO_USERS, USERS)), errors)

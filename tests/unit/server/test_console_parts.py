@@ -15,6 +15,16 @@ from hypothesis import strategies as st
 from support.console import SECRETS, console_context
 from support.rest import rest_node
 
+from ringhold.api._internal.access_rules import (
+    ENDED_SESSIONS_MAX,
+    AccessRules,
+    EndSession,
+    RevokeToken,
+    Token,
+    User,
+    has_ended,
+)
+from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.server.console.forms import SLICE_BYTES, decode_form
@@ -23,8 +33,8 @@ from ringhold.node.server.console.pages.activity import stage_spans
 from ringhold.node.server.console.pages.cluster import ADVICE, shown_cluster
 from ringhold.node.server.console.rendering import static_files
 from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
-from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, token_in
-from ringhold.node.server.console.texts import editable_value, edited_value, key_text, typed_key
+from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, session_in
+from ringhold.node.server.console.texts import editable_value, edited_value, key_text, typed_key, typed_value
 from ringhold.node.server.http_connections import serving_http
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -65,10 +75,24 @@ def test_each_problem_has_advice() -> None:
 def test_a_session_outlasts_the_change_of_a_secret_but_not_its_time() -> None:
     """Another cluster can't read it."""
     cookie = session_cookie("token", SECRETS, 0)
-    assert token_in(cookie, ClusterSecrets([b"new", b"secret"]), SESSION_MS_MAX - 1) == "token"
-    assert token_in(cookie, SECRETS, SESSION_MS_MAX) is None
-    assert token_in(cookie, ClusterSecrets([b"new"]), 0) is None
-    assert [token_in(each, SECRETS, 0) for each in ("", "a", "ä", cookie[4:])] == [None] * 4
+    assert session_in(cookie, ClusterSecrets([b"new", b"secret"]), SESSION_MS_MAX - 1).token == "token"
+    assert session_in(cookie, SECRETS, SESSION_MS_MAX) is None
+    assert session_in(cookie, ClusterSecrets([b"new"]), 0) is None
+    assert [session_in(each, SECRETS, 0) for each in ("", "a", "ä", cookie[4:])] == [None] * 4
+
+
+@given(st.permutations(range(ENDED_SESSIONS_MAX + 8)))
+def test_no_ended_session_returns_when_the_list_is_full(order: list[int]) -> None:
+    """Later sessions go on. The list goes with its token, and an empty one is not encoded: 0.2.0 would reject it."""
+    token = Token(bytes(32), "root")
+    rules = AccessRules().changed([User("root", ("admin",)), token])
+    *ids, later = (session_in(session_cookie("t", SECRETS, ms), SECRETS, 0).id for ms in range(len(order) + 1))
+    rules = rules.changed(EndSession(token.id, ids[at]) for at in order)
+    ((_, ended),) = rules.ended_sessions
+    assert len(ended) == ENDED_SESSIONS_MAX
+    assert all(has_ended(each, ended) for each in ids)
+    assert not has_ended(later, ended)
+    assert "ended_sessions" not in rules.changed([RevokeToken(token.id)]).document()
 
 
 @given(st.binary() | TRICKY.map(b"".join))
@@ -77,8 +101,8 @@ def test_any_bytes_return_from_a_form(content: bytes) -> None:
     """As a key in one line, and as a value whose line ends the browser replaces."""
     assert typed_key(key_text(content)) == content
     assert not re.search(r"[\0-\x1f]", key_text(content))
-    notation, text = editable_value(content)
-    assert edited_value(notation, re.sub(r"\r\n?|\n", "\r\n", text)) == content
+    notation, text = finished(editable_value(content))
+    assert finished(edited_value(notation, typed_value(notation, re.sub(r"\r\n?|\n", "\r\n", text)))) == content
 
 
 @pytest.mark.parametrize("shift", range(7))

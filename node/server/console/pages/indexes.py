@@ -1,6 +1,7 @@
 """Queries of indexes, and the declared indexes with their builds."""
 
 from collections.abc import Sequence
+from itertools import takewhile
 from typing import Final
 
 from aiohttp import web
@@ -19,8 +20,8 @@ from .....api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ...rest.problems import malformed
 from ...rest.values import typed_value
 from ..visit import PageRoute, RenderedPage, Visit, link, page
+from .tables import ROWS_MAX, asked_of, table_of
 
-ROWS_MAX = 50
 CONDITIONS_MAX = 32
 
 
@@ -43,6 +44,15 @@ def typed_index_value(visit: Visit, name: str) -> IndexValue | None:
     return typed_value(kind, visit.text(name))
 
 
+def typed_fields(visit: Visit) -> list[IndexValue]:
+    """The values in the boxes of a compound index. As `1` stands for the text and the number, they need no types."""
+    values = [typed_index_value(visit, f"field{number}") for number in range(1, FIELDS_MAX + 1)]
+    filled = list(takewhile(lambda value: value is not None, values))
+    if any(value is not None for value in values[len(filled) :]):
+        raise malformed(f"fill in the fields of an index from the left: field {len(filled) + 1} is empty")
+    return [value for value in filled if value is not None]
+
+
 def typed_query(visit: Visit) -> kv_pb2.GetByIndexRequest:
     """The fields mean what the options of `ringhold find` do. Raises InvalidRequest and UsageError."""
     equals, start, end = (typed_index_value(visit, name) for name in ("equals", "from", "to"))
@@ -53,10 +63,14 @@ def typed_query(visit: Visit) -> kv_pb2.GetByIndexRequest:
     if len(terms) > CONDITIONS_MAX:
         raise malformed(f"a query has at most {CONDITIONS_MAX} lines of conditions")
     try:
-        fields = (*leading_values(visit.text("leading") or None), *(() if equals is None else (equals,)))
+        leading = leading_values(visit.text("leading") or None)
         where = conditions_of(terms, ())
     except UsageError as error:
         raise malformed(str(error).replace("--where", "Conditions").replace("--leading", "Leading fields")) from error
+    boxes = typed_fields(visit)
+    if leading and boxes:
+        raise malformed("give the leading fields either in their boxes or as JSON")
+    fields = (*leading, *boxes, *(() if equals is None else (equals,)))
     hash_tag = visit.key("hash_tag") or None
     query = query_request(visit.text("index"), fields or None, prefix, start, end, where, hash_tag)
     query.limit, query.with_records, query.descending = ROWS_MAX, True, bool(visit.text("descending"))
@@ -68,13 +82,18 @@ def typed_query(visit: Visit) -> kv_pb2.GetByIndexRequest:
 
 
 async def find(visit: Visit) -> RenderedPage:
-    declared, answer, next_page = await declared_indexes(visit), None, ""
+    declared = await declared_indexes(visit)
+    fields = next((each.definition.fields for each in declared if each.definition.name == visit.text("index")), ())
+    # A box stays while it is filled, also after a change of the index: no condition may apply unseen.
+    filled = [number for number in range(1, FIELDS_MAX + 1) if visit.text(f"field{number}")]
+    boxes = max([len(fields) if len(fields) > 1 else 0, *filled])
+    form = {"declared": declared, "fields": fields, "boxes": boxes, "types": TypeName, "asked": asked_of(visit)}
     if visit.text("index"):
         with visit.showing_errors():
             answer = await visit.run(typed_query(visit))
-            next_page = token_text(answer.next_page_token)
-    asked = {name: text for name, text in visit.fields.items() if name != "page"}
-    return page("query", declared=declared, types=TypeName, answer=answer, asked=asked, next_page=next_page)
+            table = await table_of(visit, ((match.key, match.record) for match in answer.matches))
+            return page("query", **form, answer=answer, table=table, next_page=token_text(answer.next_page_token))
+    return page("query", **form, answer=None)
 
 
 async def list_indexes(visit: Visit) -> RenderedPage:

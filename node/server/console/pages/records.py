@@ -1,6 +1,5 @@
 """Scanning, reading, editing and deleting records."""
 
-import asyncio
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -12,12 +11,15 @@ from aiohttp import web
 from .....api._internal.documents.json_forms import parse_token, token_text
 from .....api._internal.documents.json_texts import BrokenJson, begins_like_object, is_strict, is_too_deep, masked
 from .....api._internal.durations import parse_ttl
+from .....api._internal.slicing import Sliced
 from .....api.errors import ConditionNotMet, KeyNotFound, Reason, Unsupported, error_for
+from .....api.limits import too_large
 from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ...rest.problems import malformed
-from ..texts import Notation, editable_value, edited_value, key_text, shown_value
+from ..pausing import with_pauses
+from ..texts import SPACE_OF_JSON, Notation, editable_value, edited_value, key_text, shown_value, typed_value
 from ..visit import PageRoute, RenderedPage, Visit, link, page
-from .indexes import ROWS_MAX
+from .tables import ROWS_MAX, asked_of, table_of
 
 ENTRIES_SHOWN_MAX = 64
 
@@ -29,8 +31,9 @@ async def scan(visit: Visit) -> RenderedPage:
     with visit.showing_errors():
         token = parse_token(visit.text("page"), Reason.BAD_PAGE_TOKEN)
         answer = await visit.run(kv_pb2.ScanRequest(prefix=visit.key("prefix"), limit=ROWS_MAX, page_token=token))
-        return page("records", records=answer.records, next_page=token_text(answer.next_page_token))
-    return page("records", records=None, next_page="")
+        table = await table_of(visit, ((record.key, record) for record in answer.records))
+        return page("records", table=table, asked=asked_of(visit), next_page=token_text(answer.next_page_token))
+    return page("records", table=None)
 
 
 async def stored_record(visit: Visit) -> kv_pb2.GetResponse | None:
@@ -46,7 +49,8 @@ async def show(visit: Visit) -> RenderedPage:
     record = await stored_record(visit)
     if record is None:
         return page("record", key=visit.key(), place=place, record=None)
-    value, entries = shown_value(record.value), place.indexes[:ENTRIES_SHOWN_MAX]
+    value = await with_pauses(shown_value(record.value, indents=not visit.text("stored")))
+    entries = place.indexes[:ENTRIES_SHOWN_MAX]
     return page("record", key=visit.key(), place=place, record=record, value=value, entries=entries)
 
 
@@ -59,7 +63,7 @@ async def download(visit: Visit) -> web.Response:
 async def edit(visit: Visit) -> RenderedPage:
     """The form for a record, or with the version 0 for a new one."""
     record = await stored_record(visit) if visit.text("key") else None
-    notation, text = editable_value(record.value if record else b"")
+    notation, text = await with_pauses(editable_value(record.value if record else b""))
     return page(
         "edit",
         version=record.version if record else 0,
@@ -77,11 +81,15 @@ async def save(visit: Visit) -> RenderedPage | web.Response:
     with visit.showing_errors():
         if visit.text("notation") not in tuple(Notation):
             raise malformed(f"the notation is one of {', '.join(Notation)}")
-        value = edited_value(Notation(visit.text("notation")), visit.text("value"))
+        notation = Notation(visit.text("notation"))
+        typed = typed_value(notation, visit.text("value"))
+        if len(typed) > (bytes_max := visit.context.limits.value_bytes_max):
+            raise too_large(Reason.VALUE_TOO_LARGE, "the value", len(typed), bytes_max)
         ttl_ms = typed_ttl_ms(visit.text("ttl").strip())
-        problem = await why_broken(value)
-        if problem and not visit.text("as_text"):
+        problem = await with_pauses(why_broken(notation, typed))
+        if problem and not visit.text("as_text") and not await is_stored(visit, typed):
             raise malformed(f"nothing was saved: the value {problem}")
+        value = await with_pauses(edited_value(notation, typed))
         if version:
             done = await replace_value(visit, value, version, ttl_ms)
         else:
@@ -92,17 +100,31 @@ async def save(visit: Visit) -> RenderedPage | web.Response:
     is_conflict = bool(version) and isinstance(visit.error, ConditionNotMet)
     if is_conflict and visit.error is not None:
         version = int(visit.error.details["current_version"])
-    text, notation = visit.text("value"), visit.text("notation")
-    return page("edit", version=version, notation=notation, text=text, is_conflict=is_conflict, is_broken=bool(problem))
+    return page(
+        "edit",
+        version=version,
+        notation=visit.text("notation"),
+        text=visit.text("value"),
+        is_conflict=is_conflict,
+        is_broken=bool(problem),
+    )
 
 
-async def why_broken(value: bytes) -> str | None:
-    """Where a value that begins like a JSON object is broken. Without an index, nothing else would notice a typo."""
-    if not begins_like_object(value) or is_too_deep(value) or is_strict(value):
+async def is_stored(visit: Visit, value: bytes) -> bool:
+    """A value that was broken before is no typo, and must not keep its user from changing the TTL."""
+    record = await stored_record(visit) if visit.number("version") else None
+    return record is not None and record.value == value
+
+
+def why_broken(notation: Notation, value: bytes) -> Sliced[str | None]:
+    """Where a value that is meant as JSON is broken. Without an index, nothing else would notice a typo."""
+    if not (notation in SPACE_OF_JSON or begins_like_object(value)) or is_too_deep(value):
+        return None
+    yield len(value)
+    if is_strict(value):
         return None
     try:
-        for _ in masked(value):
-            await asyncio.sleep(0)
+        yield from masked(value)
     except BrokenJson as error:
         return str(error)
     return None

@@ -1,0 +1,25 @@
+"""What the pages with a table of records have in common. templates/table.html shows it."""
+
+from collections.abc import Iterable
+
+from ...rest.problems import malformed
+from ..pausing import with_pauses
+from ..record_table import COLUMNS_MAX, RecordTable, StoredRecord, plain_table, record_table
+from ..visit import Visit
+
+ROWS_MAX = 50
+
+
+async def table_of(visit: Visit, records: Iterable[tuple[bytes, StoredRecord]]) -> RecordTable:
+    """The field `columns` has names of members, and `stored` asks for none. Raises InvalidRequest."""
+    if visit.text("stored"):
+        return plain_table(records)
+    names = [name for each in visit.text("columns").split(",") if (name := each.strip())]
+    if len(names) > COLUMNS_MAX:
+        raise malformed(f"a table has at most {COLUMNS_MAX} columns")
+    return await with_pauses(record_table(records, names))
+
+
+def asked_of(visit: Visit) -> dict[str, str]:
+    """The fields that lead to the first page."""
+    return {name: text for name, text in visit.fields.items() if name not in ("page", "done")}

@@ -1,0 +1,133 @@
+"""A page of records as a table, with a column for each of the fields that most of its JSON objects have.
+
+Cells are cut from the stored text, so a number has its digits. Of a repeated name the last counts, as in an index.
+"""
+
+import json
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import islice
+from typing import NamedTuple, Protocol
+
+import msgspec
+
+from ....api._internal.documents.json_layout import readable_json
+from ....api._internal.documents.json_texts import begins_like_object, members_of, unmasked
+from ....api._internal.escaping import escaped
+from ....api._internal.slicing import Sliced
+from .pausing import TOKEN_WORK
+from .texts import token_kind
+
+COLUMNS_MAX = 16
+MEMBERS_MAX = 64
+"""Only the first so many members of each object propose a column."""
+
+CELL_CHARACTERS_MAX = 80
+CELL_BYTES_MAX = 12 * CELL_CHARACTERS_MAX + 16
+"""A character takes up to two escapes of six bytes."""
+
+STRING_START = re.compile(r'"(?:[^"\\]|\\u[0-9a-fA-F]{4}|\\[^u])*')
+LOOKS_LIKE_NO_STRING = re.compile(r'$|[\s"\[{]|.*\s$|(?:-?[0-9][0-9.eE+-]*|true|false|null|NaN|-?Infinity)$')
+
+
+class StoredRecord(Protocol):
+    """What the messages of scans and queries have in common."""
+
+    @property
+    def value(self) -> bytes: ...
+
+
+class Cell(NamedTuple):
+    """`kind` is a class of the style sheet."""
+
+    kind: str
+    text: str
+
+
+class Row(NamedTuple):
+    """`cells` is None for a value that is no JSON object. It has None for a field that the object lacks."""
+
+    key: bytes
+    record: StoredRecord
+    cells: Sequence[Cell | None] | None
+
+
+@dataclass(frozen=True, slots=True)
+class RecordTable:
+    """Without `columns`, each row shows the beginning of its value. `omits_fields` says that some have no column."""
+
+    columns: Sequence[Cell]
+    rows: Sequence[Row]
+    omits_fields: bool = False
+
+
+def record_table(records: Iterable[tuple[bytes, StoredRecord]], chosen: Sequence[str]) -> Sliced[RecordTable]:
+    """The columns are those that were `chosen`, or else the most frequent, in the order in which records have them."""
+    found = []
+    counts: Counter[str] = Counter()
+    for key, record in records:
+        members = yield from short_members(record.value, chosen)
+        found.append((key, record, members))
+        counts.update(list(members or ()))
+    frequent = {name for name, _ in counts.most_common(COLUMNS_MAX)}
+    names = chosen or [name for name in counts if name in frequent]
+    rows = []
+    for key, record, first in found:
+        may_have_more = first is not None and len(first) == MEMBERS_MAX and not first.keys() >= set(names)
+        members = (yield from short_members(record.value, names)) if may_have_more else first
+        rows.append(Row(key, record, cells_of(members, names)))
+        yield len(names) * CELL_BYTES_MAX
+    columns = [Cell(column_kind(rows, at), name_text(name)) for at, name in enumerate(names)]
+    return RecordTable(columns, rows, omits_fields=not chosen and len(counts) > len(names))
+
+
+def plain_table(records: Iterable[tuple[bytes, StoredRecord]]) -> RecordTable:
+    return RecordTable((), [Row(key, record, None) for key, record in records])
+
+
+def short_members(value: bytes, chosen: Sequence[str]) -> Sliced[dict[str, bytes] | None]:
+    """The beginning of the chosen members, or of the first ones, masked as in json_texts.py. None for no object."""
+    text = (yield from readable_json(value)) if begins_like_object(value) else None
+    if text is None:
+        return None
+    yield len(text)
+    members: Mapping[str, msgspec.Raw] = yield from members_of(text)
+    names = [name for name in chosen if name in members] if chosen else list(islice(members, MEMBERS_MAX))
+    yield len(text) + len(names) * TOKEN_WORK
+    return {name: bytes(memoryview(members[name])[:CELL_BYTES_MAX]) for name in names}
+
+
+def cells_of(members: Mapping[str, bytes] | None, names: Sequence[str]) -> list[Cell | None] | None:
+    if members is None or not names:
+        return None
+    return [cell_of(members[name]) if name in members else None for name in names]
+
+
+def cell_of(beginning: bytes) -> Cell:
+    r"""A string has quotes only if it would look like something else without them.
+
+    >>> [cell_of(each).text for each in (b'"K\\u00f6ln"', b'"12"', b"1.50", b'{"a":\n 1}')]
+    ['Köln', '"12"', '1.50', '{"a": 1}']
+    """
+    text = unmasked(beginning).decode(errors="ignore")
+    kind = token_kind(text)
+    if string := STRING_START.match(text):
+        text = json.loads(string[0] + '"')
+        text = f'"{text}"' if LOOKS_LIKE_NO_STRING.match(text) else text
+    else:
+        text = re.sub(r"[\t\r\n][ \t\r\n]*", " ", text)
+    is_cut = len(text) > CELL_CHARACTERS_MAX or len(beginning) == CELL_BYTES_MAX
+    return Cell(kind, escaped(text[:CELL_CHARACTERS_MAX]) + "…" * is_cut)
+
+
+def column_kind(rows: Sequence[Row], at: int) -> str:
+    """Only a column of numbers is aligned to the right."""
+    kinds = {cell.kind for row in rows if row.cells and (cell := row.cells[at]) and cell.text != "null"}
+    return "figure" if kinds == {"number"} else ""
+
+
+def name_text(masked_name: str) -> str:
+    name = escaped(masked_name[:CELL_CHARACTERS_MAX].replace("\0", "\\u"))
+    return name + "…" * (len(masked_name) > CELL_CHARACTERS_MAX) or '""'
