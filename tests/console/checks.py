@@ -10,11 +10,14 @@ from console.browser import NARROW, WIDE, chromium, sign_in
 from console.shop import PAGES, Shop, running_shop
 from playwright.sync_api import Browser, Page, expect
 
+from ringhold.api._internal.documents.json_layout import readable_json
+from ringhold.api._internal.slicing import finished
 from ringhold.node.server.console.texts import key_text
 
 AXE = Path(__file__).resolve().parents[2] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
 MARKUP = "</textarea></pre></title>\"'><img src=x onerror=alert(1)><script>alert(1)</script>{{7*7}}&amp;"
-FAILED_REQUEST = re.compile(r"Failed to load resource: (the server responded with a status of (401|403|412|503)|net::)")
+DELICATE = r'{"id":12345678901234567890123,"price":1.50,"price":2.0E+1,"n":NaN,"s":"\u00e9\ud83d","e":{}}'
+FAILED_REQUEST = re.compile(r"Failed to load resource: (the server responded with a status of (400|401|403|412|422|503)|net::)")
 """Chromium reports each answer with an error, also those that a page is meant to show."""
 
 expect.set_options(timeout=60_000)
@@ -95,6 +98,8 @@ def test_the_load_is_plotted_and_its_keys_are_named(page: Page, shop: Shop) -> N
         b"a\r\nb\nc\r",
         bytes(range(256)),
         "\ufeff\x1b\x85\xa0\u202e𝄞".encode(),
+        DELICATE.encode(),
+        b'\xef\xbb\xbf{ "a" :1.0}\r\n',
     ],
 )
 def test_a_form_returns_a_value_as_it_was(page: Page, shop: Shop, value: bytes) -> None:
@@ -126,6 +131,43 @@ def test_an_edit_a_conflict_and_a_deletion(page: Page, shop: Shop) -> None:
     check_looks(page)
     page.get_by_role("dialog").get_by_role("button", name="Delete").click()
     expect(page.get_by_text("There is no record under this key")).to_be_visible()
+
+
+def test_the_editor_checks_as_one_types_and_changes_nothing_else(page: Page, shop: Shop) -> None:
+    """It leads to the mistake. The record keeps its other bytes, its TTL and its explicit entries."""
+    shop.client.set("delicate", DELICATE, indexes={"tag": "x"}, ttl=3_600)
+    page.goto(record_url(shop, "record/edit", b"delicate"))
+    area, verdict = page.get_by_label("Value"), page.locator("#verdict")
+    expect(verdict).to_contain_text("the name at line 4, column 3 is repeated")
+    area.fill(area.input_value().replace("NaN,", "NaN"))
+    expect(verdict).to_have_text("Not JSON at line 6, column 3: expected a comma or }.")
+    check_looks(page)
+    page.get_by_role("button", name="Go there").click()
+    page.keyboard.press("ArrowLeft")
+    page.keyboard.type(', "new": 0.10,')
+    expect(verdict).to_contain_text("Valid JSON")
+    page.get_by_role("button", name="Indent").click()
+    assert '"n": NaN,\n  "new": 0.10,\n' in area.input_value()
+    page.get_by_role("button", name="Save").click()
+    expect(page.locator("#value")).to_contain_text('"id": 12345678901234567890123,')
+    saved = shop.client.get("delicate")
+    assert saved.value.decode() == DELICATE.replace("NaN,", 'NaN,"new":0.10,')
+    assert (saved.indexes, 0 < saved.ttl_s <= 3_600) == ({"tag": [b"x"]}, True)
+
+
+def test_the_editor_judges_json_as_nodes_do(page: Page, shop: Shop) -> None:
+    """For each text that lacks one character of a valid one, or has another in its place."""
+    texts = {DELICATE[:at] + new + DELICATE[at + 1 :] for at in range(1, len(DELICATE)) for new in ("", *',:"\\0-e]\t ')}
+    texts |= {"[" * depth + "]" * depth for depth in (64, 65)} | {"[-Infinity]", "[-NaN]", "{NaN:1}", "[1,]", "[] x"}
+    page.goto(shop.url("record/edit"))
+    judge = """texts => texts.filter(text => {
+        const area = document.getElementById("value");
+        area.value = text;
+        area.form.elements.notation.dispatchEvent(new Event("change"));
+        return area.ariaInvalid === "false";
+    })"""
+    valid = {text for text in texts if finished(readable_json(text.encode())) is not None}
+    assert set(page.evaluate(judge, list(texts))) == valid != set()
 
 
 def test_markup_stays_text(page: Page, shop: Shop) -> None:
@@ -208,6 +250,23 @@ def test_a_user_is_refused_and_signed_out(stranger: Page, shop: Shop) -> None:
         root.get_by_role("row", name="revoked").get_by_role("button", name="Revoke token").click()
         root.get_by_role("dialog").get_by_role("button", name="Revoke").click()
         expect(stranger.get_by_role("heading", name="Sign in")).to_be_visible()
+
+
+def test_signing_out_ends_a_copied_cookie_at_each_node(page: Page, shop: Shop) -> None:
+    """Also a watch that runs with it."""
+    with page.context.browser.new_context() as context:
+        context.add_cookies(page.context.cookies())
+        copy = context.new_page()
+        assert [copy.goto(shop.url("records", node)).status for node in range(3)] == [200] * 3
+        copy.goto(shop.url("watch", node=2))
+        expect(copy.locator("#watch-state")).to_have_text("watching")
+        page.get_by_role("button", name="Sign out").click()
+        expect(page.get_by_role("status")).to_have_text("You have signed out.")
+        check_looks(page)
+        shop.client.set("after signing out", "v")
+        expect(copy.get_by_text("The session has ended")).to_be_visible()
+        assert [copy.goto(shop.url("records", node)).status for node in range(3)] == [401] * 3
+    sign_in(page, shop.tokens["root"])
 
 
 def test_nodes_die_while_one_looks(page: Page, shop: Shop) -> None:
