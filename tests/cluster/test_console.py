@@ -1,5 +1,6 @@
 """The console of a real node over HTTP: sessions, rights, forms, and what pages make of any bytes."""
 
+import html
 import re
 import ssl
 from collections.abc import Iterator
@@ -8,11 +9,12 @@ from pathlib import Path
 from urllib.parse import urlencode
 
 import pytest
-from support.console import PlainBrowser
+from support.console import PlainBrowser, Shown
 from support.node_certificates import certificates
 from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import Client, Grant, Right, Role, Tls
+from ringhold.api.client import Set
 from ringhold.api.limits import MIB
 from ringhold.node.server.console.site import ROUTES
 from ringhold.node.server.console.texts import key_text
@@ -151,6 +153,7 @@ def test_markup_and_controls_stay_text(served: Served) -> None:
     pages = [browser.get(path, key=key, index=MARKUP) for path in ("records", "record", "query", "activity", "access")]
     assert all("<script>alert(1)" in each.text and "\u202e" not in each.text for each in pages)
     names = ("key", "prefix", "index", "equals", "where", "node", "name", "then", "find", "done", "value", "ttl")
+    names += ("filter", "order", "columns", "field1", "stored", "tree", "ended")
     for method, path in ROUTES:
         if path not in ("sign-out", "watch/events", "record/value"):
             pages.append(getattr(browser, method.lower())(path, action="cordon", **dict.fromkeys(names, MARKUP)))
@@ -278,6 +281,49 @@ def test_json_has_columns_and_an_indented_form(served: Served) -> None:
     assert browser.post("record/edit", **browser.get("record/edit", key="j/2").form | {"ttl": "1h"}).status == 303
 
 
+def links_of(shown: Shown) -> dict[str, str]:
+    found = re.findall(r'<a [^>]*href="([^"#]*)[^>]*>([^<]*)</a>', shown.body.decode())
+    return {html.unescape(text): html.unescape(address) for address, text in found}
+
+
+def test_a_filter_has_a_plan_and_pages_in_both_directions(served: Served) -> None:
+    """Without an index it offers a scan and the index. A large number in it is not rounded."""
+    browser, large = served.browser(), 2**64
+    served.client.batch([Set(f"f/{number:03}", f'{{"n": {large + number}}}') for number in range(120)])
+    asked = {"filter": f'{{"n": {{"$gt": {large + 9}}}}}', "prefix": "f/"}
+    refused = browser.get("filter", **asked)
+    assert "in the order of keys" in browser.ask("GET", links_of(refused)["Scan this time"]).text
+    form = browser.ask("GET", links_of(refused)["Declare the index…"]).form
+    assert browser.post("indexes", name="by_n", prefix=form["prefix"], fields=form["fields"]).status == 303
+    wait_until(lambda: browser.get("filter", **asked).status == 200, "the index is built")
+    pages = [browser.get("filter", **asked, order="-n", count="on")]
+    assert "Matches 50 of 110" in pages[0].text
+    assert "Reads the index by_n" in pages[0].text
+    for step in ("Next page", "Next page", "Previous page"):
+        pages.append(browser.ask("GET", links_of(pages[-1])[step]))
+    numbers = [[int(number) for number in re.findall(r"f/(\d+)", each.text)] for each in pages]
+    assert (numbers[0] + numbers[1] + numbers[2], numbers[3]) == (list(range(119, 9, -1)), numbers[1])
+    second = browser.ask("GET", links_of(browser.get("records", prefix="f/"))["Next page"])
+    assert "f/049" in browser.ask("GET", links_of(second)["Previous page"]).text
+    served.client.drop_index("by_n")
+
+
+def test_the_tree_has_totals_and_quotas_and_only_what_the_user_may_read(served: Served) -> None:
+    """Without scripts, one link leads to it, and its own links keep it."""
+    root, ann = served.browser(), served.browser("ann")
+    for key in ("tree/a/1", "tree/a/2", "tree/b:1", "tree/loose", f"tree/{MARKUP}/1"):
+        served.client.set(key, "v")
+    served.client.admin.set_quota("tree/a/", 1_000)
+    shown = root.ask("GET", links_of(root.get("records", prefix="tree/a/"))["Count the records"])
+    assert re.search(r"all keys tree/ 5 .* a/ 2 18 B .*% of 1000 B b: 1 9 B other keys 1 11 B", shown.text)
+    assert b"<script>alert" not in shown.body
+    assert "b: 1 9 B" in root.ask("GET", links_of(shown)["b:"]).text
+    assert "Quotas" in root.get("").text
+    restricted = ann.get("records/tree").text
+    assert ("that you may read" in restricted, " a/ " in restricted, "tree/" in restricted) == (True, True, False)
+    served.client.admin.remove_quota("tree/a/")
+
+
 def test_an_outdated_plan_is_shown_again(served: Served) -> None:
     """The change is made only for the epoch of its plan."""
     browser = served.browser()
@@ -296,6 +342,9 @@ def test_an_outdated_plan_is_shown_again(served: Served) -> None:
         ("GET record", "key=%ff", "not UTF-8"),
         ("GET record", "key=a&key=b", "given twice"),
         ("GET records", "page=AAAA", "token"),
+        ("GET filter", "filter=%7Ba:1%7D", "FILTER_INVALID"),
+        ("GET filter", "allow_scan=on&order=a,-b", "QUERY_INVALID"),
+        ("GET records", "columns=" + ",".join("abcdefghijklmnopq"), "at most 16 columns"),
         ("GET ring", "from=-1", "not a whole number"),
         ("GET plan", "action=add_nodes", "action is one of"),
         ("GET query", "index=i&equals=a&prefix=b", "only one of"),

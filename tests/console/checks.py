@@ -1,5 +1,6 @@
 """The console of three nodes, used in Chromium. `make console-test` runs this file."""
 
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,7 +18,9 @@ from ringhold.node.server.console.texts import key_text
 AXE = Path(__file__).resolve().parents[2] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
 MARKUP = "</textarea></pre></title>\"'><img src=x onerror=alert(1)><script>alert(1)</script>{{7*7}}&amp;"
 DELICATE = r'{"id":12345678901234567890123,"price":1.50,"price":2.0E+1,"n":NaN,"s":"\u00e9\ud83d","e":{}}'
-FAILED_REQUEST = re.compile(r"Failed to load resource: (the server responded with a status of (400|401|403|412|422|503)|net::)")
+FAILED_REQUEST = re.compile(
+    r"Failed to load resource: (the server responded with a status of (400|401|403|412|422|503)|net::)"
+)
 """Chromium reports each answer with an error, also those that a page is meant to show."""
 
 expect.set_options(timeout=60_000)
@@ -77,6 +80,7 @@ def test_every_page_is_accessible(stranger: Page, shop: Shop) -> None:
     sign_in(stranger, shop.tokens["root"])
     for path in PAGES.values():
         assert stranger.goto(shop.url(path)).status == 200
+        expect(stranger.locator("#tree[data-pending]")).to_have_count(0)
         check_looks(stranger)
 
 
@@ -157,7 +161,9 @@ def test_the_editor_checks_as_one_types_and_changes_nothing_else(page: Page, sho
 
 def test_the_editor_judges_json_as_nodes_do(page: Page, shop: Shop) -> None:
     """For each text that lacks one character of a valid one, or has another in its place."""
-    texts = {DELICATE[:at] + new + DELICATE[at + 1 :] for at in range(1, len(DELICATE)) for new in ("", *',:"\\0-e]\t ')}
+    texts = {
+        DELICATE[:at] + new + DELICATE[at + 1 :] for at in range(1, len(DELICATE)) for new in ("", *',:"\\0-e]\t ')
+    }
     texts |= {"[" * depth + "]" * depth for depth in (64, 65)} | {"[-Infinity]", "[-NaN]", "{NaN:1}", "[1,]", "[] x"}
     page.goto(shop.url("record/edit"))
     judge = """texts => texts.filter(text => {
@@ -185,11 +191,17 @@ def test_markup_stays_text(page: Page, shop: Shop) -> None:
         page.goto(shop.url(path))
         expect(page.locator(".summary")).to_have_text(MARKUP)
         expect(page.locator("main img, main script")).to_have_count(0)
+    shop.client.set(f"markup:{MARKUP}/", json.dumps({MARKUP[:70]: MARKUP[:70]}))
+    for path in ("records?prefix=markup:&tree=on&age=0", "filter?prefix=markup:&allow_scan=on"):
+        page.goto(shop.url(path))
+        expect(page.locator("th.name, .cell")).to_have_text([MARKUP[:70]] * 2)
+        expect(page.locator("main img, main script")).to_have_count(0)
 
 
 def test_a_query_has_pages(page: Page, shop: Shop) -> None:
     """They have each match once."""
     page.get_by_role("link", name="Query").click()
+    page.get_by_role("link", name="By index").click()
     page.get_by_role("link", name="by_city").click()
     found = []
     for has_next in (True, True, False):
@@ -199,6 +211,48 @@ def test_a_query_has_pages(page: Page, shop: Shop) -> None:
         if has_next:
             page.goto(f"http://{shop.nodes[0].http}" + page.get_by_role("link", name="Next page").get_attribute("href"))
     assert found == [match.key.decode() for match in shop.client.find("by_city")]
+
+
+@pytest.mark.parametrize("has_scripts", [True, False])
+def test_the_tree_leads_to_records_and_those_to_a_filter(browser: Browser, shop: Shop, has_scripts: bool) -> None:
+    """Without scripts, only the tree needs a click more."""
+    with browser.new_context(viewport=WIDE, java_script_enabled=has_scripts) as context:
+        page = context.new_page()
+        page.goto(shop.url("records"))
+        sign_in(page, shop.tokens["root"])
+        if not has_scripts:
+            page.get_by_role("link", name="Count the records").click()
+        for name in ("unicode/", "Nd/"):
+            page.locator("#tree").get_by_role("link", name=name).click()
+            expect(page.locator("#tree [aria-current]")).to_have_text(name)
+        expect(page.locator("#tree .current td").first).to_have_text(str(shop.client.count(prefix="unicode/Nd/")))
+        expect(page.get_by_role("row", name="DIGIT SEVEN").first.get_by_role("cell").nth(7)).to_have_text("7.0")
+        page.get_by_role("link", name="Filter these").click()
+        page.get_by_label("Filter", exact=True).fill('{"numeric": 7, "code": {"$lt": 1700}}')
+        page.get_by_role("button", name="Count").click()
+        expect(page.locator("a.key")).to_have_text(["unicode/Nd/00037", "unicode/Nd/00667"])
+        expect(page.locator("#matches-title")).to_contain_text("2 of 2")
+        expect(page.locator("#plan")).to_contain_text("scan")
+
+
+def test_a_filter_is_checked_planned_and_paged(page: Page, shop: Shop) -> None:
+    """The previous page is the one that was shown before."""
+    page.get_by_role("link", name="Query").click()
+    page.get_by_label("Filter", exact=True).fill("{combining: 230}")
+    expect(page.locator("#verdict")).to_have_text("Not JSON at line 1, column 2: expected a name in double quotes.")
+    page.get_by_label("Keys that begin with").fill("unicode/")
+    page.get_by_label("Filter", exact=True).fill('{"combining": 230}')
+    page.keyboard.press("Control+Enter")
+    expect(page.locator("#plan")).to_contain_text("the index by_class")
+    first = page.locator("a.key").all_text_contents()
+    page.get_by_role("link", name="Next page").click()
+    page.get_by_role("link", name="Previous page").click()
+    expect(page.locator("a.key")).to_have_text(first)
+    page.goto(shop.url("query?index=by_class"))
+    page.get_by_label("combining equals").fill("1")
+    page.get_by_label("code equals").fill("820")
+    page.keyboard.press("Enter")
+    expect(page.locator("a.key")).to_have_text(["unicode/Mn/00334"])
 
 
 def test_an_index_is_built_and_a_node_cordoned(page: Page, shop: Shop) -> None:

@@ -13,6 +13,7 @@ from playwright.sync_api import Page
 from support.nodes import running_nodes
 from support.ports import free_ports
 
+CHARACTERS = 100_000
 PLOTTED_MS = 16_000
 README_COLOURS = 256
 
@@ -56,7 +57,11 @@ def take_trouble(page: Page, shop: Shop, folder: Path) -> None:
 
 
 def main(folder: Path, names: Collection[str]) -> None:
-    with tempfile.TemporaryDirectory() as temporary, running_shop(Path(temporary)) as shop, chromium() as browser:
+    with (
+        tempfile.TemporaryDirectory() as temporary,
+        running_shop(Path(temporary), CHARACTERS) as shop,
+        chromium() as browser,
+    ):
         page = browser.new_page(viewport=WIDE)
         page.goto(shop.url(""))
         take(page, folder, "sign-in")
@@ -64,6 +69,7 @@ def main(folder: Path, names: Collection[str]) -> None:
         with shop.load():
             for name in (name for name in PAGES if name in names):
                 page.goto(shop.url(PAGES[name]))
+                page.locator("#tree[data-pending]").wait_for(state="detached", timeout=120_000)
                 if name == "overview":
                     page.wait_for_timeout(PLOTTED_MS)
                 if name == "watch":

@@ -1,4 +1,4 @@
-"""Three nodes with the records, indexes, users and load of a small shop. All of it is made up."""
+"""Three nodes with the records, indexes, users and load of a small shop. All but the Unicode characters is made up."""
 
 import json
 import random
@@ -7,7 +7,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import urlencode
 
+from console.characters import add_characters
 from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import Client, Grant, Right, RingholdError, Role
@@ -16,16 +18,22 @@ from ringhold.api.client import Set
 CUSTOMERS, ORDERS = 120, 600
 NAMES = ("Ada Okafor", "Bruno Keller", "Chen Wei", "Dana Levi", "Émile Roux", "Farah Aziz", "Greta Lind")
 CITIES = ("Lagos", "Zürich", "Taipei", "Haifa", "Lyon")
+ACCENTS = '{"combining": 230, "name": {"$prefix": "COMBINING"}}'
 PAGES = {
     "overview": "",
     "ring": "ring",
     "plan": "plan?action=cordon&node=node-3",
     "activity": "activity",
     "records": "records?prefix=order%3A",
+    "characters": "records?prefix=unicode%2FLu%2F",
+    "all-records": "records",
     "record": "record?key=order%3A00042",
     "binary": "record?key=logo",
     "edit": "record/edit?key=order%3A00042",
     "query": "query?index=by_city&equals=Lyon&explain=on",
+    "compound": "query?index=by_class&field1=230&from=768",
+    "filter-empty": "filter",
+    "filter": "filter?" + urlencode({"prefix": "unicode/", "filter": ACCENTS, "order": "code", "count": "on"}),
     "indexes": "indexes",
     "watch": "watch",
     "access": "access",
@@ -85,11 +93,13 @@ def fill(client: Client) -> None:
 
 
 @contextmanager
-def running_shop(folder: Path) -> Iterator[Shop]:
+def running_shop(folder: Path, characters: int = 2_000) -> Iterator[Shop]:
     with running_nodes(node_processes(folder, 3, ["--cluster", "shop", "--slow-request-ms", "10"])) as nodes:
         endpoints = [node.grpc for node in nodes]
         with Client(endpoints, timeout=60) as client:
             fill(client)
+            add_characters(client, characters)
+            client.admin.set_quota("order:", 256 * 1024)
             tokens = {"root": client.admin.create_user("root", roles=["admin"])}
         with Client(endpoints, token=tokens["root"], timeout=60) as client:
             selling = (Grant(Right.READ), Grant(Right.WRITE, b"order:"), Grant(Right.QUERY))

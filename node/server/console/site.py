@@ -14,14 +14,14 @@ from ..rest.problems import problem_json
 from ..rest.values import raw_bytes
 from .context import ConsoleContext
 from .forms import SMALL_FORM_BYTES_MAX, decode_form, record_form_bytes_max
-from .pages import access, activity, cluster, indexes, records, sign_in, watches
+from .pages import access, activity, cluster, filters, indexes, prefixes, records, sign_in, watches
 from .rendering import StaticFile, Templates, static_files
 from .sessions import check_form_proof, check_same_origin, form_proof
 from .visit import PageRoute, RenderedPage, Visit, page
 
 ROUTES: Final = {
     (route.method, route.path): route
-    for subject in (access, activity, cluster, indexes, records, sign_in, watches)
+    for subject in (access, activity, cluster, filters, indexes, prefixes, records, sign_in, watches)
     for route in subject.ROUTES
 }
 

@@ -37,11 +37,13 @@ NAMES = (
     *("key", "value", "notation", "version", "ttl", "prefix", "page", "after", "index", "equals", "from", "to", "type"),
     *("where", "leading", "hash_tag", "explain", "name", "fields", "action", "node", "epoch", "token", "then"),
     *("roles", "rights", "expires_in", "purpose", "requests_per_s_max"),
+    *("filter", "order", "allow_scan", "count", "columns", "stored", "tree", "age", "field1", "field2", "ended"),
 )
 TEXTS = (
     *("k", "", "1", "9" * 19, "lf", "crlf", "base64", "1ms", "never", "99999999d", "number", "NaN", "datetime", "a"),
     *('"\\xff"', '"\\q"', '"\\ud800"', "i>=1\ni<2", '["v", null]', "%", "%ff", "root", "/console/", "read:k", "cordon"),
     *("decommission", "put_user", "put_role", "put_token", "revoke_token", "delete_role"),
+    *("compact", "spaced", '{"a":[1,NaN]}', '{"a":{"$gt":1}}', "-a,b", "k/a:"),
 )
 COOKIES = [session_cookie(token, SECRETS, 2**62) for token in ("root", "u", "other")]
 

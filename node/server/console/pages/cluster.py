@@ -20,6 +20,7 @@ from ...rest.problems import malformed
 from ..ring_picture import SEGMENTS_MAX, Placements, arcs_of, labels
 from ..visit import PageRoute, RenderedPage, Visit, link, page
 from .activity import plotted_sample
+from .prefixes import listed_quotas
 
 COLOURS = 8
 MOVES_SHOWN_MAX = 12
@@ -96,6 +97,7 @@ async def overview(visit: Visit) -> RenderedPage | web.Response:
         advice=ADVICE,
         transactions=cluster.status.feature_level >= TRANSACTIONS_LEVEL and cluster_transactions(cluster.status),
         notes=[line.plain.strip() for line in lines if line.style != "dim"],
+        quotas=await listed_quotas(visit),
         sample=await plotted_sample(visit),
     )
 

@@ -127,7 +127,7 @@ async def cancel_rebuild(visit: Visit) -> web.Response:
 
 
 ROUTES: Final = (
-    PageRoute("GET", "query", find),
+    PageRoute("GET", "query", find, section="filter"),
     PageRoute("GET", "indexes", list_indexes),
     PageRoute("POST", "indexes", create_index),
     PageRoute("POST", "indexes/drop", drop_index, section="indexes"),

@@ -1,5 +1,6 @@
 """Scanning, reading, editing and deleting records."""
 
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -14,11 +15,12 @@ from .....api._internal.durations import parse_ttl
 from .....api._internal.slicing import Sliced
 from .....api.errors import ConditionNotMet, KeyNotFound, Reason, Unsupported, error_for
 from .....api.limits import too_large
-from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 from ...rest.problems import malformed
 from ..pausing import with_pauses
 from ..texts import SPACE_OF_JSON, Notation, editable_value, edited_value, key_text, shown_value, typed_value
 from ..visit import PageRoute, RenderedPage, Visit, link, page
+from .prefixes import prefix_tree
 from .tables import ROWS_MAX, asked_of, table_of
 
 ENTRIES_SHOWN_MAX = 64
@@ -29,11 +31,27 @@ async def scan(visit: Visit) -> RenderedPage:
     if "prefix" not in visit.fields:
         visit.fields = {**visit.fields, "prefix": key_text(min(visit.prefixes("read"), default=b""))}
     with visit.showing_errors():
-        token = parse_token(visit.text("page"), Reason.BAD_PAGE_TOKEN)
-        answer = await visit.run(kv_pb2.ScanRequest(prefix=visit.key("prefix"), limit=ROWS_MAX, page_token=token))
-        table = await table_of(visit, ((record.key, record) for record in answer.records))
-        return page("records", table=table, asked=asked_of(visit), next_page=token_text(answer.next_page_token))
-    return page("records", table=None)
+        records, previous_token, next_token = await scanned_page(visit)
+        return page(
+            "records",
+            table=await table_of(visit, ((record.key, record) for record in records)),
+            tree=await prefix_tree(visit) if visit.text("tree") else None,
+            asked=asked_of(visit),
+            previous_page=token_text(previous_token),
+            next_page=token_text(next_token),
+        )
+    return page("records", table=None, tree=None)
+
+
+async def scanned_page(visit: Visit) -> tuple[Sequence[kv_pb2.Record], bytes, bytes]:
+    """The records, and the tokens of the pages before and after them. Below feature level 3 no token leads back."""
+    prefix, token = visit.key("prefix"), parse_token(visit.text("page"), Reason.BAD_PAGE_TOKEN)
+    criteria = queries_pb2.Criteria(prefix=prefix, allow_scan=True)
+    with suppress(Unsupported):
+        found = await visit.run(queries_pb2.QueryRequest(criteria=criteria, limit=ROWS_MAX, page_token=token))
+        return found.records, found.previous_page_token, found.next_page_token
+    scanned = await visit.run(kv_pb2.ScanRequest(prefix=prefix, limit=ROWS_MAX, page_token=token))
+    return scanned.records, b"", scanned.next_page_token
 
 
 async def stored_record(visit: Visit) -> kv_pb2.GetResponse | None:

@@ -1,4 +1,4 @@
-// Checks the value in the form of a record while it is typed. The node checks it again when it is saved.
+// Checks the value of a record, or the JSON of a filter, while it is typed. The node checks it again.
 // Nothing here parses JSON into objects and writes it back: that would round numbers and drop repeated names.
 
 const PAUSE_MS = 150;
@@ -9,8 +9,8 @@ const ESCAPE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
 const LITERAL = /-?(?:0|[1-9][0-9]*)(?:\.[0-9]+)?(?:[eE][+-]?[0-9]+)?|true|false|null|NaN|-?Infinity/y;
 const JSON_NOTATIONS = ["compact", "spaced"];
 
-const area = document.getElementById("value");
-const notation = area.form.elements.notation;
+const area = document.querySelector("[data-checked]");
+const notation = area.form.elements.notation; // a filter has none
 const verdict = document.getElementById("verdict");
 const jump = document.getElementById("jump");
 const indent = document.getElementById("indent");
@@ -114,18 +114,20 @@ function placeOf(text, at) {
 
 // Returns the tone, the message, and the position in the text that it is about.
 function judged(text) {
-  if (notation.value === "base64") {
+  if (!notation && !text.trim()) return ["", "Without a filter, all records match."];
+  if (notation?.value === "base64") {
     const at = text.search(/[^A-Za-z0-9+/= \t\n]/);
     if (at >= 0) return ["bad", `Not Base64 at ${placeOf(text, at)}.`, at];
     const signs = text.replace(/\s/g, "");
     const isWhole = signs.length % 4 === 0 && !signs.replace(/==?$/, "").includes("=");
     return isWhole ? ["good", "Valid Base64."] : ["bad", "Not Base64: it has groups of four signs, and = only at its end."];
   }
-  if (!JSON_NOTATIONS.includes(notation.value) && !/^\s*[{[]/.test(text)) return ["", text ? "Text, not JSON." : "Empty."];
+  const isMeantAsJson = !notation || JSON_NOTATIONS.includes(notation.value) || /^\s*[{[]/.test(text);
+  if (!isMeantAsJson) return ["", text ? "Text, not JSON." : "Empty."];
   try {
     const { repeatedAt } = new Reader(text);
     if (repeatedAt === null) return ["good", "Valid JSON."];
-    return ["warn", `Valid JSON, but the name at ${placeOf(text, repeatedAt)} is repeated. The last one counts.`, repeatedAt];
+    return ["warn", `Valid JSON, but the name at ${placeOf(text, repeatedAt)} is repeated.`, repeatedAt];
   } catch (error) {
     if (!(error instanceof Broken)) throw error;
     return ["bad", `Not JSON at ${placeOf(text, error.at)}: ${error.message}.`, error.at];
@@ -147,7 +149,7 @@ area.addEventListener("input", () => {
   clearTimeout(timer);
   timer = setTimeout(check, PAUSE_MS);
 });
-notation.addEventListener("change", check);
+notation?.addEventListener("change", check);
 
 jump.addEventListener("click", () => {
   area.setSelectionRange(markedAt, markedAt);

@@ -1,0 +1,71 @@
+"""Queries by a filter, for which the cluster chooses the index."""
+
+import json
+from typing import Final
+
+from .....api._internal.documents.json_forms import parse_token, token_text
+from .....api.errors import Reason
+from .....api.proto.ringhold.v1 import queries_pb2
+from ..texts import key_text
+from ..visit import PageRoute, RenderedPage, Visit, page
+from .tables import ROWS_MAX, asked_of, table_of
+
+COUNTED_PAGES_MAX = 40
+"""A page of a count covers tens of thousands of records. After so many pages, the number is shown as a lower bound."""
+
+
+def typed_criteria(visit: Visit) -> queries_pb2.Criteria:
+    """The filter goes to the gateway as it was typed, so its numbers keep their digits."""
+    return queries_pb2.Criteria(
+        filter=visit.text("filter").strip(), prefix=visit.key("prefix"), allow_scan=bool(visit.text("allow_scan"))
+    )
+
+
+async def counted(visit: Visit) -> tuple[int, bool]:
+    """The number of matches, and whether these are all."""
+    request = queries_pb2.QueryRequest(criteria=typed_criteria(visit), count_only=True)
+    count = 0
+    for _ in range(COUNTED_PAGES_MAX):
+        answer = await visit.run(request)
+        count += answer.count
+        request.page_token = answer.next_page_token
+        if not answer.next_page_token or visit.call.caller.has_gone():
+            break
+    return count, not request.page_token
+
+
+async def matches(visit: Visit) -> RenderedPage:
+    request = queries_pb2.QueryRequest(
+        criteria=typed_criteria(visit),
+        order_by=[path for each in visit.text("order").split(",") if (path := each.strip())],
+        limit=ROWS_MAX,
+        page_token=parse_token(visit.text("page"), Reason.BAD_PAGE_TOKEN),
+        explain=True,
+    )
+    count = await counted(visit) if visit.text("count") else None
+    answer = await visit.run(request)
+    return page(
+        "filter",
+        answer=answer,
+        count=count,
+        table=await table_of(visit, ((record.key, record) for record in answer.records)),
+        asked=asked_of(visit),
+        previous_page=token_text(answer.previous_page_token),
+        next_page=token_text(answer.next_page_token),
+    )
+
+
+async def find(visit: Visit) -> RenderedPage:
+    """Without any field it shows only the form, with a prefix that the user may read."""
+    if not visit.fields:
+        visit.fields = {"prefix": key_text(min(visit.prefixes("read"), default=b""))}
+        return page("filter", answer=None, asked={}, needed_fields="")
+    with visit.showing_errors():
+        return await matches(visit)
+    assert visit.error is not None
+    is_index_needed = visit.error.reason == Reason.INDEX_NEEDED
+    needed_fields = json.loads(visit.error.details.get("fields", "[]")) if is_index_needed else ()
+    return page("filter", answer=None, asked=asked_of(visit), needed_fields=", ".join(needed_fields))
+
+
+ROUTES: Final = (PageRoute("GET", "filter", find),)

@@ -1,0 +1,117 @@
+"""The tree of prefixes beside the records, with their totals and quotas.
+
+A count can take long, so the page of records does not wait for it unless it has the field `tree`. static/tree.js asks
+for the tree by itself.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from .....api.errors import RingholdError, Unsupported
+from .....api.proto.ringhold.v1 import usage_pb2
+from ....gateway.usage.tree import SEPARATORS_DEFAULT
+from ..visit import PageRoute, RenderedPage, Visit, page
+
+CHILDREN_MAX = 40
+ANCESTORS_MAX = 8
+AGE_S_DEFAULT = 120
+"""While somebody looks around, a node counts each part of the tree at most once in this time."""
+AGE_S_MAX = 86_400
+
+
+@dataclass(frozen=True, slots=True)
+class Branch:
+    """One line of the tree. `name` is what its prefix adds to that of the line above it in the tree."""
+
+    depth: int
+    name: bytes
+    usage: usage_pb2.PrefixUsage
+    is_open: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Rest:
+    """The line for the records of a prefix that are in none of the lines above it."""
+
+    depth: int
+    records: int
+    size: int
+    prefixes: int
+
+
+@dataclass(frozen=True, slots=True)
+class PrefixTree:
+    """`ancestors` are the prefixes above the first line. Without an `answer` there is an `error`."""
+
+    ancestors: Sequence[bytes]
+    age_s: int
+    answer: usage_pb2.CountUsageResponse | None = None
+    lines: Sequence[Branch | Rest] = ()
+    quotas: Mapping[bytes, usage_pb2.QuotaUsage] | None = None
+    error: RingholdError | None = None
+
+
+def parent_of(prefix: bytes) -> bytes:
+    """
+    >>> parent_of(b"a/b:c/"), parent_of(b"a/b"), parent_of(b"a/")
+    (b'a/b:', b'a/', b'')
+    """
+    return prefix[: max(prefix.rfind(separator, 0, -1) for separator in SEPARATORS_DEFAULT) + 1]
+
+
+def ancestors_of(prefix: bytes) -> list[bytes]:
+    """The nearest ones, and that of all keys, from the top."""
+    found: list[bytes] = []
+    while prefix:
+        prefix = parent_of(prefix) if len(found) < ANCESTORS_MAX else b""
+        found.insert(0, prefix)
+    return found
+
+
+def size_of(usage: usage_pb2.PrefixUsage) -> int:
+    return usage.bytes + usage.index_bytes
+
+
+def lines_below(usage: usage_pb2.PrefixUsage, opened: bytes, depth: int) -> Iterator[Branch | Rest]:
+    """In the order of keys, so that a line keeps its place when sizes change."""
+    for child in sorted(usage.children, key=lambda each: each.prefix):
+        yield Branch(depth, child.prefix.removeprefix(usage.prefix), child, is_open=child.prefix == opened)
+        if child.prefix == opened:
+            yield from lines_below(child, opened, depth + 1)
+    records = usage.records - sum(each.records for each in usage.children)
+    if usage.children and records:
+        yield Rest(depth, records, size_of(usage) - sum(map(size_of, usage.children)), usage.children_omitted)
+
+
+async def listed_quotas(visit: Visit) -> Sequence[usage_pb2.QuotaUsage]:
+    """Those that the user may see."""
+    try:
+        answer: usage_pb2.ListQuotasResponse = await visit.run(usage_pb2.ListQuotasRequest())
+    except Unsupported:
+        return ()
+    return answer.quotas
+
+
+async def prefix_tree(visit: Visit) -> PrefixTree:
+    """The prefix of the page among its siblings, with its children. An error of the count leaves the page usable."""
+    prefix = visit.key("prefix")
+    root = parent_of(prefix)
+    age_s = min(visit.number("age"), AGE_S_MAX) if visit.text("age") else AGE_S_DEFAULT
+    request = usage_pb2.CountUsageRequest(prefix=root, depth=2, limit=CHILDREN_MAX, max_age_ms=1000 * age_s)
+    try:
+        answer = await visit.run(request)
+        quotas = {each.prefix: each for each in await listed_quotas(visit)}
+    except RingholdError as error:
+        return PrefixTree(ancestors_of(root), age_s, error=error)
+    lines = [Branch(0, root, answer.root, is_open=True), *lines_below(answer.root, prefix, 1)]
+    return PrefixTree(ancestors_of(root), age_s, answer, lines, quotas)
+
+
+async def show_tree(visit: Visit) -> RenderedPage:
+    tree = await prefix_tree(visit)
+    visit.error = tree.error  # for the status
+    return page("tree", tree=tree)
+
+
+ROUTES: Final = (PageRoute("GET", "records/tree", show_tree, section="records"),)
