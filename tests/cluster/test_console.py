@@ -272,7 +272,7 @@ def test_json_has_columns_and_an_indented_form(served: Served) -> None:
     form = browser.get("record/edit", key="j/1").form
     assert form["value"].startswith('{\r\n  "id": 1234')
     assert (
-        "line 3, column 17"
+        "line 3, column 16"
         in browser.post("record/edit", **form | {"value": form["value"].replace("1.5", "1.5 ")}).text
     )
     assert browser.post("record/edit", **form | {"value": form["value"].replace("2.50", "3")}).status == 303

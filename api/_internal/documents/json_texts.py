@@ -40,6 +40,7 @@ _HIGH = rb"[dD][89abAB][0-9a-fA-F]{2}"
 _LOW = rb"[dD][c-fC-F][0-9a-fA-F]{2}"
 _ESCAPE_TO_MASK = re.compile(rb"\\u(?:(?=0000)|(?=%b(?!\\u%b))|(?=%b)(?<!\\u%b\\u))" % (_HIGH, _LOW, _LOW, _HIGH))
 r"""The `\u` of the mark itself, of a high surrogate without a low one, and of a low one without a high one."""
+_ESCAPE_OF_ITS_OWN = re.compile(rb"\\u(?!(?<=\\u%b\\u)%b)" % (_HIGH, _LOW))
 
 # UTF-8 never has these bytes, so they can stand in for others while a text is rewritten.
 _ESCAPED_BACKSLASH = b"\xf8"
@@ -155,7 +156,12 @@ def masked(text: bytes) -> Sliced[bytes]:
         raise BrokenJson(f"is not valid JSON: no UTF-8 {_place_after(text[: error.start])}") from None
     pieces = []
     for piece in _pieces(_hide_escapes(text)):
-        pieces.append(_show_escapes(_masked_piece(piece)))
+        parts: list[bytes] = []
+        for part in _parts_between_escapes(piece):
+            if parts:
+                yield PIECE_BYTES
+            parts.append(_ESCAPE_TO_MASK.sub(_PLACE, part).replace(_PLACE, rb"\u0000"))
+        pieces.append(_show_escapes(_with_masked_constants(b"".join(parts))))
         yield len(piece) * MASKING_WORK_FACTOR
     text = b"".join(pieces)
     try:
@@ -194,8 +200,16 @@ def _pieces(text: bytes) -> Iterator[bytes]:
         start = end
 
 
-def _masked_piece(piece: bytes) -> bytes:
-    piece = _ESCAPE_TO_MASK.sub(_PLACE, piece).replace(_PLACE, rb"\u0000")
+def _parts_between_escapes(piece: bytes) -> Iterator[bytes]:
+    """Cuts a piece that is long because of one string, but not within a pair of surrogates."""
+    start = 0
+    while cut := _ESCAPE_OF_ITS_OWN.search(piece, start + 2 * PIECE_BYTES):
+        yield piece[start : cut.start()]
+        start = cut.start()
+    yield piece[start:]
+
+
+def _with_masked_constants(piece: bytes) -> bytes:
     if b"NaN" not in piece and b"Infinity" not in piece:
         return piece
     parts = piece.split(b'"')  # every second one is outside of strings

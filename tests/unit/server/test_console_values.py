@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringhold.api._internal.documents.json_layout import readable_json
 from ringhold.api._internal.slicing import finished
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1.kv_pb2 import GetResponse
@@ -86,3 +87,12 @@ def test_a_large_value_is_shown_in_part(element: str) -> None:
     value = b'{"a":[%b]}' % b",".join([element.encode()] * (MIB // (len(element) + 1) - 8))
     shown = finished(shown_value(value))
     assert (shown.kind, shown.is_whole, sum(len(text) for _, text in shown.parts)) == ("JSON", False, 64 * KIB)
+
+
+@pytest.mark.parametrize("shift", range(4))
+def test_a_long_string_is_masked_in_parts(shift: int) -> None:
+    """No cut divides a pair of surrogates."""
+    unit, masked_unit = rb"\ud83d\ude00\ude00\ud83d", rb"\ud83d\ude00\u0000de00\u0000d83d"
+    start = b'["' + b"x" * 6 * shift
+    assert finished(readable_json(start + unit * 9_000 + b'"]')) == start + masked_unit * 9_000 + b'"]'
+    assert len(list(readable_json(start + unit * 9_000 + b'"]'))) > 5
