@@ -33,6 +33,7 @@ PAGES = {
     "query": "query?index=by_city&equals=Lyon&explain=on",
     "compound": "query?index=by_class&field1=230&from=768",
     "filter-empty": "filter",
+    "filter-scan": "filter?" + urlencode({"prefix": "unicode/", "filter": '{"name": "SNOWMAN"}', "allow_scan": "on"}),
     "filter": "filter?" + urlencode({"prefix": "unicode/", "filter": ACCENTS, "order": "code", "count": "on"}),
     "indexes": "indexes",
     "watch": "watch",

@@ -124,7 +124,7 @@ def cell_of(beginning: bytes) -> Cell:
 
 def column_kind(rows: Sequence[Row], at: int) -> str:
     """Only a column of numbers is aligned to the right."""
-    kinds = {cell.kind for row in rows if row.cells and (cell := row.cells[at]) and cell.text != "null"}
+    kinds = {cell.kind for row in rows if row.cells and (cell := row.cells[at]) and cell.kind != "null"}
     return "figure" if kinds == {"number"} else ""
 
 

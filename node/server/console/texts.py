@@ -106,7 +106,7 @@ def token_kind(token: str) -> str:
         return "string"
     if token[0] in "-0123456789NI":
         return "number"
-    return "constant" if token[0] in "tfn" else ""
+    return {"t": "constant", "f": "constant", "n": "null"}.get(token[0], "")
 
 
 def safe_lines(text: str) -> str:

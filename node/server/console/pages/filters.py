@@ -13,6 +13,9 @@ from .tables import ROWS_MAX, asked_of, table_of
 COUNTED_PAGES_MAX = 40
 """A page of a count covers tens of thousands of records. After so many pages, the number is shown as a lower bound."""
 
+EMPTY_PAGES_MAX = 20
+"""A page ends when the nodes have examined enough, also without a match. So many are skipped for the reader."""
+
 
 def typed_criteria(visit: Visit) -> queries_pb2.Criteria:
     """The filter goes to the gateway as it was typed, so its numbers keep their digits."""
@@ -34,6 +37,20 @@ async def counted(visit: Visit) -> tuple[int, bool]:
     return count, not request.page_token
 
 
+async def page_with_matches(visit: Visit, request: queries_pb2.QueryRequest) -> queries_pb2.QueryResponse:
+    """Goes on in the direction of the link that was followed. The figures of the plan include the empty pages."""
+    answer: queries_pb2.QueryResponse = await visit.run(request)
+    for _ in range(EMPTY_PAGES_MAX):
+        request.page_token = answer.previous_page_token if visit.text("back") else answer.next_page_token
+        if answer.records or not request.page_token or visit.call.caller.has_gone():
+            break
+        empty = answer
+        answer = await visit.run(request)
+        answer.examined += empty.examined
+        answer.explanation.gather_ms += empty.explanation.gather_ms
+    return answer
+
+
 async def matches(visit: Visit) -> RenderedPage:
     request = queries_pb2.QueryRequest(
         criteria=typed_criteria(visit),
@@ -43,7 +60,7 @@ async def matches(visit: Visit) -> RenderedPage:
         explain=True,
     )
     count = await counted(visit) if visit.text("count") else None
-    answer = await visit.run(request)
+    answer = await page_with_matches(visit, request)
     return page(
         "filter",
         answer=answer,

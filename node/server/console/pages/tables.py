@@ -22,4 +22,4 @@ async def table_of(visit: Visit, records: Iterable[tuple[bytes, StoredRecord]]) 
 
 def asked_of(visit: Visit) -> dict[str, str]:
     """The fields that lead to the first page."""
-    return {name: text for name, text in visit.fields.items() if name not in ("page", "done", "age")}
+    return {name: text for name, text in visit.fields.items() if name not in ("page", "back", "done", "age", "count")}

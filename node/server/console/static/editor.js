@@ -112,7 +112,7 @@ function placeOf(text, at) {
   return `line ${lines.length}, column ${[...lines.at(-1)].length + 1}`;
 }
 
-// Returns the tone, the message, and the position in the text that it is about.
+// Returns the tone, the message, the position in the text that it is about, and the indented text if it is JSON.
 function judged(text) {
   if (!notation && !text.trim()) return ["", "Without a filter, all records match."];
   if (notation?.value === "base64") {
@@ -125,9 +125,9 @@ function judged(text) {
   const isMeantAsJson = !notation || JSON_NOTATIONS.includes(notation.value) || /^\s*[{[]/.test(text);
   if (!isMeantAsJson) return ["", text ? "Text, not JSON." : "Empty."];
   try {
-    const { repeatedAt } = new Reader(text);
-    if (repeatedAt === null) return ["good", "Valid JSON."];
-    return ["warn", `Valid JSON, but the name at ${placeOf(text, repeatedAt)} is repeated.`, repeatedAt];
+    const { repeatedAt, indented } = new Reader(text);
+    if (repeatedAt === null) return ["good", "Valid JSON.", null, indented.join("")];
+    return ["warn", `Valid JSON, but the name at ${placeOf(text, repeatedAt)} is repeated.`, repeatedAt, indented.join("")];
   } catch (error) {
     if (!(error instanceof Broken)) throw error;
     return ["bad", `Not JSON at ${placeOf(text, error.at)}: ${error.message}.`, error.at];
@@ -136,13 +136,14 @@ function judged(text) {
 
 function check() {
   clearTimeout(timer);
-  const [tone, message, at = null] = judged(area.value);
+  const [tone, message, at = null, indented = area.value] = judged(area.value);
   if (verdict.textContent !== message) verdict.textContent = message;
   verdict.className = tone;
   area.setAttribute("aria-invalid", tone === "bad");
   markedAt = at;
   jump.hidden = at === null;
-  indent.hidden = !message.startsWith("Valid JSON");
+  indent.hidden = indented === area.value;
+  return indented;
 }
 
 area.addEventListener("input", () => {
@@ -158,9 +159,9 @@ jump.addEventListener("click", () => {
 });
 
 indent.addEventListener("click", () => {
+  area.value = check();
   check();
-  if (!indent.hidden) area.value = new Reader(area.value).indented.join("");
-  check();
+  area.focus();
 });
 
 check();
