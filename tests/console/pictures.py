@@ -75,8 +75,8 @@ def main(folder: Path, names: Collection[str]) -> None:
                 if name == "watch":
                     page.locator("#watch tbody tr").nth(8).wait_for()
                 take(page, folder, name)
-        if "ring" in names:
-            with Image.open(folder / "ring.png") as picture:
+        if "characters" in names:
+            with Image.open(folder / "characters.png") as picture:
                 small = picture.quantize(README_COLOURS, Image.Quantize.FASTOCTREE)
                 small.save(folder / "readme.png", optimize=True)
         if "trouble" in names:
