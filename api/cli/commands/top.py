@@ -1,7 +1,7 @@
 """`top`: shows what the cluster is busy with."""
 
 import time
-from typing import TYPE_CHECKING, Annotated, NoReturn
+from typing import TYPE_CHECKING, Annotated
 
 from ...errors import TRANSIENT_ERRORS
 from ..declarations import Commands, option
@@ -39,8 +39,8 @@ def show_top(
         options.show(activity_view(before, client.admin.activity(limit=limit)))
 
 
-def show_live(client: "Client", limit: int, interval_s: float) -> NoReturn:
-    """An outage does not end it, because that is when an operator looks."""
+def show_live(client: "Client", limit: int, interval_s: float) -> None:
+    """Runs until it is interrupted. An outage does not end it, because that is when an operator looks."""
     from rich.live import Live
 
     before = client.admin.activity(limit=limit)
