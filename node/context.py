@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from ..api.limits import Limits
 from ..gossip.config import GossipConfig
 from ..ring.node import NodeDescriptor
-from ..ring.topology import FEATURE_LEVEL
+from ..ring.topology import FEATURE_LEVEL, HEAL_AFTER_S_DEFAULT
 from .memory_budget import MemoryBudget
 from .own_records.topology_store import TopologyStore
 from .runtime.clock import Clock
@@ -41,6 +41,8 @@ class NodeSettings:
     sync_wait_s_max: float = 0.0
     slow_request_s: float = 0.0
     memory: MemoryBudget = field(default_factory=MemoryBudget)
+    heal_after_s: int = HEAL_AFTER_S_DEFAULT
+    """What a cluster that this node creates begins with. Different only in the simulator."""
     feature_level_max: int = FEATURE_LEVEL
     """Lower only in the simulator, where it stands for an earlier release."""
 

@@ -262,6 +262,7 @@ class RunningNode:
             "activity_limit": at_once(self.administration.activity_log.serve),
             "epoch": at_once(lambda _: Reply(epoch=EpochReply(epoch=changes.committed_epoch()))),
             "placement": at_once(lambda _: Reply(placement=placements.report())),
+            "witness": at_once(lambda _: Reply(witness=rebalancing.witness.testify())),
             "membership": at_once(lambda sent: Reply(membership=placements.check_membership(sent.membership))),
             "change_replicas": at_once(
                 lambda sent: Reply(change_replicas=placements.change_replicas(sent.change_replicas))
@@ -354,6 +355,8 @@ class RunningNode:
             security=self._parts.security(),
         )
         described.load.CopyFrom(self.administration.activity_log.key_load.report(self._clock.now()))
+        if (healing := self.rebalancing.healer.report()) is not None:
+            described.healing = healing.SerializeToString()
         return described
 
     async def _run(self) -> None:
@@ -380,6 +383,8 @@ class RunningNode:
         spawn("quota_tallies", replication.tallies.run())
         spawn("quota_sums", self.quota_sums.run())
         spawn("rebalancer", self.rebalancing.rebalancer.run())
+        spawn("witness", self.rebalancing.witness.run())
+        spawn("healer", self.rebalancing.healer.run())
         spawn("replica_gc", self.rebalancing.replica_gc.run())
         self.snapshots.start()
         self._connect_to_members()
@@ -463,7 +468,9 @@ class RunningNode:
         self.replication.inbox.cluster_groups = topology.groups
         self.replication.transfers.preferred_leaders = topology.preferred_leaders
         self.membership.adopt(topology)
-        if (own := topology.node(self.settings.node.id)) is not None and own.state is NodeState.REMOVED:
+        own = topology.node(self.settings.node.id)
+        self.groups.is_vacated = own is not None and own.state is NodeState.VACATED
+        if own is not None and own.state is NodeState.REMOVED:
             self.begin_drain()  # the other nodes refuse its connections, so requests would only fail
         self._connect_to_members()
 

@@ -4,6 +4,7 @@ A change that computes the placement takes a second or more with thousands of pa
 of the system group contains only the difference between two epochs. See docs/internals/cluster.md.
 """
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from operator import attrgetter
@@ -17,6 +18,7 @@ from .placement import ELIGIBLE_STATES, place, place_system_voters
 from .topology import (
     REPLICATION_FACTOR_MAX,
     SYSTEM_GROUP,
+    HealingRules,
     InvalidTopology,
     MovingGroups,
     NodeRecord,
@@ -53,6 +55,8 @@ class TopologyChange:
     """Encoded only if it changes, because the releases of level 1 reject a command with this field."""
     quotas: tuple[Quota, ...] | UnsetType = UNSET
     """Encoded only if they change, for the same reason."""
+    healing: HealingRules | UnsetType = UNSET
+    """Encoded only if it changes, for the same reason."""
 
     @staticmethod
     def between(before: Topology, after: Topology) -> "TopologyChange":
@@ -69,6 +73,7 @@ class TopologyChange:
             after.access if after.access != before.access else None,
             feature_level=UNSET if after.feature_level == before.feature_level else after.feature_level,
             quotas=UNSET if after.quotas == before.quotas else after.quotas,
+            healing=UNSET if after.healing == before.healing else after.healing,
         )
 
     def applied_to(self, topology: Topology) -> Topology:
@@ -99,6 +104,7 @@ class TopologyChange:
             moving=self.moving,
             access=topology.access if self.access is None else self.access,
             quotas=topology.quotas if self.quotas is UNSET else self.quotas,
+            healing=topology.healing if self.healing is UNSET else self.healing,
         )
 
 
@@ -127,15 +133,54 @@ def decommission(topology: Topology, node_id: str) -> Topology:
 
 
 def recommission(topology: Topology, node_id: str) -> Topology:
-    """Cancels the decommissioning of a node. Raises TopologyChangeRefused.
+    """Cancels the decommissioning of a node, or gives a VACATED one its share back. Raises TopologyChangeRefused.
 
     Replicas that have not left a node yet stay there, unless they are moving to a JOINING node. So the targets are the
     same as before the decommissioning if there was no other change.
     """
     node = _active_node(topology, node_id)
-    if node.state is not NodeState.LEAVING:
+    if node.state not in (NodeState.LEAVING, NodeState.VACATED):
         return topology
-    return _with_placement(topology, [replace(node, state=NodeState.JOINING)], keeps_holders=True)
+    return reinstate(topology, [node_id])
+
+
+def reinstate(topology: Topology, node_ids: Iterable[str], avoided: Collection[str] = ()) -> Topology:
+    """Makes nodes JOINING again. The `avoided` nodes get no new replicas by this. Raises TopologyChangeRefused."""
+    joining = [replace(_active_node(topology, node_id), state=NodeState.JOINING) for node_id in node_ids]
+    return _with_placement(topology, joining, keeps_holders=True, avoided=avoided)
+
+
+def vacate(topology: Topology, node_ids: Collection[str], avoided: Collection[str] = ()) -> Topology:
+    """Makes dead nodes VACATED: their replicas are rebuilt on others, but not on the `avoided` ones.
+
+    The caller must check that the groups keep enough replicas. Raises TopologyChangeRefused.
+    """
+    vacated = [replace(_active_node(topology, node_id), state=NodeState.VACATED) for node_id in node_ids]
+    after = _with_placement(topology, vacated, avoided=avoided)
+    times = Counter(dict(topology.healing.times_vacated)) + Counter(list(node_ids))
+    return replace(after, healing=replace(after.healing, times_vacated=tuple(sorted(times.items()))))
+
+
+def forget_vacating(topology: Topology, node_ids: Collection[str]) -> Topology:
+    """Forgets how often these nodes were vacated."""
+    kept = tuple(each for each in topology.healing.times_vacated if each[0] not in node_ids)
+    return _with_healing(topology, replace(topology.healing, times_vacated=kept))
+
+
+def with_heal_after(topology: Topology, after_s: int) -> Topology:
+    """Sets how long a node must be dead before it is vacated; 0 for never. Raises InvalidTopology."""
+    return _with_healing(topology, replace(topology.healing, after_s=after_s))
+
+
+def set_maintenance(topology: Topology, node_ids: Collection[str], *, is_on: bool) -> Topology:
+    """Begins or ends the maintenance of nodes. Raises InvalidTopology."""
+    marked = set(topology.healing.maintenance)
+    marked = marked.union(node_ids) if is_on else marked.difference(node_ids)
+    return _with_healing(topology, replace(topology.healing, maintenance=tuple(sorted(marked))))
+
+
+def _with_healing(topology: Topology, rules: HealingRules) -> Topology:
+    return topology if rules == topology.healing else replace(topology, epoch=topology.epoch + 1, healing=rules)
 
 
 def remove(topology: Topology, node_id: str) -> Topology:
@@ -247,18 +292,21 @@ def _nodes(topology: Topology, changed: Iterable[NodeRecord]) -> tuple[NodeRecor
 
 def _with_placement(
     topology: Topology,
-    changed: Iterable[NodeRecord],
+    changed: Sequence[NodeRecord],
     *,
     replication_factor: int | None = None,
     keeps_holders: bool = False,
+    avoided: Collection[str] = (),
 ) -> Topology:
     """Returns the next epoch, with a new placement for the changed nodes.
 
     Moves in progress continue. If `keeps_holders` is true, replicas stay on their present nodes instead where possible.
-    Raises TopologyChangeRefused if a partition would have no replica.
+    The `avoided` nodes count as cordoned, this once. Raises TopologyChangeRefused if a partition would have no replica.
     """
     nodes = _nodes(topology, changed)
     factor = replication_factor or topology.replication_factor
+    if all(node.state is not NodeState.VACATED for node in changed):  # one dead node is no substitute for another
+        nodes = _with_needed_nodes(nodes, factor)
     if not any(node.state in ELIGIBLE_STATES for node in nodes):
         raise TopologyChangeRefused("no node would be left to hold replicas")
     cordoned = {node.id for node in topology.nodes if node.cordoned}
@@ -274,9 +322,10 @@ def _with_placement(
         else:
             preferred = (*(each for each in targets if each in held), *held, *targets)
         previous.append(tuple(dict.fromkeys(preferred)))
+    candidates = [replace(node, cordoned=True) if node.id in avoided else node for node in nodes]
     try:
-        voters = place_system_voters(nodes, factor, previous[SYSTEM_GROUP])
-        placed = place(nodes, topology.partitions, factor, tuple(previous[SYSTEM_GROUP + 1 :]))
+        voters = place_system_voters(candidates, factor, previous[SYSTEM_GROUP])
+        placed = place(candidates, topology.partitions, factor, tuple(previous[SYSTEM_GROUP + 1 :]))
     except InvalidTopology as error:
         raise TopologyChangeRefused(str(error)) from error
     return replace(
@@ -288,6 +337,24 @@ def _with_placement(
         system_voters=voters,
         moving=_moving(topology, nodes, placed, voters),
     )
+
+
+def _with_needed_nodes(nodes: tuple[NodeRecord, ...], factor: int) -> tuple[NodeRecord, ...]:
+    """Makes those VACATED nodes JOINING without which there would be fewer nodes or hosts than replicas.
+
+    The moves then wait for the dead node, as they would if it had never been vacated. Otherwise the decommission of
+    one of three remaining nodes would leave two replicas of each partition, and one of the system group.
+    """
+    eligible = [node for node in nodes if node.state in ELIGIBLE_STATES]
+    needed: dict[str, NodeRecord] = {}
+    for node in nodes:
+        if node.state is NodeState.VACATED and not node.cordoned:
+            hosts = {(each.zone, each.host) for each in eligible}
+            adds_host = len(hosts) < factor and (node.zone, node.host) not in hosts
+            if len(eligible) < factor or adds_host:
+                eligible.append(node)
+                needed[node.id] = replace(node, state=NodeState.JOINING)
+    return tuple(needed.get(node.id, node) for node in nodes)
 
 
 def _moving(before: Topology, nodes: Sequence[NodeRecord], targets: Targets, voters: tuple[str, ...]) -> MovingGroups:

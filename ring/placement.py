@@ -17,7 +17,16 @@ from .node import NodeDescriptor
 from .order import RingOrder, partition_name
 from .shares import ReplicaDivision
 from .spread import SpreadRules
-from .topology import FEATURE_LEVEL, SYSTEM_VOTER_COUNTS, InvalidTopology, NodeRecord, NodeState, Targets, Topology
+from .topology import (
+    FEATURE_LEVEL,
+    SYSTEM_VOTER_COUNTS,
+    HealingRules,
+    InvalidTopology,
+    NodeRecord,
+    NodeState,
+    Targets,
+    Topology,
+)
 
 ELIGIBLE_STATES = (NodeState.JOINING, NodeState.NORMAL)
 
@@ -58,6 +67,7 @@ def initial_topology(
     replication_factor: int,
     nodes: Sequence[NodeDescriptor],
     feature_level: int = FEATURE_LEVEL,
+    heal_after_s: int = 0,
 ) -> Topology:
     """Returns the first epoch of a new cluster. All nodes become NORMAL. Raises InvalidTopology."""
     members = tuple(sorted((NodeRecord.of(node, NodeState.NORMAL) for node in nodes), key=attrgetter("id")))
@@ -71,6 +81,7 @@ def initial_topology(
         nodes=members,
         targets=place(members, partitions, replication_factor),
         system_voters=place_system_voters(members, replication_factor),
+        healing=HealingRules(heal_after_s),
     )
 
 

@@ -35,6 +35,11 @@ QUOTAS_MAX = 100
 
 QUOTA_PREFIX_BYTES_MAX = 256
 QUOTA_BYTES_MAX = 2**53 - 1
+HEALING_LEVEL = 3
+HEAL_AFTER_S_DEFAULT = 600
+"""That of a new cluster: longer than a machine needs to reboot."""
+
+HEAL_AFTER_S_MAX = 30 * 86_400
 NODES_MAX = 4_096
 REPLICATION_FACTOR_MAX = 9
 TEXT_CHARACTERS_MAX = 256
@@ -56,12 +61,16 @@ class InvalidTopology(ValueError):
 
 
 class NodeState(StrEnum):
-    """Determines whether a node gets replicas: JOINING and NORMAL nodes do, LEAVING and REMOVED ones don't."""
+    """Determines whether a node gets replicas: JOINING and NORMAL nodes do, the others don't.
+
+    A VACATED node was dead for so long that the cluster has moved its replicas to others. It is still a member.
+    """
 
     JOINING = "JOINING"
     NORMAL = "NORMAL"
     LEAVING = "LEAVING"
     REMOVED = "REMOVED"
+    VACATED = "VACATED"
 
 
 def group_of_partition(partition: int) -> int:
@@ -101,6 +110,21 @@ class Quota:
 
 
 @dataclass(frozen=True, slots=True)
+class HealingRules:
+    """When the cluster vacates a dead node. Ids of nodes are in ascending order, and may be those of REMOVED ones."""
+
+    after_s: int = 0
+    """How long a node must have been dead. 0 turns healing off."""
+    maintenance: tuple[str, ...] = ()
+    """The nodes that are never vacated."""
+    times_vacated: tuple[tuple[str, int], ...] = ()
+    """How often each node was vacated, unless it has run for long since."""
+
+
+NO_HEALING = HealingRules()
+
+
+@dataclass(frozen=True, slots=True)
 class Topology:
     """One epoch of the topology. `nodes` are in ascending order of their ids.
 
@@ -124,6 +148,7 @@ class Topology:
     access: AccessRules = NO_ACCESS_RULES
     quotas: tuple[Quota, ...] = ()
     """In ascending order of their prefixes."""
+    healing: HealingRules = NO_HEALING
 
     def __post_init__(self) -> None:
         _check_text("the cluster's name", self.cluster_name, characters_min=1)
@@ -146,6 +171,7 @@ class Topology:
         if self.feature_level < ENDED_SESSIONS_LEVEL and self.access.ended_sessions:
             raise InvalidTopology(f"ending a session needs feature level {ENDED_SESSIONS_LEVEL}")
         _check_targets(self)
+        _check_healing(self)
         _check_size(self)
 
     def node(self, node_id: str) -> NodeRecord | None:
@@ -208,6 +234,8 @@ class Topology:
         }
         if not self.quotas:  # earlier releases reject the field
             del document["quotas"]
+        if self.healing == NO_HEALING:  # releases below HEALING_LEVEL reject the field
+            del document["healing"]
         return msgspec.json.encode(document, order="sorted")
 
     @staticmethod
@@ -229,7 +257,7 @@ class Topology:
         return topology
 
 
-_SETTLED_STATES = (NodeState.NORMAL, NodeState.REMOVED)
+_SETTLED_STATES = (NodeState.NORMAL, NodeState.REMOVED, NodeState.VACATED)
 
 
 def _check_text(what: str, text: str, characters_min: int) -> None:
@@ -272,6 +300,19 @@ def _check_targets(topology: Topology) -> None:
         _check_replicas(holders, known)
 
 
+def _check_healing(topology: Topology) -> None:
+    rules = topology.healing
+    is_used = rules != NO_HEALING or any(node.state is NodeState.VACATED for node in topology.nodes)
+    if is_used and topology.feature_level < HEALING_LEVEL:
+        raise InvalidTopology(f"healing needs feature level {HEALING_LEVEL}")
+    _check_range("heal_after_s", rules.after_s, 0, HEAL_AFTER_S_MAX)
+    for _, times in rules.times_vacated:
+        _check_range("the number of times that a node was vacated", times, 1, EPOCH_MAX)
+    for ids in (list(rules.maintenance), [node_id for node_id, _ in rules.times_vacated]):
+        if ids != sorted(set(ids)) or not all(map(topology.node, ids)):
+            raise InvalidTopology("the nodes in the rules of healing are unknown, not in order, or not unique")
+
+
 def _check_replicas(replicas: Sequence[str], known: set[str]) -> None:
     _check_distinct("a replica's node", replicas)
     if not known.issuperset(replicas):
@@ -285,6 +326,7 @@ def _check_size(topology: Topology) -> None:
     bound = 10_000 + 2 * characters + 200 * len(topology.nodes) + 5 * replicas + 3 * topology.partitions
     bound += topology.access.encoded_bytes
     bound += sum(100 + 2 * len(quota.prefix) for quota in topology.quotas)
+    bound += 160 * (len(topology.healing.maintenance) + len(topology.healing.times_vacated))
     if bound > TOPOLOGY_BYTES_MAX:
         raise InvalidTopology(f"the topology may take {bound} bytes, at most {TOPOLOGY_BYTES_MAX} are allowed")
 

@@ -18,6 +18,7 @@ from ..api.errors import AccessDenied
 from ..node.cli.processes import PROBE_TIMEOUT_S, READY_TIMEOUT_S, LocalNode, local_nodes, serve_command
 from ..node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret
 from ..node.runtime.signals import exit_text
+from ..ring.topology import HEAL_AFTER_S_DEFAULT
 
 if TYPE_CHECKING:
     from ..api.client import AsyncClient, Client, DeclaredIndex
@@ -193,7 +194,10 @@ class LocalCluster:
         access, topology = client.admin.list_access(), client.admin.topology()
         serving = sorted(node.name for node in topology.nodes if node.state == "NORMAL" and not node.cordoned)
         has_its_factor = topology.replication_factor == int(self._settings["replication_factor"])
-        return serving == self.names and has_its_factor and not access.users and not access.roles
+        healing = client.admin.status().healing
+        is_marked = any(node.vacated or node.in_maintenance for node in topology.nodes)
+        heals = healing is not None and healing.after_s == HEAL_AFTER_S_DEFAULT and not is_marked
+        return serving == self.names and has_its_factor and heals and not access.users and not access.roles
 
     def _run(self, nodes: Sequence[LocalNode]) -> None:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}

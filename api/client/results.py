@@ -220,11 +220,14 @@ class Node(NodeDescriptor):
 
     `state` comes from the topology: JOINING, NORMAL, LEAVING or REMOVED. `liveness` comes from gossip: ALIVE, SUSPECT,
     DEAD or LEFT. Either is UNSPECIFIED if it is unknown. A `cordoned` node keeps its replicas and gets no new ones.
+    A `vacated` one was dead for so long that its replicas were given to others. One `in_maintenance` is never vacated.
     """
 
     state: str
     liveness: str
     cordoned: bool = False
+    vacated: bool = False
+    in_maintenance: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -372,6 +375,29 @@ class HealthProblem:
 
 
 @dataclass(frozen=True, slots=True)
+class HealingWait:
+    """Why `nodes` keep their replicas although they are dead, or have none although they are back.
+
+    `reason` is for programs, such as "NOT_DUE" or "NO_ROOM"; docs/operate/healing.md lists them. `remaining_s` is None
+    if no time is running. If `is_blocked`, the time is over, and the cluster can't act until the reason is gone.
+    """
+
+    nodes: tuple[str, ...]
+    reason: str
+    message: str
+    remaining_s: float | None = None
+    is_blocked: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Healing:
+    """The replicas of a node that has been dead for `after_s` are rebuilt on others. 0 means never."""
+
+    after_s: int = 0
+    waits: tuple[HealingWait, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class CompletedBackup:
     """A backup as its client has reported it. `completed_at_ms` counts from the Unix epoch, by that client's clock."""
 
@@ -393,7 +419,7 @@ class ClusterStatus:
     configured), NOT_SERVING (some keys can't be read or written) or UNSPECIFIED. `problems` has the reasons, the most
     severe first. `effective_replication_factor` is the number of working replicas of the partition that has the fewest.
     `feature_level` determines which features the cluster uses; 0 if the node that was asked does not report it.
-    `last_backup` is None if none is known.
+    `last_backup` is None if none is known, and `healing` if the node that was asked has a release without it.
     """
 
     cluster_name: str
@@ -410,6 +436,7 @@ class ClusterStatus:
     effective_replication_factor: int = 0
     feature_level: int = 0
     last_backup: CompletedBackup | None = None
+    healing: Healing | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,6 +34,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdNodeDown", instance="a"}', value: 1}
 
+  - name: healing is blocked, and another node leads the system group meanwhile
+    interval: 5s
+    input_series:
+      - {series: 'ringhold_healing_blocked_nodes{job="db", instance="a", reason="NO_ROOM"}', values: 1x5 0x20}
+      - {series: 'ringhold_healing_blocked_nodes{job="db", instance="b", reason="NO_ROOM"}', values: 0x5 1x10 0x9}
+    promql_expr_test:
+      - {eval_time: 55s, expr: *firing}
+      - eval_time: 1m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdHealingBlocked"}', value: 1}
+      - {eval_time: 100s, expr: *firing}
+
   - name: a failover, and then an outage
     interval: 5s
     input_series:

@@ -62,6 +62,15 @@ groups:
           summary: "{{ $labels.instance }} is down or not ready."
           runbook: docs/operate/alerts.md#ringholdnodedown
 
+      # Only the leader of the system group reports it, so the sum goes on when another node takes over.
+      - alert: RingholdHealingBlocked
+        expr: sum by (namespace, job) (ringhold_healing_blocked_nodes) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} can't rebuild the replicas of {{ $value }} dead nodes."
+          runbook: docs/operate/alerts.md#ringholdhealingblocked
+
       - alert: RingholdTransactionsStuck
         expr: sum by (namespace, job) (ringhold_transaction_parts_overdue) > 0
         for: 10s

@@ -18,6 +18,7 @@ from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 from ..replication.leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK
+from .healing_status import describe_healing
 from .hot_spots import hot_spot_problems
 
 NAMES_SHOWN_MAX = 8
@@ -103,6 +104,11 @@ class ClusterReport:
             )
         ]
 
+    @cached_property
+    def healing(self) -> cluster_pb2.Healing:
+        """What the cluster does about dead nodes."""
+        return describe_healing(self.topology, self.descriptions, self.members)
+
     def voters_of(self, group: int) -> Sequence[str]:
         """The nodes with a voter of the group."""
         return self.voters.get(group, self.topology.targets_of(group))
@@ -122,6 +128,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from partition_problems(report)
     yield from node_problems(report)
     yield from replica_problems(report)
+    yield from healing_problems(report)
     yield from transaction_problems(report)
     yield from duplicate_problems(report)
     yield from failed_index_problems(report)
@@ -149,7 +156,7 @@ def node_problems(report: ClusterReport) -> Iterator[Problem]:
     unreachable: list[str] = []
     suspect: list[str] = []
     for node in sorted(report.topology.nodes, key=lambda node: (len(node.name), node.name)):
-        if node.state is NodeState.REMOVED:
+        if node.state is NodeState.REMOVED or (node.state is NodeState.VACATED and node.id not in report.descriptions):
             continue
         member = report.members.get(node.id)
         liveness = MemberState.ALIVE if member is None else member.state
@@ -212,6 +219,17 @@ def replica_problems(report: ClusterReport) -> Iterator[Problem]:
     names = [f"{node.name} ({rebuilding[node.id]})" for node in report.topology.nodes if rebuilding[node.id]]
     if names:
         yield DEGRADED, "REBUILDING", f"{counted(names, 'node is', 'nodes are')} rebuilding replicas: {listed(names)}"
+
+
+def healing_problems(report: ClusterReport) -> Iterator[Problem]:
+    """A dead node that is VACATED leaves the cluster healthy. Until its replicas are rebuilt, they count as missing."""
+    for wait in report.healing.waits:
+        if wait.is_blocked:
+            yield DEGRADED, "HEALING_BLOCKED", wait.message
+    vacated = (node for node in report.topology.nodes if node.state is NodeState.VACATED)
+    if names := sorted(node.name for node in vacated if node.id not in report.descriptions):
+        are = counted(names, "node is", "nodes are")
+        yield HEALTHY, "NODE_VACATED", f"{are} dead and vacated, so other nodes take the replicas: {listed(names)}"
 
 
 def transaction_problems(report: ClusterReport) -> Iterator[Problem]:

@@ -107,7 +107,7 @@ class ClusterStatusCollector:
                     leader_age_ms=None if leader is None else int((now - (cached.learned_at or now)) * 1000),
                 )
             )
-        nodes = [encode_node(node, members.get(node.id)) for node in topology.nodes]
+        nodes = [encode_node(topology, node, members.get(node.id)) for node in topology.nodes]
         for node in nodes:
             node.ip = ip_of(node.grpc_address)
         return cluster_pb2.TopologyResponse(
@@ -140,7 +140,9 @@ class ClusterStatusCollector:
             cluster_id=topology.cluster_id,
             epoch=topology.epoch,
             nodes=[
-                encode_node_status(topology, encode_node(node, members.get(node.id)), descriptions.get(node.id))
+                encode_node_status(
+                    topology, encode_node(topology, node, members.get(node.id)), descriptions.get(node.id)
+                )
                 for node in topology.nodes
             ],
             unavailable_partitions=report.unavailable_partitions,
@@ -153,6 +155,7 @@ class ClusterStatusCollector:
             effective_replication_factor=min(report.working_replicas),
             feature_level=topology.feature_level,
             last_backup=newest_backup(descriptions.values()),
+            healing=report.healing,
         )
 
     def _check_still_member(self, report: ClusterReport) -> None:
@@ -221,8 +224,9 @@ def encode_outcome_tables(described: DescribeReply) -> cluster_pb2.OutcomeTables
     )
 
 
-def encode_node(node: NodeRecord, member: Member | None) -> cluster_pb2.Node:
+def encode_node(topology: Topology, node: NodeRecord, member: Member | None) -> cluster_pb2.Node:
     """The node as the topology describes it, with its liveness and current addresses from gossip."""
+    is_vacated = node.state is NodeState.VACATED  # programs that were written against a release know no such state
     return cluster_pb2.Node(
         id=node.id,
         name=node.name,
@@ -231,7 +235,9 @@ def encode_node(node: NodeRecord, member: Member | None) -> cluster_pb2.Node:
         host=node.host,
         zone=node.zone,
         weight=node.weight,
-        state=f"NODE_STATE_{node.state.name}",
+        state=cluster_pb2.NODE_STATE_NORMAL if is_vacated else f"NODE_STATE_{node.state.name}",
+        vacated=is_vacated,
+        in_maintenance=node.id in topology.healing.maintenance and node.state is not NodeState.REMOVED,
         cordoned=node.cordoned,
         liveness=f"LIVENESS_{member.state.name if member else 'UNSPECIFIED'}",
     )

@@ -11,7 +11,7 @@ from ...gossip.core.member import Member
 from ...gossip.core.wire import WireError, decode
 from ...gossip.ports import GossipRequestFailed, GossipTransport, OtherCluster
 from ...ring.placement import initial_topology
-from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Topology
+from ...ring.topology import HEALING_LEVEL, TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Topology
 from ..context import NodeSettings
 from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock
@@ -180,7 +180,10 @@ class Bootstrap:
         cluster_id = self._rng.randbytes(8).hex()
         founders = [state.node for state in nodes]
         level = min(state.feature_level_max for state in nodes)
-        topology = initial_topology(own.cluster, cluster_id, own.partitions, own.replication_factor, founders, level)
+        heal_after_s = self._settings.heal_after_s if level >= HEALING_LEVEL else 0
+        topology = initial_topology(
+            own.cluster, cluster_id, own.partitions, own.replication_factor, founders, level, heal_after_s
+        )
         await self._store.adopt(topology)
         self._log("cluster_created", cluster=own.cluster, cluster_id=cluster_id, nodes=len(topology.nodes))
 

@@ -12,6 +12,7 @@ from ...ring.topology import (
     EPOCH_MAX,
     SYSTEM_GROUP,
     SYSTEM_VOTER_COUNTS,
+    NodeRecord,
     NodeState,
     Topology,
 )
@@ -58,7 +59,7 @@ def plan_recovery(reports: Sequence[NodeReport], cluster_id: str, *, restart_emp
         newest,
         cluster_id=cluster_id,
         epoch=newest.epoch + EPOCH_INCREASE,
-        nodes=tuple(replace(node, state=NodeState.REMOVED) if node in lost else node for node in newest.nodes),
+        nodes=tuple(_recovered_node(node, lost, groups) for node in newest.nodes),
         targets=tuple(group.targets for group in partitions),
         system_voters=system.configuration.voting_nodes,
     )
@@ -69,6 +70,15 @@ def plan_recovery(reports: Sequence[NodeReport], cluster_id: str, *, restart_emp
         fingerprints={node_id: report.fingerprint for node_id, report in survivors.items()},
         removed_nodes=tuple(node.name for node in lost),
     )
+
+
+def _recovered_node(node: NodeRecord, lost: Sequence[NodeRecord], groups: Sequence[GroupPlan]) -> NodeRecord:
+    """A VACATED node on which a group continues is relied on again: there may be no other one to witness its return."""
+    if node in lost:
+        return replace(node, state=NodeState.REMOVED)
+    if node.state is NodeState.VACATED and any(node.id in group.targets for group in groups):
+        return replace(node, state=NodeState.NORMAL)
+    return node
 
 
 def _check_survivors(reports: Sequence[NodeReport], survivors: Mapping[str, NodeReport]) -> None:

@@ -10,7 +10,7 @@ from functools import partial
 from google.protobuf.message import DecodeError
 
 from ...api._internal.access_rules import Right
-from ...api._internal.wire.changes import check_change
+from ...api._internal.wire.changes import HEALING_OPERATIONS, check_change
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     Author,
@@ -23,8 +23,9 @@ from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring import changes
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
-from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
+from ...ring.topology import HEALING_LEVEL, SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
 from ..gateway.routing.router import Router
+from ..statemachine.levels import not_enabled
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .majorities import check_majorities
@@ -139,6 +140,8 @@ class AdminCommands:
             return changes.with_replication_factor(topology, operation.replication_factor)
         if kind == "add_nodes":
             return with_added_nodes(topology, operation.add_nodes)
+        if kind in HEALING_OPERATIONS:
+            return change_healing(operation, topology)
         assert kind is not None, "check_change rejects an empty operation"
         name: str = getattr(operation, kind)
         if kind in REMOVING_OPERATIONS and is_removed(topology, name):
@@ -146,6 +149,8 @@ class AdminCommands:
         node = node_named(topology, name)
         if kind == "remove" and not is_dry_run:
             check_dead(name, self._member(node.id))
+        if kind == "recommission" and node.state is NodeState.VACATED:
+            check_back(name, self._member(node.id))
         return NODE_OPERATIONS[kind](topology, node.id)
 
 
@@ -164,6 +169,33 @@ def check_dead(name: str, member: Member | None) -> None:
             f"node {name} does not answer, but may still be alive; repeat the command in a few seconds"
         )
     raise changes.TopologyChangeRefused(f"node {name} is alive: decommission it instead, which moves its data first")
+
+
+def check_back(name: str, member: Member | None) -> None:
+    """Raises ChangeRefused if a VACATED node is still dead: the moves to it would never end."""
+    if member is None or not member.is_reachable:
+        raise changes.TopologyChangeRefused(f"node {name} is dead: it gets its share back when it runs again")
+
+
+def change_healing(operation: cluster_pb2.ClusterOperation, topology: Topology) -> Topology:
+    """Raises Unsupported below HEALING_LEVEL, and InvalidRequest for an unknown node or host."""
+    if topology.feature_level < HEALING_LEVEL:
+        raise not_enabled(HEALING_LEVEL, topology.feature_level)
+    if operation.HasField("heal_after_s"):
+        return changes.with_heal_after(topology, operation.heal_after_s)
+    mark = operation.maintenance
+    nodes = nodes_on_host(topology, mark.host) if mark.HasField("host") else [node_named(topology, mark.node)]
+    return changes.set_maintenance(topology, [node.id for node in nodes], is_on=mark.on)
+
+
+def nodes_on_host(topology: Topology, host: str) -> list[NodeRecord]:
+    """Raises InvalidRequest (NODE_UNKNOWN) if there is none."""
+    members = [node for node in topology.nodes if node.state is not NodeState.REMOVED]
+    nodes = [node for node in members if node.host == host]
+    if not nodes:
+        hosts = ", ".join(sorted({node.host for node in members}))
+        raise error_for(Reason.NODE_UNKNOWN, f"no node has the host {host!r}; the hosts are {hosts}", {"host": host})
+    return nodes
 
 
 NODE_OPERATIONS: Mapping[str, Callable[[Topology, str], Topology]] = {

@@ -60,10 +60,10 @@ class Decommission:
         )
 
     async def recommission_self(self) -> None:
-        """Cancel the decommissioning. Return when this node is JOINING or NORMAL, or REMOVED if it is too late."""
+        """Cancel the decommissioning. Return when this node is not LEAVING. It is REMOVED if it is too late."""
         await self._change_state(
             lambda name: cluster_pb2.ClusterOperation(recommission=name),
-            {NodeState.JOINING, NodeState.NORMAL, NodeState.REMOVED},
+            set(NodeState) - {NodeState.LEAVING},
         )
 
     async def wait_until_removed(self) -> None:

@@ -8,15 +8,17 @@ from ..snapshots.installer import InstallCounts
 from .admin_commands import AdminCommands
 from .cluster_upgrade import ClusterUpgrade
 from .decommission import Decommission
+from .healer import Healer
 from .node_admission import NodeAdmission
 from .placements import PlacementService
 from .rebalancer import PlacementCollector, Rebalancer
 from .replica_gc import ReplicaGarbageCollector
 from .topology_changes import RunInThread, TopologyChanges
+from .witness import Witness
 
 
 class Rebalancing:
-    """The parts of this package. `node_admission`, `rebalancer` and `replica_gc` have loops that the node runs."""
+    """The parts of this package. The node runs the loops of those that have a method `run`."""
 
     def __init__(
         self,
@@ -64,6 +66,7 @@ class Rebalancing:
         self.rebalancer = Rebalancer(
             topology_changes=changes, placement_collector=collector, is_alive=gossip.is_reachable, clock=clock, log=log
         )
+        self._connect_healing(context, membership, replication, router, run_in_thread)
         self.replica_gc = ReplicaGarbageCollector(
             node_id=node_id, replica_set=replica_set, topology_store=store, router=router, clock=clock
         )
@@ -75,6 +78,33 @@ class Rebalancing:
             members=gossip.members,
             clock=clock,
             log=log,
+        )
+
+    def _connect_healing(
+        self,
+        context: NodeContext,
+        membership: ClusterMembership,
+        replication: Replication,
+        router: Router,
+        run_in_thread: RunInThread,
+    ) -> None:
+        self.witness = Witness(
+            node_id=context.settings.node.id,
+            feature_level_max=context.settings.feature_level_max,
+            topology_store=context.topology_store,
+            member=membership.gossip.member,
+            sends_heartbeats=replication.liveness.is_peer_alive,
+            reserve=replication.admission.reserve,
+            clock=context.clock,
+        )
+        self.healer = Healer(
+            topology_changes=self.topology_changes,
+            placement_collector=self.placement_collector,
+            witness=self.witness,
+            router=router,
+            run_in_thread=run_in_thread,
+            log=context.log,
+            warn=context.warn,
         )
 
     def wake(self) -> None:

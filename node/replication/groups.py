@@ -56,6 +56,8 @@ class Groups:
         self.node_id = node_id
         self.waiting_reads = 0
         """The reads that wait for locked keys now."""
+        self.is_vacated = False
+        """Whether this node's replicas were given to others while it was dead. Those that are left may be weeks old."""
         self._engine = engine
         self._clock = clock
         self._replicas = replica_set.replicas
@@ -224,7 +226,8 @@ class Groups:
         """The staleness bound: the local rows include every write that was acknowledged at least this long ago.
 
         0 for a leader with a lease; None if no leader has reported its commit index yet. The maximum clock drift is
-        included, because callers have other clocks. Raises NotLeader if the local replica is not healthy.
+        included, because callers have other clocks. Raises NotLeader if the local replica is not healthy, or is a
+        follower on a vacated node.
         """
         replica = self._replicas.get(group)
         if replica is None or not replica.is_healthy:
@@ -232,6 +235,8 @@ class Groups:
         now = self._clock.now()
         if replica.has_read_lease(now):
             return 0
+        if self.is_vacated:
+            raise self._replica_set.not_leader(group)
         as_of = replica.staleness_bound.as_of(replica.applied_index)
         return None if as_of is None else ceil((now - as_of) * 1000 * (1 + DRIFT_MAX))
 

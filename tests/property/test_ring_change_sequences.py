@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from itertools import chain
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 from support.ring_nodes import node_record
 
@@ -19,7 +19,9 @@ from ringhold.ring.changes import (
     recommission,
     remove,
     set_cordoned,
+    set_maintenance,
     update_nodes,
+    vacate,
     with_replication_factor,
 )
 from ringhold.ring.placement import initial_topology
@@ -79,7 +81,7 @@ def drawn_node(draw: st.DrawFn, name: str, zones: int) -> NodeRecord:
 
 def take_a_step(draw: st.DrawFn, cluster: Cluster, at: int, zones: int) -> None:
     kinds = ["admit", "decommission", "recommission", "remove", "cordon", "factor", "update", "move", "complete"]
-    kind = draw(st.sampled_from(kinds))
+    kind = draw(st.sampled_from([*kinds, "vacate", "maintenance"]))
     node_id = draw(st.sampled_from([node.id for node in cluster.topology.nodes]))
     match kind:
         case "admit":
@@ -93,6 +95,11 @@ def take_a_step(draw: st.DrawFn, cluster: Cluster, at: int, zones: int) -> None:
         case "cordon":
             cordoned = draw(st.booleans())
             cluster.change(kind, lambda topology: set_cordoned(topology, node_id, cordoned=cordoned))
+        case "vacate":
+            cluster.change(kind, lambda topology: vacate(topology, [node_id]))
+        case "maintenance":
+            is_on = draw(st.booleans())
+            cluster.change(kind, lambda topology: set_maintenance(topology, [node_id], is_on=is_on))
         case "factor":
             factor = draw(st.integers(1, 5))
             cluster.change(kind, lambda topology: with_replication_factor(topology, factor))
@@ -135,7 +142,7 @@ def test_leaving_and_removed_nodes_are_in_no_target(cluster: Cluster) -> None:
     """A removed node holds nothing, and a cordoned node gets no new replicas."""
     for name, before, after, _ in cluster.steps:
         placed = frozenset[str]().union(*targets(after).values())
-        assert not placed & with_state(after, NodeState.LEAVING, NodeState.REMOVED)
+        assert not placed & with_state(after, NodeState.LEAVING, NodeState.REMOVED, NodeState.VACATED)
         assert not with_state(after, NodeState.REMOVED).intersection(
             chain.from_iterable(ids for _, ids in after.moving)
         )
@@ -179,13 +186,14 @@ def test_recording_completed_moves_is_idempotent(cluster: Cluster) -> None:
 @settings(max_examples=60, deadline=None)
 @given(clusters(), st.data())
 def test_recommission_reverts_decommission(cluster: Cluster, data: st.DataObject) -> None:
-    """In a settled topology every group gets its former targets."""
+    """In a settled topology every group gets its former targets, unless the decommission has needed a vacated node."""
     before = complete_moves(cluster.topology, targets(cluster.topology))
     node_id = data.draw(st.sampled_from(sorted(with_state(before, NodeState.NORMAL))))
     try:
         leaving = decommission(before, node_id)
     except TopologyChangeRefused:
         return
+    assume(with_state(leaving, NodeState.VACATED) == with_state(before, NodeState.VACATED))
     assert targets(recommission(leaving, node_id)) == targets(before)
 
 

@@ -6,7 +6,16 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ringhold.ring.topology import InvalidTopology, NodeRecord, NodeState, Targets, Topology
+from ringhold.ring.topology import (
+    HEAL_AFTER_S_MAX,
+    HEALING_LEVEL,
+    HealingRules,
+    InvalidTopology,
+    NodeRecord,
+    NodeState,
+    Targets,
+    Topology,
+)
 
 TEXTS = st.text(st.characters(min_codepoint=32, max_codepoint=126), min_size=1, max_size=20)
 ADDRESSES = st.builds("{}:{}".format, st.text("az09.-", min_size=1, max_size=20), st.integers(1, 65_535))
@@ -24,20 +33,26 @@ def topologies(draw: st.DrawFn) -> Topology:
     replication_factor = draw(st.integers(1, 9))
     replicas = st.lists(st.sampled_from(ids), min_size=1, max_size=min(replication_factor, len(ids)), unique=True)
     targets: Targets = tuple(tuple(draw(replicas)) for _ in range(partitions))
+    level = draw(st.integers(1, 9))
+    some_ids = st.sets(st.sampled_from(ids)).map(sorted).map(tuple)
+    times = some_ids.map(lambda chosen: tuple((node_id, len(node_id)) for node_id in chosen))
+    healing = st.builds(HealingRules, st.integers(0, HEAL_AFTER_S_MAX), some_ids, times)
+    states = [state for state in NodeState if state is not NodeState.VACATED or level >= HEALING_LEVEL]
     return Topology(
         cluster_name=draw(TEXTS),
         cluster_id=draw(TEXTS),
         epoch=draw(st.integers(1, 2**63 - 1)),
-        feature_level=draw(st.integers(1, 9)),
+        feature_level=level,
+        healing=draw(healing) if level >= HEALING_LEVEL else HealingRules(),
         partitions=partitions,
         replication_factor=replication_factor,
-        nodes=tuple(draw(nodes(node_id)) for node_id in ids),
+        nodes=tuple(draw(nodes(node_id, states)) for node_id in ids),
         targets=targets,
         system_voters=tuple(ids[: draw(st.sampled_from([n for n in (1, 3, 5) if n <= len(ids)]))]),
     )
 
 
-def nodes(node_id: str) -> st.SearchStrategy[NodeRecord]:
+def nodes(node_id: str, states: list[NodeState]) -> st.SearchStrategy[NodeRecord]:
     return st.builds(
         NodeRecord,
         id=st.just(node_id),
@@ -47,7 +62,7 @@ def nodes(node_id: str) -> st.SearchStrategy[NodeRecord]:
         host=TEXTS | st.just(""),
         zone=TEXTS | st.just(""),
         weight=st.integers(1, 256),
-        state=st.sampled_from(NodeState),
+        state=st.sampled_from(states),
     )
 
 

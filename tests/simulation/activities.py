@@ -14,13 +14,15 @@ from math import inf
 from typing import Any, ClassVar
 
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
+from ringhold.node.rebalance import healing_rules
 from ringhold.node.statemachine.catalog import BUILDING, DROPPED, DROPPING, READY
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
 from ringhold.node.storage.keyspace import Kind
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
-from ringhold.ring.topology import FEATURE_LEVEL, group_of_partition, partition_of_group
+from ringhold.ring.topology import FEATURE_LEVEL, NodeState, group_of_partition, partition_of_group
 
 from . import applications, machines, model_client, seams, workload
 from .applications import ApplicationClient, Observations, new_watchers
@@ -70,6 +72,9 @@ from .workload import WorkloadClient, WorkloadSettings
 MUST_SUCCEED = WorkloadSettings(0.01, 10.0, may_fail=False)
 REPLICA_CHECK_INTERVAL_S = 0.5
 RESTORED_ELSEWHERE_MAX = 2
+MAINTENANCE_CHANCE = 0.2
+OUTAGE_S_MAX = 30.0
+"""Otherwise an outage ends soon after the node is vacated: while its replicas move, or when they have."""
 
 FAST_SNAPSHOTS: Shrunk = [(seams.constant(machines, "SNAPSHOT_BYTES_PER_S_MAX"), lambda _: 128 * 1024)]
 """For features that make groups large. With this limit their moves still end within a minute."""
@@ -219,6 +224,50 @@ class PreviousLevel(Activity):
     async def stop(self) -> None:
         if self._raising is not None:
             end_task(self._raising)  # a node that is lost and not removed keeps the level down
+
+
+class Healing(Activity):
+    """Dead nodes are vacated within seconds, and machines stay down for that long, some of them in maintenance."""
+
+    shrunk = (*FAST_SNAPSHOTS, (seams.constant(healing_rules, "RETURN_S_MAX"), lambda _: 4))
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self._rng = cluster.simulator._derived_rng()
+        heal_after_s = self._rng.randint(1, 3)
+        for machine in cluster.simulator.machines:
+            machine.environment = replace(machine.environment, heal_after_s=heal_after_s)
+        cluster.simulator._nemesis.recurring_faults.append(self._long_outage)
+
+    async def start(self) -> None:
+        """Three nodes have nowhere to heal."""
+        simulator = self._simulator
+        for _ in range(self._rng.randint(1, 2)):
+            await simulator.membership.join()
+        await simulator.wait_until_healthy()
+        simulator.update_endpoints()
+
+    async def _long_outage(self) -> None:
+        machine = self._rng.choice(self._simulator.machines)
+        membership, name = self._simulator.membership, machine.node_name or machine.name
+        is_planned = self._rng.random() < MAINTENANCE_CHANCE
+        if is_planned:
+            await membership.change_topology(ClusterOperation(maintenance={"node": name, "on": True}))
+        await self._simulator._nemesis.keep_down(machine, lambda: self._is_vacated(machine), OUTAGE_S_MAX)
+        # It must succeed, or a node that was vacated before the mark would never get its share back.
+        end = ClusterOperation(maintenance={"node": name, "on": False})
+        while is_planned and not machine.is_retired and not await membership.change_topology(end):
+            membership.retire_removed_machines()
+
+    def _is_vacated(self, machine: machines.Machine) -> bool:
+        topology = newest_topology(self._simulator.machines)
+        node = topology and topology.node(machine.node_id)
+        return node is not None and node.state is NodeState.VACATED
+
+    async def settle(self) -> None:
+        """A machine that is lost for good must not be vacated during the checks of a cluster at rest."""
+        await self._simulator.membership.change_topology(ClusterOperation(heal_after_s=0))
+        await self._simulator.wait_until_healthy()
 
 
 class Registers(Activity):
@@ -619,6 +668,7 @@ def end_task(task: "asyncio.Future[None]") -> None:
 
 ACTIVITIES: Mapping[str, type[Activity]] = {
     "previous_level": PreviousLevel,
+    "healing": Healing,
     "registers": Registers,
     "watches": Watches,
     "applications": Applications,

@@ -65,6 +65,9 @@ SNAPSHOT_BYTES_PER_S_MAX = 8 * 1024
 SCRUB_BYTES_PER_S = 128 * 1024
 """High enough for a few complete scrubs in a run."""
 
+HEALING_PATHS = {"nodes_vacated": "node vacated", "nodes_reinstated": "node reinstated"}
+"""By the log event that shows each."""
+
 
 @dataclass(slots=True)
 class Releases:
@@ -87,6 +90,8 @@ class Environment:
     on_engine_lost: "Callable[[Machine], None]" = lambda machine: None
     """Called if a node has lost its engine, and with it the votes and logs of its replicas."""
     releases: Releases = field(default_factory=Releases)
+    heal_after_s: int = 0
+    """That of the new cluster. No run lasts as long as the product's default."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +121,7 @@ class Machine:
     """The node's name; the machine's name if empty."""
     host: str = ""
     """The node's host label; the machine's name if empty."""
+    zone: str = ""
     sync_s: tuple[float, float] = SYNC_S
     stuck_sync_s: float = 0.0
     """How long the next sync takes; 0 means as long as usual."""
@@ -332,7 +338,7 @@ class Machine:
                 grpc_address=self.grpc_address,
                 http_address=self.http_address,
                 host=self.host or self.name,
-                zone="",
+                zone=self.zone,
                 weight=1,
             ),
             generation=self.generation,
@@ -350,6 +356,7 @@ class Machine:
             gossip=local().with_timeout_factor(self.timeout_factor),
             timeout_factor=self.timeout_factor,
             sync_wait_s_max=SYNC_WAIT_S_MAX,
+            heal_after_s=self.environment.heal_after_s,
             feature_level_max=self.environment.releases.choose(self),
         )
 
@@ -385,6 +392,8 @@ class Machine:
         self.environment.client_network.process_exited(process, silently=silently)
 
     def _log(self, event: str, /, **figures: object) -> None:
+        if event in HEALING_PATHS:
+            self.environment.trace.count(HEALING_PATHS[event])
         for path in paths_of(event, str(figures.get("reason", "")), str(figures.get("action", ""))):
             self.environment.trace.count(path)
         self._record(" ".join([event, *(f"{name}={figure}" for name, figure in figures.items())]))

@@ -109,6 +109,8 @@ class Nemesis:
         self._trace = trace
         self.disks = DiskNemesis(machines, clone_machine, self._kill, rng, trace, report_violation)
         self.membership = MembershipNemesis(machines, new_machine, rng, trace, report_violation)
+        self.recurring_faults: list[Callable[[], Coroutine[Any, Any, None]]] = []
+        """Those of a feature. Each is repeated as long as the faults last."""
         self._replaced: list[Machine] = []
         self._running: dict[asyncio.Task[None], None] = {}
         self._faults: Mapping[Callable[[], Coroutine[Any, Any, None]], int] = {
@@ -139,12 +141,27 @@ class Nemesis:
             self._start(self._hurt_disks(end))
         if changes_ring:
             self._start(self._change_ring(end))
+        for fault in self.recurring_faults:
+            self._start(self._repeat(fault, end))
         if suspends:
             self._start(self._suspend(self._rng.uniform(0.3, 0.9) * seconds))
         while loop.time() < end:
             await asyncio.sleep(self._rng.expovariate(FAULTS_PER_S))
             (fault,) = self._rng.choices(list(self._faults), weights=list(self._faults.values()))
             self._start(fault())
+
+    async def _repeat(self, fault: Callable[[], Coroutine[Any, Any, None]], end: float) -> None:
+        while asyncio.get_running_loop().time() < end:
+            await fault()
+            await asyncio.sleep(self._rng.uniform(0, 5))
+
+    async def keep_down(self, machine: Machine, until: Callable[[], bool], seconds_max: float) -> None:
+        """Crash a machine, and start it again some seconds after `until` holds."""
+        if machine.is_up:
+            self._record("long outage", machine.name)
+            self._kill(machine)
+            await holds_within(seconds_max, until)
+            await self._boot_later(machine)
 
     async def _hurt_disks(self, end: float) -> None:
         while asyncio.get_running_loop().time() < end:

@@ -134,6 +134,7 @@ FAULTS = (
     "snapshot interrupted",
     "wiped engine",
     "cordon",
+    "long outage",
     "decommission",
     "recommission",
     "node added",

@@ -66,6 +66,8 @@ REBALANCE_PATHS = (
     "outdated rebalancer refused",
     "learner removed",
     "node removed",
+    "node vacated",
+    "node reinstated",
     "topology change accepted",
     "orphaned replica destroyed",
     "membership changed without faults",

@@ -49,7 +49,8 @@ SCRUB_PAUSE_S = 8.0
 HOLD_DOWN_S_MAX = 4.0
 """Far below the product's limit, so that leaderships return between the faults of a run."""
 
-AT_REST = (NodeState.NORMAL, NodeState.REMOVED)
+WITHOUT_REPLICAS = (NodeState.REMOVED, NodeState.VACATED)
+AT_REST = (NodeState.NORMAL, *WITHOUT_REPLICAS)
 NODES = 3
 CLIENTS = 6
 MEMBERSHIP_CHANGES_CHANCE = 0.6
@@ -275,10 +276,14 @@ class Simulator:
     def _topology_problem(self) -> str | None:
         """Incomplete topology changes. They are expected if a node is lost permanently."""
         topology = newest_topology(self.machines)
-        if topology is None or topology.is_settled:
-            return None
         ids = {machine.node_id for machine in self.machines}
-        missing = [n.name for n in topology.nodes if n.state is not NodeState.REMOVED and n.id not in ids]
+        if topology is None:
+            return None
+        if vacated := [node.name for node in topology.nodes if node.state is NodeState.VACATED and node.id in ids]:
+            return f"{vacated} have not got their share back"
+        if topology.is_settled:
+            return None
+        missing = [n.name for n in topology.nodes if n.state not in WITHOUT_REPLICAS and n.id not in ids]
         on_the_way = [f"{node.name} {node.state}" for node in topology.nodes if node.state not in AT_REST]
         return None if missing else f"{on_the_way} are changing, and the groups {topology.moving} are moving"
 

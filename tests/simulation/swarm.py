@@ -64,6 +64,7 @@ FEATURES: Mapping[str, Feature] = {
     "quotas": Feature(0.3, needs=("documents",), excludes=("previous_level",)),
     "planned_queries": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
     "raised_level": Feature(0.6, needs=("previous_level",)),
+    "healing": Feature(0.3, needs=("moves",), excludes=("previous_level",)),
     "rebuilds": Feature(0.5, needs=("documents",)),
     "partial_indexes": Feature(0.3, needs=("documents",), excludes=("previous_level",)),  # and caseless ones
     "many_indexes": Feature(0.08, needs=("documents",), excludes=("previous_level",)),  # and long lists

@@ -3,18 +3,21 @@
 The client validates a ChangeRequest before it sends it, and each node validates it again. See docs/reference/python.md.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from ....ring.node import NAME_CHARACTERS_MAX
-from ....ring.topology import NODES_MAX, REPLICATION_FACTOR_MAX
+from ....ring.topology import HEAL_AFTER_S_MAX, NODES_MAX, REPLICATION_FACTOR_MAX
 from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
+from ...proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation, Maintenance
 
 OPERATIONS_MAX = 1_000
 """Operations in one ChangeRequest. Each one computes the placement of all partitions."""
 
 NODE_OPERATIONS = frozenset({"decommission", "recommission", "remove", "cordon", "uncordon"})
 """The kinds of operations whose value is the name of a node."""
+
+HEALING_OPERATIONS = frozenset({"heal_after_s", "maintenance"})
+HOST_CHARACTERS_MAX = 255
 
 EXCLUSIVE_OPERATIONS = (
     frozenset({"decommission", "recommission", "remove"}),
@@ -33,6 +36,7 @@ def check_change(request: ChangeRequest) -> None:
         if operation.raise_feature_level and len(request.operations) > 1:
             raise change_invalid("a change that raises the feature level has no other operations")
     _check_compatible(request.operations)
+    _check_compatible_healing(request.operations)
 
 
 def check_operation_count(count: int) -> None:
@@ -61,6 +65,18 @@ def check_added_nodes(number: int) -> None:
         raise change_invalid(f"from 1 to {NODES_MAX} nodes can be added, not {number}")
 
 
+def check_heal_after(seconds: float) -> None:
+    """Raises InvalidRequest unless a cluster can wait for this long before it heals."""
+    if not (1 <= seconds <= HEAL_AFTER_S_MAX and seconds == int(seconds)):
+        raise change_invalid(f"heal_after_s must be whole seconds from 1 to {HEAL_AFTER_S_MAX}, not {seconds}")
+
+
+def check_host(host: str) -> None:
+    """Raises InvalidRequest if no node can have this host."""
+    if not 0 < len(host) <= HOST_CHARACTERS_MAX or not host.isprintable():
+        raise change_invalid(f"{host[:HOST_CHARACTERS_MAX]!a} is not a valid host")
+
+
 def change_invalid(message: str) -> InvalidRequest:
     """The error of a change that is invalid in every cluster."""
     return InvalidRequest(Reason.CHANGE_INVALID, message)
@@ -79,8 +95,30 @@ def _check_operation(operation: ClusterOperation, dry_run: bool) -> None:
         case "raise_feature_level":
             if not operation.raise_feature_level:
                 raise change_invalid("raise_feature_level must be true: the level can't be lowered")
+        case "heal_after_s":
+            if operation.heal_after_s:
+                check_heal_after(operation.heal_after_s)
+        case "maintenance":
+            _check_maintenance(operation.maintenance)
         case kind:
             check_node_name(getattr(operation, kind))
+
+
+def _check_maintenance(maintenance: Maintenance) -> None:
+    if maintenance.HasField("host"):
+        check_host(maintenance.host)
+    else:
+        check_node_name(maintenance.node)
+
+
+def _check_compatible_healing(operations: Sequence[ClusterOperation]) -> None:
+    times = {each.heal_after_s for each in operations if each.HasField("heal_after_s")}
+    if len(times) > 1:
+        raise change_invalid(f"conflicting values of heal_after_s: {' and '.join(map(str, sorted(times)))}")
+    marks = {(mark.node, mark.host, mark.on) for mark in (each.maintenance for each in operations)}
+    for node, host, is_on in sorted(marks):
+        if is_on and (node, host, False) in marks:
+            raise change_invalid(f"conflicting operations for {node or host}: maintenance on and off")
 
 
 def _check_compatible(operations: Iterable[ClusterOperation]) -> None:

@@ -1,25 +1,29 @@
 """`node`, `cluster` and `plan`: commands that change the nodes and settings of the cluster, or plan such a change."""
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from ..._internal.durations import parse_duration
 from ..._internal.escaping import escaped
-from ...errors import Reason, RingholdError, error_for
+from ...errors import InvalidRequest, Reason, RingholdError, error_for
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..options import ClientOptions
 from ..output import OutputFormat
 from ..status_polling import wait_until_removed
 from ..views.changes import change_view, plan_view, upgrade_view
-from ..views.cluster import settings_view
+from ..views.cluster import SETTINGS, settings_view
+
+if TYPE_CHECKING:
+    from ...client import ClusterOperation
 
 Name = Annotated[str, argument("NAME", "The name of the node.")]
 
 app = Commands("Cluster")
 node = app.group(
     "node",
-    "Decommission, remove or cordon nodes.",
+    "Decommission, remove or cordon nodes, or mark them as in maintenance.",
     "ringhold node decommission node-3 --wait",
     "ringhold node cordon node-2",
 )
@@ -55,7 +59,8 @@ def decommission_node(
 def recommission_node(options: ClientOptions, name: Name) -> None:
     """Cancel the decommission of a node.
 
-    Possible until the node is removed. The node gets its replicas back.
+    Possible until the node is removed. The node gets its replicas back. So does a vacated node that runs again,
+    without waiting any longer.
     """
     with options.connect() as client:
         options.show(change_view(f"{name} recommissioned", client.admin.recommission(name)))
@@ -101,39 +106,89 @@ def uncordon_node(options: ClientOptions, name: Name) -> None:
         options.show(change_view(f"{name} uncordoned", client.admin.uncordon(name)))
 
 
-@cluster.subcommand("set", "ringhold cluster set rf=5")
+@node.subcommand(
+    "maintenance",
+    "ringhold node maintenance node-3",
+    "ringhold node maintenance node-3 --end",
+    "ringhold node maintenance --host machine-2",
+)
+def mark_maintenance(
+    options: ClientOptions,
+    name: Annotated[str | None, argument("NAME", "The name of the node.")] = None,
+    *,
+    host: Annotated[str | None, option("--host HOST", "All nodes of this host, instead of one node.")] = None,
+    end: Annotated[bool, option("--end", "End the maintenance.")] = False,
+) -> None:
+    """Keep the replicas of a node in place while it is down.
+
+    A node in maintenance is not vacated, however long it is dead. After `--end`, `heal_after_s` counts from the start.
+    """
+    if (name is None) == (host is None):
+        raise UsageError("give either the name of a node or --host")
+    with options.connect() as client:
+        change = client.admin.set_maintenance(name, host=host, on=not end)
+    subject = name if host is None else f"the host {host}"
+    options.show(change_view(f"{subject} is {'no longer ' if end else ''}in maintenance", change))
+
+
+@cluster.subcommand(
+    "set", "ringhold cluster set rf=5", "ringhold cluster set heal_after_s=600", "ringhold cluster set heal_after_s=off"
+)
 def set_settings(
     options: ClientOptions,
-    settings: Annotated[list[str], argument("NAME=VALUE", "`rf=N` sets the replication factor.")],
+    settings: Annotated[list[str], argument("NAME=VALUE", "`rf=N`, `heal_after_s=SECONDS` or `heal_after_s=off`.")],
 ) -> None:
     """Change cluster-wide settings.
 
-    `rf` is the replication factor: the number of replicas of each partition, from 1 to 9.
+    `rf` is the replication factor: the number of replicas of each partition, from 1 to 9. `heal_after_s` is how long
+    a node must be dead before its replicas are rebuilt on other nodes: seconds, a time such as 30m, or `off`.
     """
-    from ...client import SetReplicationFactor
-
-    operations = []
-    for setting in settings:
-        name, equals, value = setting.partition("=")
-        if not equals:
-            raise UsageError(f"{setting!r} is not of the form NAME=VALUE, such as rf=5")
-        if name != "rf":
-            raise UsageError(f"unknown setting {name!r}; known settings: rf")
-        if not (value.isascii() and value.isdecimal() and len(value) < 10):
-            raise UsageError(f"{setting}: the replication factor must be a whole number, such as rf=5")
-        operations.append(SetReplicationFactor(int(value)))
+    operations = [setting_operation(setting) for setting in settings]
     with options.connect() as client:
         options.show(change_view(f"set {' '.join(settings)}", client.admin.change(*operations)))
 
 
-@cluster.subcommand("get", "ringhold cluster get", "ringhold cluster get -o plain | cut -f2")
-def get_settings(options: ClientOptions) -> None:
+def setting_operation(setting: str) -> "ClusterOperation":
+    """The operation for NAME=VALUE. Raises UsageError."""
+    from ...client import SetHealAfter, SetReplicationFactor
+
+    name, equals, value = setting.partition("=")
+    if not equals:
+        raise UsageError(f"{setting!r} is not of the form NAME=VALUE, such as rf=5")
+    check_setting(name)
+    is_number = value.isascii() and value.isdecimal() and len(value) < 10
+    if name == "rf":
+        if not is_number:
+            raise UsageError(f"{setting}: the replication factor must be a whole number, such as rf=5")
+        return SetReplicationFactor(int(value))
+    if value == "off":
+        return SetHealAfter(None)
+    if is_number:  # 0 is what `cluster get` prints for off
+        return SetHealAfter(int(value) or None)
+    try:
+        return SetHealAfter(parse_duration(value))
+    except InvalidRequest:
+        raise UsageError(f"{setting}: give seconds, a time such as 30m, or off") from None
+
+
+def check_setting(name: str) -> None:
+    if name not in SETTINGS:
+        raise UsageError(f"unknown setting {name!r}; known settings: {', '.join(SETTINGS)}")
+
+
+@cluster.subcommand("get", "ringhold cluster get", "ringhold cluster get heal_after_s -o plain | cut -f2")
+def get_settings(
+    options: ClientOptions, name: Annotated[str | None, argument("NAME", "Show only this setting.")] = None
+) -> None:
     """Show cluster-wide settings.
 
-    Shows the configured value and the effective one, which may be lower while nodes are missing.
+    Shows the configured value and the effective one, which may be lower while nodes are missing. Without a name,
+    the plain output has only `rf`.
     """
+    if name is not None:
+        check_setting(name)
     with options.connect() as client:
-        options.show(settings_view(client.admin.status()))
+        options.show(settings_view(client.admin.status(), name))
 
 
 @cluster.subcommand("upgrade", "ringhold cluster upgrade --dry-run", "ringhold cluster upgrade")
@@ -179,7 +234,7 @@ def show_plan(
     Shows the moves, the bytes to copy, the estimated time, and the load of each node before and after. Options can be
     combined.
     """
-    from ...client import AddNodes, ClusterOperation, DecommissionNode, RemoveNode, SetReplicationFactor
+    from ...client import AddNodes, DecommissionNode, RemoveNode, SetReplicationFactor
 
     operations: list[ClusterOperation] = [] if add is None else [AddNodes(add)]
     operations += map(RemoveNode, remove or ())

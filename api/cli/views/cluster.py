@@ -43,6 +43,8 @@ CERTIFICATE_S_MIN = 30 * DAY_S
 OUTCOMES_RATIO_MIN = 0.25
 """`status` names the tables of outcomes that are fuller."""
 
+SETTINGS = {"rf": "replicas of each partition", "heal_after_s": "until a dead node is vacated"}
+
 NO_ANSWER = "no answer"
 STYLES = {
     NO_ANSWER: "bold red",
@@ -53,6 +55,7 @@ STYLES = {
     "SUSPECT": "yellow",
     "DEAD": "bold red",
     **{f"{state},cordoned": "yellow" for state in ("NORMAL", "JOINING", "LEAVING")},
+    "vacated": "yellow",
     "REMOVED": "dim",
     "LEFT": "dim",
 }
@@ -113,6 +116,7 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
         if each.leadership_blockers:
             blockers = ", ".join(each.leadership_blockers)
             yield styled(f"{each.node.name} does not accept leadership: {blockers}", "yellow")
+    yield from healing_lines(status)
     yield from unreachable_lines(status)
     yield from health_lines(status)
     yield from security_lines(status)
@@ -122,6 +126,15 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
     if (backup := status.last_backup) is not None:
         when = strftime("%Y-%m-%d %H:%M:%S UTC", gmtime(backup.completed_at_ms // 1000))
         yield styled(f"last backup {when}: {backup.name}, {count_text(backup.records, 'record')}", "dim")
+
+
+def healing_lines(status: "ClusterStatus") -> "Iterator[Text]":
+    """What healing waits for, unless that is listed as a problem, and the nodes in maintenance."""
+    for wait in status.healing.waits if status.healing else ():
+        if not wait.is_blocked:
+            yield styled(wait.message, "yellow")
+    if marked := [each.node.name for each in status.nodes if each.node.in_maintenance]:
+        yield styled(f"in maintenance: {', '.join(marked)}", "yellow")
 
 
 def outcome_lines(status: "ClusterStatus") -> "Iterator[Text]":
@@ -207,6 +220,11 @@ def age_text(age_s: float | None) -> str:
     return f"{age_s:.0f} s ago" if age_s < 3_600 else f"{age_s / 3_600:.0f} h ago"
 
 
+def state_text(status: "NodeStatus") -> str:
+    node = status.node
+    return ("vacated" if node.vacated else node.state) + (",cordoned" if node.cordoned else "")
+
+
 def liveness_text(status: "NodeStatus") -> str:
     """The state of the node in gossip, or NO_ANSWER if it is ALIVE there but does not answer requests."""
     liveness = status.node.liveness
@@ -238,7 +256,7 @@ def certificate_text(expires_in_s: float | None) -> str:
 
 COLUMNS: "Mapping[str, tuple[bool, bool, Callable[[NodeStatus], str]]]" = {
     "node": (False, False, lambda each: each.node.name),
-    "state": (False, False, lambda each: each.node.state + (",cordoned" if each.node.cordoned else "")),
+    "state": (False, False, state_text),
     "liveness": (False, False, liveness_text),
     "gRPC": (True, False, lambda each: each.node.grpc_address),
     "HTTP": (True, False, lambda each: each.node.http_address),
@@ -256,20 +274,27 @@ COLUMNS: "Mapping[str, tuple[bool, bool, Callable[[NodeStatus], str]]]" = {
 """The columns of the node table: whether only `--wide` shows it, whether it needs an answer of the node, its text."""
 
 
-def settings_view(status: "ClusterStatus") -> OutputView:
-    """The cluster-wide settings, each with its configured and its effective value."""
-    configured, effective = status.replication_factor, status.effective_replication_factor
+def settings_view(status: "ClusterStatus", only: str | None = None) -> OutputView:
+    """The cluster-wide settings, or `only` one, each with its configured and its effective value."""
+    after_s = status.healing.after_s if status.healing else 0
+    values = {
+        "rf": (status.replication_factor, status.effective_replication_factor),
+        "heal_after_s": (after_s, after_s),
+    }
+    names = list(SETTINGS) if only is None else [only]
 
     def table() -> "RenderableType":
         shown = borderless_table("setting", figures=["configured", "effective"])
         shown.add_column("")
-        shown.add_row("rf", str(configured), str(effective), "replicas of each partition")
+        for name in names:
+            is_off = name == "heal_after_s" and not after_s
+            shown.add_row(name, *("off" if is_off else str(value) for value in values[name]), SETTINGS[name])
         return shown
 
     return OutputView(
         table=table,
-        json=lambda: {"rf": {"configured": configured, "effective": effective}},
-        plain=lambda: tab_separated([["rf", configured, effective]]),
+        json=lambda: {name: {"configured": values[name][0], "effective": values[name][1]} for name in names},
+        plain=lambda: tab_separated([[names[0], *values[names[0]]]]),  # scripts cut the factor out of the only line
     )
 
 

@@ -26,6 +26,8 @@ from .._core.cluster_operations import (
     DecommissionNode,
     RecommissionNode,
     RemoveNode,
+    SetHealAfter,
+    SetMaintenance,
     SetReplicationFactor,
     UncordonNode,
 )
@@ -103,7 +105,7 @@ class AsyncAdmin:
         return await self.change(DecommissionNode(node), timeout=timeout)
 
     async def recommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
-        """Cancels the decommissioning of a node that has not been removed yet."""
+        """Cancels the decommissioning of a node that is not removed yet, or gives a vacated one its share back."""
         return await self.change(RecommissionNode(node), timeout=timeout)
 
     async def remove_node(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
@@ -121,6 +123,16 @@ class AsyncAdmin:
     async def set_replication_factor(self, number: int, *, timeout: Duration | None = None) -> ClusterChange:
         """Sets the number of replicas of each partition. With fewer nodes there is one replica per node."""
         return await self.change(SetReplicationFactor(number), timeout=timeout)
+
+    async def set_heal_after(self, duration: Duration | None, *, timeout: Duration | None = None) -> ClusterChange:
+        """Sets how long a node must be dead before its replicas are rebuilt on others. None turns that off."""
+        return await self.change(SetHealAfter(duration), timeout=timeout)
+
+    async def set_maintenance(
+        self, node: str | None = None, *, host: str | None = None, on: bool, timeout: Duration | None = None
+    ) -> ClusterChange:
+        """Begins or ends the maintenance of a node, or of all nodes of a host. They keep their replicas while dead."""
+        return await self.change(SetMaintenance(node, host=host, on=on), timeout=timeout)
 
     async def explain(self, key: Text, *, timeout: Duration | None = None) -> Explanation:
         """Returns where `key` is stored and the size of its record. Succeeds if the key does not exist."""

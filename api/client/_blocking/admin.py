@@ -27,6 +27,8 @@ from .._core.cluster_operations import (
     DecommissionNode,
     RecommissionNode,
     RemoveNode,
+    SetHealAfter,
+    SetMaintenance,
     SetReplicationFactor,
     UncordonNode,
 )
@@ -104,7 +106,7 @@ class Admin:
         return self.change(DecommissionNode(node), timeout=timeout)
 
     def recommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
-        """Cancels the decommissioning of a node that has not been removed yet."""
+        """Cancels the decommissioning of a node that is not removed yet, or gives a vacated one its share back."""
         return self.change(RecommissionNode(node), timeout=timeout)
 
     def remove_node(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
@@ -122,6 +124,16 @@ class Admin:
     def set_replication_factor(self, number: int, *, timeout: Duration | None = None) -> ClusterChange:
         """Sets the number of replicas of each partition. With fewer nodes there is one replica per node."""
         return self.change(SetReplicationFactor(number), timeout=timeout)
+
+    def set_heal_after(self, duration: Duration | None, *, timeout: Duration | None = None) -> ClusterChange:
+        """Sets how long a node must be dead before its replicas are rebuilt on others. None turns that off."""
+        return self.change(SetHealAfter(duration), timeout=timeout)
+
+    def set_maintenance(
+        self, node: str | None = None, *, host: str | None = None, on: bool, timeout: Duration | None = None
+    ) -> ClusterChange:
+        """Begins or ends the maintenance of a node, or of all nodes of a host. They keep their replicas while dead."""
+        return self.change(SetMaintenance(node, host=host, on=on), timeout=timeout)
 
     def explain(self, key: Text, *, timeout: Duration | None = None) -> Explanation:
         """Returns where `key` is stored and the size of its record. Succeeds if the key does not exist."""

@@ -1,7 +1,9 @@
 """The operations of `Admin.change`. Nodes are identified by name."""
 
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from typing import ClassVar, TypeAlias
+
+from ..._internal.arguments import Duration
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +22,10 @@ class DecommissionNode(NodeOperation):
 
 
 class RecommissionNode(NodeOperation):
-    """Cancels the decommissioning of a node. Replicas that have already moved may move back."""
+    """Cancels the decommissioning of a node. Replicas that have already moved may move back.
+
+    A vacated node that runs again gets its share back at once.
+    """
 
     kind = "recommission"
 
@@ -65,5 +70,24 @@ class RaiseFeatureLevel:
     """
 
 
-ClusterOperation: TypeAlias = NodeOperation | SetReplicationFactor | AddNodes | RaiseFeatureLevel
+@dataclass(frozen=True, slots=True)
+class SetHealAfter:
+    """Sets how long a node must be dead before its replicas are rebuilt on others: whole seconds, or None for never."""
+
+    duration: Duration | None
+
+
+@dataclass(frozen=True, slots=True)
+class SetMaintenance:
+    """Begins or ends the maintenance of a `node`, or of all nodes of a `host`: they keep their replicas while dead."""
+
+    node: str | None = None
+    _: KW_ONLY
+    host: str | None = None
+    on: bool
+
+
+ClusterOperation: TypeAlias = (
+    NodeOperation | SetReplicationFactor | AddNodes | RaiseFeatureLevel | SetHealAfter | SetMaintenance
+)
 """What `Admin.change` takes."""

@@ -6,10 +6,12 @@ release 21e0793 would drop a condition or a TTL, so the client refuses for them.
 
 from google.protobuf.message import Message
 
+from ....ring.topology import HEALING_LEVEL
 from ..._internal.access_rules import Right
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL, IndexDefinition
 from ..._internal.indexes.selections import selects_whole_index
 from ..._internal.wire.access import RIGHT_NUMBERS
+from ..._internal.wire.changes import HEALING_OPERATIONS
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
 
@@ -91,6 +93,9 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
     if error.reason == Reason.QUERY_INVALID and "each field needs a selection" in error.message and ends_after(request):
         return error_for(Reason.UNIMPLEMENTED, "this node runs an earlier release, which knows no excluded start")
+    if is_healing_refused(error, request):
+        message = f"healing needs feature level {HEALING_LEVEL}, and a node runs an earlier release: {HOW_TO_UPGRADE}"
+        return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(HEALING_LEVEL)})
     needing = refused_part(error, request) or refused_change(error, request)
     if needing is None:
         return error
@@ -138,6 +143,13 @@ def refused_part(error: RingholdError, request: Message) -> str | None:
             if has_select and "the query has no value, prefix or range" in error.message:
                 return "this form of a query needs"
     return None
+
+
+def is_healing_refused(error: RingholdError, request: Message) -> bool:
+    if error.reason != Reason.CHANGE_INVALID or "this version does not know" not in error.message:
+        return False
+    operations = request.operations if isinstance(request, cluster_pb2.ChangeRequest) else ()
+    return any(each.WhichOneof("kind") in HEALING_OPERATIONS for each in operations)
 
 
 def refused_change(error: RingholdError, request: Message) -> str | None:

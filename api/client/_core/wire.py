@@ -15,6 +15,7 @@ from ..._internal.arguments import (
     check_index_name,
     check_int,
     check_request_id,
+    check_seconds,
     check_str,
     selector,
     to_bytes,
@@ -30,7 +31,14 @@ from ..._internal.indexes.index_values import (
 )
 from ..._internal.indexes.selections import require_select
 from ..._internal.keys import key_after
-from ..._internal.wire.changes import check_added_nodes, check_change, check_node_name, check_replication_factor
+from ..._internal.wire.changes import (
+    check_added_nodes,
+    check_change,
+    check_heal_after,
+    check_host,
+    check_node_name,
+    check_replication_factor,
+)
 from ..._internal.wire.status import from_operation_error
 from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupported, error_for
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
@@ -41,6 +49,8 @@ from ..results import (
     ClusterTopology,
     CompletedBackup,
     Explanation,
+    Healing,
+    HealingWait,
     HealthProblem,
     HeavyCaller,
     HotKey,
@@ -67,7 +77,15 @@ from ..results import (
     WaitingTransactions,
     WithPrevious,
 )
-from .cluster_operations import AddNodes, ClusterOperation, NodeOperation, RaiseFeatureLevel, SetReplicationFactor
+from .cluster_operations import (
+    AddNodes,
+    ClusterOperation,
+    NodeOperation,
+    RaiseFeatureLevel,
+    SetHealAfter,
+    SetMaintenance,
+    SetReplicationFactor,
+)
 
 Result = TypeVar("Result")
 Filtered = TypeVar("Filtered", kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest)
@@ -154,8 +172,27 @@ def operation_of(operation: ClusterOperation) -> cluster_pb2.ClusterOperation:
             return cluster_pb2.ClusterOperation(add_nodes=number)
         case RaiseFeatureLevel():
             return cluster_pb2.ClusterOperation(raise_feature_level=True)
+        case SetHealAfter(None):
+            return cluster_pb2.ClusterOperation(heal_after_s=0)
+        case SetHealAfter(duration) if duration is not None:
+            seconds = check_seconds("duration", duration)
+            check_heal_after(seconds)
+            return cluster_pb2.ClusterOperation(heal_after_s=int(seconds))
+        case SetMaintenance():
+            return cluster_pb2.ClusterOperation(maintenance=maintenance_of(operation))
         case _:
             raise TypeError(f"a change takes operations such as CordonNode, not {type(operation).__name__}")
+
+
+def maintenance_of(operation: SetMaintenance) -> cluster_pb2.Maintenance:
+    is_on = check_bool("on", operation.on)
+    if operation.node is not None:
+        check_node_name(check_str("the name of a node", operation.node))
+    if operation.host is not None:
+        check_host(check_str("host", operation.host))
+    if (operation.node is None) == (operation.host is None):
+        raise InvalidRequest(Reason.CHANGE_INVALID, "a maintenance needs either the name of a node or a host")
+    return cluster_pb2.Maintenance(node=operation.node, host=operation.host, on=is_on)
 
 
 def error_in(result: kv_pb2.OperationResult | kv_pb2.MutationResult) -> RingholdError:
@@ -477,6 +514,8 @@ NESTED: Mapping[str, type[Any]] = {
     kind.__name__: kind
     for kind in (
         CompletedBackup,
+        Healing,
+        HealingWait,
         HealthProblem,
         HeavyCaller,
         HotKey,

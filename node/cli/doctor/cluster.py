@@ -16,6 +16,8 @@ HEALTH_ADVICE = {
     "NO_HEALTHY_REPLICA": "Bring a disk back, or see `ringhold recover`.",
     "DISK_FULL": "Free some space, or add a node.",
     "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME`.",
+    "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, run `ringhold node remove NAME`.",
+    "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "NODE_STOPPING": "Start it again when it has stopped.",
     "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
@@ -60,6 +62,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     nodes = sorted((each for each in status.nodes if each.node.state != "REMOVED"), key=lambda each: each.node.name)
     yield from check_health(status)
     yield check_versions(status, [each for each in nodes if each.reachable])
+    yield from check_healing(status)
     yield from of_indexes
     yield from of_usage
     problems = connection_problems([at for each in nodes for at in (each.node.grpc_address, each.node.http_address)])
@@ -74,6 +77,23 @@ def check_health(status: ClusterStatus) -> Iterator[Finding]:
     for problem in status.problems:
         advice = HEALTH_ADVICE.get(problem.reason, "See `ringhold status`.")
         yield Finding("failure" if status.health == "NOT_SERVING" else "warning", "health", problem.message, advice)
+
+
+def check_healing(status: ClusterStatus) -> Iterator[Finding]:
+    """That healing is off is no warning, because a mere upgrade must not change the exit code."""
+    if status.healing is None:
+        return
+    if status.healing.after_s:
+        yield Finding("ok", "healing", f"the replicas of a dead node are rebuilt after {status.healing.after_s} s")
+    else:
+        advice = "Run `ringhold cluster set heal_after_s=600`, which needs feature level 3."
+        yield Finding("ok", "healing", "it is off: a dead node keeps its replicas until it is removed", advice)
+    for wait in status.healing.waits:
+        if not wait.is_blocked:  # otherwise it is among the problems of health
+            yield Finding("warning", "healing", wait.message, "See docs/operate/healing.md.")
+    if marked := sorted(each.node.name for each in status.nodes if each.node.in_maintenance):
+        advice = "When the work is done, run `ringhold node maintenance NAME --end`."
+        yield Finding("warning", "healing", f"in maintenance, and so never vacated: {', '.join(marked)}", advice)
 
 
 def check_index_rules(client: Client) -> Iterator[Finding]:

@@ -33,6 +33,7 @@ from ..admission.admission import Admission
 from ..deprecated import with_old_metrics
 from ..methods import METHODS
 from .call_counters import NO_METHOD, OK, CallCounters
+from .healing_metrics import healing_metrics
 from .metric_families import Family, counter, family, gauge, histogram
 
 STATUS_NAMES: Mapping[int, str] = {DAMAGED: "damaged", INSTALLING: "installing", GONE: "gone"}
@@ -82,6 +83,7 @@ class NodeCollector:
             (self._requests(), self._load(), self._durations(), self._release(), self._backups(described)),
             (self._partitions(survey), self._groups(described), self._gossip(), self._storage(described)),
             (self._transactions(described.transactions), self._quotas()),
+            (healing_metrics(topology, node.rebalancing.healer),),
         )
         for section in sections:
             await asyncio.sleep(0)

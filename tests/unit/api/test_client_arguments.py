@@ -75,6 +75,8 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "remove_node": {"node": "a"},
     "cordon": {"node": "a"},
     "uncordon": {"node": "a"},
+    "set_heal_after": {"duration": 600},
+    "set_maintenance": {"node": "a", "on": True},
     "set_replication_factor": {"number": 3},
     "explain": {"key": "k"},
     "whoami": {},

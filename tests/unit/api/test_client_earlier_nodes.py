@@ -6,10 +6,12 @@ import pytest
 from support.client_core import PARTITIONS, new_core, topology
 from surface.facts import RELEASES
 
-from ringhold import Unsupported
+from ringhold import InvalidRequest, Unsupported
+from ringhold.api._internal.wire.changes import check_change
 from ringhold.api.client._core.access import access_list_of, authenticated_user_of
 from ringhold.api.client._core.earlier_nodes import (
     LAST_FIELD_OF_FIRST_RELEASE,
+    explained,
     is_of_first_release,
     refusal_for_first_release,
 )
@@ -52,3 +54,12 @@ def test_a_right_of_a_later_release_asks_for_an_upgrade():
         access_list_of(auth_pb2.ListAccessResponse(roles=[{"name": "later", "grants": grants}]))
     with pytest.raises(Unsupported, match="upgrade"):
         authenticated_user_of(auth_pb2.WhoAmIResponse(grants=grants))
+
+
+def test_a_node_without_healing_says_what_to_upgrade():
+    """To it the operation is empty, because it does not know the field."""
+    with pytest.raises(InvalidRequest) as refusal:
+        check_change(cluster_pb2.ChangeRequest(operations=[{}]))
+    error = explained(refusal.value, cluster_pb2.ChangeRequest(operations=[{"heal_after_s": 0}]))
+    assert isinstance(error, Unsupported)
+    assert "healing needs feature level 3" in str(error)

@@ -18,6 +18,7 @@ from ringhold.node.quorum_recovery.plans import (
 from ringhold.node.quorum_recovery.reports import NodeReport, ReplicaHealth, ReplicaReport
 from ringhold.node.quorum_recovery.verdicts import describe_replicas, explain_verdict, summarize
 from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.ring.changes import vacate
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
 THREE = topology("abc")
@@ -59,6 +60,20 @@ def test_the_new_topology_removes_the_lost_nodes() -> None:
     assert plan.topology.targets == (("b",), ("b",))
     assert plan.topology.system_voters == ("b",)
     assert any("Never start these nodes again" in paragraph for paragraph in summarize(plan))
+
+
+def test_the_old_replicas_of_a_vacated_node_are_used_only_if_no_others_survive() -> None:
+    """They lack the writes since it died. It stays vacated unless a group continues on it."""
+    before = topology("abcd")
+    known = replace(vacate(replace(before, feature_level=3), ["c"]), moving=())
+    old = report("c", before, copy("abc", last=5))
+    newer = (copy("abd", last=20, group=group) for group in known.groups)
+    with_newer = plan_recovery([report("a", known, *newer), old], NEW, restart_empty=False)
+    assert {group.configuration.voting_nodes for group in with_newer.groups} == {("a",)}
+    assert with_newer.topology.node("c").state is NodeState.VACATED
+    alone = plan_recovery([replace(old, topology=known)], NEW, restart_empty=False)
+    assert {group.verdict for group in alone.groups} == {GroupVerdict.UNCERTAIN}
+    assert alone.topology.node("c").state is NodeState.NORMAL
 
 
 def test_the_latest_topology_is_used() -> None:

@@ -68,7 +68,7 @@ MOVE_STEP_REMOVING: MoveStep
 MOVE_STEP_UNKNOWN: MoveStep
 
 class Node(_message.Message):
-    __slots__ = ("id", "name", "grpc_address", "http_address", "host", "zone", "weight", "state", "liveness", "cordoned", "ip")
+    __slots__ = ("id", "name", "grpc_address", "http_address", "host", "zone", "weight", "state", "liveness", "cordoned", "ip", "vacated", "in_maintenance")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     GRPC_ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -80,6 +80,8 @@ class Node(_message.Message):
     LIVENESS_FIELD_NUMBER: _ClassVar[int]
     CORDONED_FIELD_NUMBER: _ClassVar[int]
     IP_FIELD_NUMBER: _ClassVar[int]
+    VACATED_FIELD_NUMBER: _ClassVar[int]
+    IN_MAINTENANCE_FIELD_NUMBER: _ClassVar[int]
     id: str
     name: str
     grpc_address: str
@@ -91,7 +93,9 @@ class Node(_message.Message):
     liveness: Liveness
     cordoned: bool
     ip: str
-    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., grpc_address: _Optional[str] = ..., http_address: _Optional[str] = ..., host: _Optional[str] = ..., zone: _Optional[str] = ..., weight: _Optional[int] = ..., state: _Optional[_Union[NodeState, str]] = ..., liveness: _Optional[_Union[Liveness, str]] = ..., cordoned: bool = ..., ip: _Optional[str] = ...) -> None: ...
+    vacated: bool
+    in_maintenance: bool
+    def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., grpc_address: _Optional[str] = ..., http_address: _Optional[str] = ..., host: _Optional[str] = ..., zone: _Optional[str] = ..., weight: _Optional[int] = ..., state: _Optional[_Union[NodeState, str]] = ..., liveness: _Optional[_Union[Liveness, str]] = ..., cordoned: bool = ..., ip: _Optional[str] = ..., vacated: bool = ..., in_maintenance: bool = ...) -> None: ...
 
 class Partition(_message.Message):
     __slots__ = ("replicas", "leader", "log_time_ms", "term", "leader_age_ms")
@@ -234,7 +238,7 @@ class UnhealthyReplica(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., health: _Optional[_Union[ReplicaHealth, str]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level", "last_backup")
+    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level", "last_backup", "healing")
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -249,6 +253,7 @@ class StatusResponse(_message.Message):
     EFFECTIVE_REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    HEALING_FIELD_NUMBER: _ClassVar[int]
     cluster_name: str
     cluster_id: str
     epoch: int
@@ -263,7 +268,30 @@ class StatusResponse(_message.Message):
     effective_replication_factor: int
     feature_level: int
     last_backup: CompletedBackup
-    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ..., last_backup: _Optional[_Union[CompletedBackup, _Mapping]] = ...) -> None: ...
+    healing: Healing
+    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ..., last_backup: _Optional[_Union[CompletedBackup, _Mapping]] = ..., healing: _Optional[_Union[Healing, _Mapping]] = ...) -> None: ...
+
+class Healing(_message.Message):
+    __slots__ = ("after_s", "waits")
+    AFTER_S_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FIELD_NUMBER: _ClassVar[int]
+    after_s: int
+    waits: _containers.RepeatedCompositeFieldContainer[HealingWait]
+    def __init__(self, after_s: _Optional[int] = ..., waits: _Optional[_Iterable[_Union[HealingWait, _Mapping]]] = ...) -> None: ...
+
+class HealingWait(_message.Message):
+    __slots__ = ("nodes", "reason", "message", "remaining_s", "is_blocked")
+    NODES_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_S_FIELD_NUMBER: _ClassVar[int]
+    IS_BLOCKED_FIELD_NUMBER: _ClassVar[int]
+    nodes: _containers.RepeatedScalarFieldContainer[str]
+    reason: str
+    message: str
+    remaining_s: float
+    is_blocked: bool
+    def __init__(self, nodes: _Optional[_Iterable[str]] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., remaining_s: _Optional[float] = ..., is_blocked: bool = ...) -> None: ...
 
 class HealthProblem(_message.Message):
     __slots__ = ("reason", "message")
@@ -300,7 +328,7 @@ class ChangeRequest(_message.Message):
     def __init__(self, operations: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ..., dry_run: bool = ..., changes: _Optional[_Iterable[_Union[ClusterOperation, _Mapping]]] = ...) -> None: ...
 
 class ClusterOperation(_message.Message):
-    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes", "raise_feature_level", "keep", "add")
+    __slots__ = ("decommission", "recommission", "remove", "cordon", "uncordon", "replication_factor", "add_nodes", "raise_feature_level", "heal_after_s", "maintenance", "keep", "add")
     DECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     RECOMMISSION_FIELD_NUMBER: _ClassVar[int]
     REMOVE_FIELD_NUMBER: _ClassVar[int]
@@ -309,6 +337,8 @@ class ClusterOperation(_message.Message):
     REPLICATION_FACTOR_FIELD_NUMBER: _ClassVar[int]
     ADD_NODES_FIELD_NUMBER: _ClassVar[int]
     RAISE_FEATURE_LEVEL_FIELD_NUMBER: _ClassVar[int]
+    HEAL_AFTER_S_FIELD_NUMBER: _ClassVar[int]
+    MAINTENANCE_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
     ADD_FIELD_NUMBER: _ClassVar[int]
     decommission: str
@@ -319,9 +349,21 @@ class ClusterOperation(_message.Message):
     replication_factor: int
     add_nodes: int
     raise_feature_level: bool
+    heal_after_s: int
+    maintenance: Maintenance
     keep: str
     add: int
-    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ..., raise_feature_level: bool = ..., keep: _Optional[str] = ..., add: _Optional[int] = ...) -> None: ...
+    def __init__(self, decommission: _Optional[str] = ..., recommission: _Optional[str] = ..., remove: _Optional[str] = ..., cordon: _Optional[str] = ..., uncordon: _Optional[str] = ..., replication_factor: _Optional[int] = ..., add_nodes: _Optional[int] = ..., raise_feature_level: bool = ..., heal_after_s: _Optional[int] = ..., maintenance: _Optional[_Union[Maintenance, _Mapping]] = ..., keep: _Optional[str] = ..., add: _Optional[int] = ...) -> None: ...
+
+class Maintenance(_message.Message):
+    __slots__ = ("node", "host", "on")
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    HOST_FIELD_NUMBER: _ClassVar[int]
+    ON_FIELD_NUMBER: _ClassVar[int]
+    node: str
+    host: str
+    on: bool
+    def __init__(self, node: _Optional[str] = ..., host: _Optional[str] = ..., on: bool = ...) -> None: ...
 
 class ChangeResponse(_message.Message):
     __slots__ = ("epoch", "moves", "loads", "bytes", "seconds", "warnings", "replication_factor", "effective_replication_factor", "feature_level")

@@ -42,6 +42,8 @@ ADVICE: Final = {
     "NO_SYSTEM_LEADER": "Start the missing nodes. If they are gone, recover with `ringhold recover`.",
     "NODE_DOWN": "Start the node again. If it is gone, remove it on the page Ring.",
     "NODE_STOPPING": "The other nodes serve its keys. Start it again when it has stopped.",
+    "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, remove it on the page Ring.",
+    "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "REBUILDING": "Wait, and stop no other node.",
     "SYNC_STUCK": "Check the device. The node leads nothing until its syncs are fast again.",

@@ -228,7 +228,7 @@ class StoredRow(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class Request(_message.Message):
-    __slots__ = ("id", "timeout_ms", "stages_from_us", "traceparent", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "relay", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity_limit", "attempts", "usage", "quota_tallies", "change_quota", "claims", "lookup")
+    __slots__ = ("id", "timeout_ms", "stages_from_us", "traceparent", "read", "propose", "query", "describe", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "relay", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity_limit", "attempts", "usage", "quota_tallies", "change_quota", "claims", "lookup")
     ID_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     STAGES_FROM_US_FIELD_NUMBER: _ClassVar[int]
@@ -242,6 +242,7 @@ class Request(_message.Message):
     MEMBERSHIP_FIELD_NUMBER: _ClassVar[int]
     CHANGE_TOPOLOGY_FIELD_NUMBER: _ClassVar[int]
     CHANGE_ACCESS_FIELD_NUMBER: _ClassVar[int]
+    WITNESS_FIELD_NUMBER: _ClassVar[int]
     RELAY_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -270,6 +271,7 @@ class Request(_message.Message):
     membership: MembershipRequest
     change_topology: ChangeTopologyRequest
     change_access: ChangeAccessRequest
+    witness: WitnessRequest
     relay: RelayRequest
     history: HistoryRequest
     epoch: EpochRequest
@@ -285,7 +287,7 @@ class Request(_message.Message):
     change_quota: ChangeQuotaRequest
     claims: ClaimsRequest
     lookup: LookupRequest
-    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., stages_from_us: _Optional[int] = ..., traceparent: _Optional[str] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ..., catalog: _Optional[_Union[CatalogRequest, _Mapping]] = ..., hold: _Optional[_Union[HoldRequest, _Mapping]] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., backup: _Optional[_Union[BackupRequest, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageRequest, _Mapping]] = ..., activity_limit: _Optional[int] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., usage: _Optional[_Union[UsageRequest, _Mapping]] = ..., quota_tallies: bool = ..., change_quota: _Optional[_Union[ChangeQuotaRequest, _Mapping]] = ..., claims: _Optional[_Union[ClaimsRequest, _Mapping]] = ..., lookup: _Optional[_Union[LookupRequest, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., stages_from_us: _Optional[int] = ..., traceparent: _Optional[str] = ..., read: _Optional[_Union[ReadRequest, _Mapping]] = ..., propose: _Optional[_Union[ProposeRequest, _Mapping]] = ..., query: _Optional[_Union[QueryRequest, _Mapping]] = ..., describe: _Optional[_Union[DescribeRequest, _Mapping]] = ..., placement: _Optional[_Union[PlacementRequest, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasRequest, _Mapping]] = ..., membership: _Optional[_Union[MembershipRequest, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyRequest, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessRequest, _Mapping]] = ..., witness: _Optional[_Union[WitnessRequest, _Mapping]] = ..., relay: _Optional[_Union[RelayRequest, _Mapping]] = ..., history: _Optional[_Union[HistoryRequest, _Mapping]] = ..., epoch: _Optional[_Union[EpochRequest, _Mapping]] = ..., catalog: _Optional[_Union[CatalogRequest, _Mapping]] = ..., hold: _Optional[_Union[HoldRequest, _Mapping]] = ..., release: _Optional[_Union[ReleaseRequest, _Mapping]] = ..., backup: _Optional[_Union[BackupRequest, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageRequest, _Mapping]] = ..., activity_limit: _Optional[int] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., usage: _Optional[_Union[UsageRequest, _Mapping]] = ..., quota_tallies: bool = ..., change_quota: _Optional[_Union[ChangeQuotaRequest, _Mapping]] = ..., claims: _Optional[_Union[ClaimsRequest, _Mapping]] = ..., lookup: _Optional[_Union[LookupRequest, _Mapping]] = ...) -> None: ...
 
 class RelayRequest(_message.Message):
     __slots__ = ("node_id", "request")
@@ -296,7 +298,7 @@ class RelayRequest(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., request: _Optional[_Union[Request, _Mapping]] = ...) -> None: ...
 
 class Reply(_message.Message):
-    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity", "attempts", "usage", "quota_tallies", "change_quota", "claims", "lookup")
+    __slots__ = ("id", "stages_us", "read", "propose", "query", "describe", "failure", "placement", "change_replicas", "membership", "change_topology", "change_access", "witness", "history", "epoch", "catalog", "hold", "release", "backup", "instant_page", "activity", "attempts", "usage", "quota_tallies", "change_quota", "claims", "lookup")
     ID_FIELD_NUMBER: _ClassVar[int]
     STAGES_US_FIELD_NUMBER: _ClassVar[int]
     READ_FIELD_NUMBER: _ClassVar[int]
@@ -309,6 +311,7 @@ class Reply(_message.Message):
     MEMBERSHIP_FIELD_NUMBER: _ClassVar[int]
     CHANGE_TOPOLOGY_FIELD_NUMBER: _ClassVar[int]
     CHANGE_ACCESS_FIELD_NUMBER: _ClassVar[int]
+    WITNESS_FIELD_NUMBER: _ClassVar[int]
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     CATALOG_FIELD_NUMBER: _ClassVar[int]
@@ -335,6 +338,7 @@ class Reply(_message.Message):
     membership: MembershipReply
     change_topology: ChangeTopologyReply
     change_access: ChangeAccessReply
+    witness: WitnessReply
     history: HistoryReply
     epoch: EpochReply
     catalog: CatalogReply
@@ -349,7 +353,7 @@ class Reply(_message.Message):
     change_quota: int
     claims: ClaimsReply
     lookup: LookupReply
-    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[QuotaTalliesReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ...) -> None: ...
+    def __init__(self, id: _Optional[int] = ..., stages_us: _Optional[_Iterable[int]] = ..., read: _Optional[_Union[ReadReply, _Mapping]] = ..., propose: _Optional[_Union[ProposeReply, _Mapping]] = ..., query: _Optional[_Union[QueryReply, _Mapping]] = ..., describe: _Optional[_Union[DescribeReply, _Mapping]] = ..., failure: _Optional[_Union[Failure, _Mapping]] = ..., placement: _Optional[_Union[PlacementReply, _Mapping]] = ..., change_replicas: _Optional[_Union[ChangeReplicasReply, _Mapping]] = ..., membership: _Optional[_Union[MembershipReply, _Mapping]] = ..., change_topology: _Optional[_Union[ChangeTopologyReply, _Mapping]] = ..., change_access: _Optional[_Union[ChangeAccessReply, _Mapping]] = ..., witness: _Optional[_Union[WitnessReply, _Mapping]] = ..., history: _Optional[_Union[HistoryReply, _Mapping]] = ..., epoch: _Optional[_Union[EpochReply, _Mapping]] = ..., catalog: _Optional[_Union[CatalogReply, _Mapping]] = ..., hold: _Optional[_Union[HoldReply, _Mapping]] = ..., release: _Optional[_Union[ReleaseReply, _Mapping]] = ..., backup: _Optional[_Union[BackupReply, _Mapping]] = ..., instant_page: _Optional[_Union[InstantPageReply, _Mapping]] = ..., activity: _Optional[bytes] = ..., attempts: _Optional[_Union[Attempts, _Mapping]] = ..., usage: _Optional[_Union[UsageReply, _Mapping]] = ..., quota_tallies: _Optional[_Union[QuotaTalliesReply, _Mapping]] = ..., change_quota: _Optional[int] = ..., claims: _Optional[_Union[ClaimsReply, _Mapping]] = ..., lookup: _Optional[_Union[LookupReply, _Mapping]] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("group", "keys", "stale", "bytes_max")
@@ -776,7 +780,7 @@ class HashTagLoad(_message.Message):
     def __init__(self, tag: _Optional[bytes] = ..., operations_per_s: _Optional[float] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "failed_indexes", "failed_rebuilds", "transactions", "load")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "healing", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "failed_indexes", "failed_rebuilds", "transactions", "load")
     LED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -792,6 +796,7 @@ class DescribeReply(_message.Message):
     CERTIFICATE_EXPIRES_IN_S_FIELD_NUMBER: _ClassVar[int]
     INSECURE_FIELD_NUMBER: _ClassVar[int]
     FEATURE_LEVEL_MAX_FIELD_NUMBER: _ClassVar[int]
+    HEALING_FIELD_NUMBER: _ClassVar[int]
     OUTCOMES_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_BYTES_FIELD_NUMBER: _ClassVar[int]
     FULLEST_OUTCOMES_RATIO_FIELD_NUMBER: _ClassVar[int]
@@ -820,6 +825,7 @@ class DescribeReply(_message.Message):
     certificate_expires_in_s: float
     insecure: bool
     feature_level_max: int
+    healing: bytes
     outcomes: int
     outcome_bytes: int
     fullest_outcomes_ratio: float
@@ -833,7 +839,7 @@ class DescribeReply(_message.Message):
     failed_rebuilds: _containers.RepeatedScalarFieldContainer[str]
     transactions: TransactionCounts
     load: KeyLoad
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ...) -> None: ...
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ...) -> None: ...
 
 class UnfinishedRestore(_message.Message):
     __slots__ = ("description", "makes_copies")
@@ -906,6 +912,38 @@ class ScrubState(_message.Message):
     is_running: bool
     indexes_with_duplicates: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, age_s: _Optional[float] = ..., bytes: _Optional[int] = ..., damage_found: _Optional[int] = ..., is_running: bool = ..., indexes_with_duplicates: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class WitnessRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class WitnessReply(_message.Message):
+    __slots__ = ("silent_ms", "alive_ms", "room_bytes", "version", "feature_level_max")
+    class SilentMsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    class AliveMsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
+    SILENT_MS_FIELD_NUMBER: _ClassVar[int]
+    ALIVE_MS_FIELD_NUMBER: _ClassVar[int]
+    ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    FEATURE_LEVEL_MAX_FIELD_NUMBER: _ClassVar[int]
+    silent_ms: _containers.ScalarMap[str, int]
+    alive_ms: _containers.ScalarMap[str, int]
+    room_bytes: int
+    version: str
+    feature_level_max: int
+    def __init__(self, silent_ms: _Optional[_Mapping[str, int]] = ..., alive_ms: _Optional[_Mapping[str, int]] = ..., room_bytes: _Optional[int] = ..., version: _Optional[str] = ..., feature_level_max: _Optional[int] = ...) -> None: ...
 
 class PlacementRequest(_message.Message):
     __slots__ = ()

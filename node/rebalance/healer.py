@@ -1,0 +1,145 @@
+"""Vacates dead nodes, and gives returned ones their share back. Runs on the leader of the system group.
+
+In each round the healer asks all nodes what they have seen (witness.py), decides (healing_rules.py), and commits the
+new targets. The rebalancer then moves the replicas. See docs/internals/cluster.md, "Healing".
+"""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, WitnessRequest
+from ...api.proto.ringhold.v1 import cluster_pb2
+from ...gossip.alignment import aligned_pause_s
+from ...ring.changes import TopologyChangeRefused
+from ...ring.placement import ELIGIBLE_STATES
+from ...ring.topology import InvalidTopology, NodeState, Topology
+from ..gateway.routing.router import Router
+from ..gateway.routing.scatter import ask_nodes
+from ..runtime.events import EventLog
+from .healing_rules import FORGET_S, Decision, Evidence, Wait, WaitReason, decide, names
+from .rebalancer import NOT_COMMITTED, REQUEST_S_MAX, PlacementCollector
+from .topology_changes import RunInThread, TopologyChanges
+from .witness import LOOK_INTERVAL_S, Witness
+
+PAUSE_FACTOR = 10
+"""After a decision, the healer pauses this many times as long as it took: a placement may take seconds."""
+
+PAUSE_S_MAX = 30.0
+
+
+class Healer:
+    """It keeps nothing that the next leader would need. While no node is dead or returning, it sends nothing."""
+
+    def __init__(
+        self,
+        *,
+        topology_changes: TopologyChanges,
+        placement_collector: PlacementCollector,
+        witness: Witness,
+        router: Router,
+        run_in_thread: RunInThread,
+        log: EventLog,
+        warn: EventLog,
+    ) -> None:
+        self._topology_changes = topology_changes
+        self._placement_collector = placement_collector
+        self._witness = witness
+        self._router = router
+        self._clock = router.clock
+        self._run_in_thread = run_in_thread
+        self._log = log
+        self._warn = warn
+        self._waits: Sequence[Wait] = ()
+        self.nodes_vacated = 0
+        self.nodes_reinstated = 0
+
+    def report(self) -> cluster_pb2.Healing | None:
+        """What the last round waits for. None unless this node leads the system group."""
+        return encode_healing(self._waits) if self._topology_changes.is_leader else None
+
+    async def run(self) -> None:
+        """Run rounds until cancelled."""
+        while True:
+            await self._clock.sleep(aligned_pause_s(self._clock.now(), LOOK_INTERVAL_S))
+            topology = self._topology_changes.topology
+            if topology is not None and self._topology_changes.is_leader and self._has_case(topology):
+                await self._run_round(topology)
+            else:
+                self._waits = ()
+
+    def _has_case(self, topology: Topology) -> bool:
+        """Whether what this node has seen by itself is a reason to ask the others."""
+        own = self._witness.testify()
+        for node in topology.nodes:
+            is_silent = node.id in own.silent_ms
+            if node.state is NodeState.VACATED and not is_silent:
+                return True
+            if node.state in ELIGIBLE_STATES and is_silent and topology.healing.after_s:
+                return True
+        return any(alive_ms >= FORGET_S * 1000 for alive_ms in own.alive_ms.values())
+
+    async def _run_round(self, topology: Topology) -> None:
+        evidence = await self._collect(topology)
+        began_at = self._clock.now()
+        try:
+            decision = await self._run_in_thread(lambda: decide(evidence))
+        except (TopologyChangeRefused, InvalidTopology) as error:
+            self._log("healing_not_committed", reason=str(error))
+            await self._clock.sleep(PAUSE_S_MAX)
+            return
+        worked_s = self._clock.now() - began_at
+        self._warn_of_new_obstacles(decision.waits)
+        self._waits = decision.waits
+        if decision.after is not topology:
+            await self._commit(topology, decision)
+        if worked_s * PAUSE_FACTOR > LOOK_INTERVAL_S:
+            await self._clock.sleep(min(worked_s * PAUSE_FACTOR, PAUSE_S_MAX))
+
+    async def _collect(self, topology: Topology) -> Evidence:
+        nodes = [node.id for node in topology.nodes if node.state is not NodeState.REMOVED]
+        request, testify = Request(witness=WitnessRequest()), self._witness.testify
+        placements, replies = await asyncio.gather(
+            self._placement_collector.collect(topology),
+            ask_nodes(self._router, nodes, request, lambda: Reply(witness=testify()), REQUEST_S_MAX),
+        )
+        return Evidence(placements, {node_id: reply.witness for node_id, reply in replies.items()})
+
+    def _warn_of_new_obstacles(self, waits: Iterable[Wait]) -> None:
+        known: set[WaitReason] = {wait.obstacle.reason for wait in self._waits if wait.is_blocked}
+        for wait in waits:
+            if wait.is_blocked and wait.obstacle.reason not in known:
+                reason, cause = wait.obstacle
+                self._warn("healing_blocked", nodes=names(wait.nodes), reason=reason.value, cause=cause)
+
+    async def _commit(self, before: Topology, decision: Decision) -> None:
+        """The evidence holds for one epoch. If an operator has begun a maintenance meanwhile, nothing is committed."""
+        try:
+            based_on, committed = await self._topology_changes.commit(
+                lambda topology: decision.after if topology.epoch == before.epoch else topology
+            )
+        except NOT_COMMITTED as error:
+            self._log("healing_not_committed", reason=str(error))
+            return
+        if committed is based_on:
+            return
+        self.nodes_vacated += len(decision.vacated)
+        self.nodes_reinstated += len(decision.reinstated)
+        if decision.vacated:
+            self._warn("nodes_vacated", nodes=names(decision.vacated), moving_groups=len(committed.moving))
+        if decision.reinstated:
+            self._log("nodes_reinstated", nodes=names(decision.reinstated), moving_groups=len(committed.moving))
+
+
+def encode_healing(waits: Iterable[Wait]) -> cluster_pb2.Healing:
+    return cluster_pb2.Healing(
+        waits=[
+            cluster_pb2.HealingWait(
+                nodes=sorted(node.name for node in wait.nodes),
+                reason=wait.obstacle.reason.value,
+                message=wait.message,
+                remaining_s=wait.remaining_s,
+                is_blocked=wait.is_blocked,
+            )
+            for wait in waits
+        ]
+    )
