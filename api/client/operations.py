@@ -5,6 +5,7 @@ batch or a transaction. Pickles of programs name this module, so it keeps its pa
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import date
 from decimal import Decimal
@@ -44,8 +45,20 @@ Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
 Fields: TypeAlias = Mapping[str, Any] | Text
 """A JSON Merge Patch: a mapping, which is written like the codec "json" does, or its JSON text."""
 
-Sums: TypeAlias = Mapping[str, int | float | Decimal]
-"""The numbers that a patch adds, by the dotted paths of their fields."""
+Sums: TypeAlias = Mapping[str, int | float | Decimal | str]
+"""The numbers that a patch adds, by the dotted paths of their fields. The text of one creates a field as text."""
+
+Elements: TypeAlias = Mapping[str, list[Any] | tuple[Any, ...] | AbstractSet[Any]]
+"""The values that a patch puts into lists or takes out of them, by the dotted paths of the lists."""
+
+ElementFilters: TypeAlias = Mapping[str, Mapping[str, Any] | str]
+"""The filters for the elements that a patch removes, by the dotted paths of the lists."""
+
+Bounds: TypeAlias = Mapping[str, int | float | Decimal | str | date | Mapping[str, str]]
+"""The values of which a patch keeps the least or the greatest, by dotted paths. A mapping is Extended JSON."""
+
+EDIT_NAMES = ("add", "remove", "remove_where", "append", "add_missing", "minimum", "maximum")
+"""The arguments of a patch that change fields at dotted paths, in the order in which they do."""
 
 Filter: TypeAlias = Mapping[str, Any] | str
 """Conditions on the fields of JSON records in MongoDB's notation, such as {"age": {"$gte": 18}}, or their JSON text."""
@@ -185,22 +198,41 @@ class Patch(Conditional):
     add: Sums | None = None
     upsert: bool = False
     ttl: Duration | None = None
+    append: Elements | None = None
+    add_missing: Elements | None = None
+    remove: Elements | None = None
+    remove_where: ElementFilters | None = None
+    minimum: Bounds | None = None
+    maximum: Bounds | None = None
+    keep_ttl: bool = True
 
     def _fill(self, request: kv_pb2.PatchRequest) -> None:
         request.key, request.upsert = to_bytes("key", self.key), check_bool("upsert", self.upsert)
-        if isinstance(self.merge, Mapping):
-            request.merge = encode_json(dict(self.merge))
-        elif isinstance(self.merge, str | bytes):
-            request.merge = to_bytes("merge", self.merge)
-        elif self.merge is not None:
-            raise wrong_type("merge", 'a mapping like {"status": "paid"}, or its JSON', self.merge)
         if not isinstance(self.add, Mapping | None):
             raise wrong_type("add", 'a mapping like {"total": 5}', self.add)
+        if self.ttl is not None and self.keep_ttl:
+            request.ttl_ms = to_ttl_ms(self.ttl)
+        if self._has_edits():
+            self._fill_edits(request.edits)
+            return
+        request.merge = merge_text(self.merge)
         for path, number in (self.add or {}).items():
             digits = digits_of(f"add[{path!r}]", number)
             request.add[to_bytes("a path in add", check_str("a path in add", path)).decode()] = digits
-        if self.ttl is not None:
-            request.ttl_ms = to_ttl_ms(self.ttl)
+
+    def _has_edits(self) -> bool:
+        """Whether it needs the form of feature level 3."""
+        given = self.append, self.add_missing, self.remove, self.remove_where, self.minimum, self.maximum
+        if given.count(None) < len(given) or self.keep_ttl is not True:
+            return True
+        return str in map(type, (self.add or {}).values())
+
+    def _fill_edits(self, edits: kv_pb2.Edits) -> None:
+        from ._core.edit_arguments import fill_edits, fill_new_ttl  # a program without edits starts faster
+
+        edits.merge = merge_text(self.merge)
+        fill_edits(edits, {name: getattr(self, name) for name in EDIT_NAMES})
+        fill_new_ttl(edits, self.ttl, self.keep_ttl)
 
 
 @dataclass(frozen=True, slots=True)
@@ -345,6 +377,27 @@ def relation_of(compare: CompareNumber | CompareField) -> kv_pb2.Relation:
     return kv_pb2.Relation(field=path, operator=operator, operand=text)
 
 
+def merge_text(merge: Fields | None) -> bytes:
+    if isinstance(merge, Mapping):
+        return encode_json(dict(merge))
+    if not isinstance(merge, str | bytes | None):
+        raise wrong_type("merge", 'a mapping like {"status": "paid"}, or its JSON', merge)
+    return to_bytes("merge", merge or b"")
+
+
+def check_edit_names(edits: Mapping[str, object]) -> None:
+    """For a method that takes them as `**edits`. A misspelt one must not be ignored."""
+    if unknown := edits.keys() - EDIT_NAMES:
+        raise TypeError(f"a patch has no option {min(unknown)!r} here; its edits are {', '.join(EDIT_NAMES)}")
+
+
+def check_patch_ttl(ttl: Duration | None, keep_ttl: bool) -> None:
+    """For a patch that creates no record."""
+    if check_bool("keep_ttl", keep_ttl) and ttl is not None:
+        message = "the ttl of a patch is for the record that upsert creates; to replace a TTL, add keep_ttl=False"
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
+
+
 def digits_of(name: str, number: object) -> str:
     """A float stands for its shortest digits, as in JSON."""
     if isinstance(number, bool) or not isinstance(number, int | float | Decimal):
@@ -482,11 +535,23 @@ class SetOptions(IncrementOptions, total=False):
     keep_ttl: bool
 
 
-class PatchOptions(IncrementOptions, total=False):
-    """The same for `Client.patch`."""
+class EditOptions(TypedDict, total=False):
+    """What a patch does to fields at dotted paths. See `Client.patch`."""
 
     add: Sums | None
+    append: Elements | None
+    add_missing: Elements | None
+    remove: Elements | None
+    remove_where: ElementFilters | None
+    minimum: Bounds | None
+    maximum: Bounds | None
+
+
+class PatchOptions(IncrementOptions, EditOptions, total=False):
+    """The options of `Client.patch` that do not determine the type of its result."""
+
     upsert: bool
+    keep_ttl: bool
 
 
 class UpdateOptions(TypedDict, total=False):

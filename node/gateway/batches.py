@@ -8,6 +8,7 @@ from typing import TypeAlias
 import msgspec
 
 from ...api._internal.access_rules import Permissions
+from ...api._internal.documents.edits import work_to_check
 from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
@@ -169,6 +170,7 @@ class BatchInProgress:
                             if operation.patch.return_record:
                                 raise record_not_allowed()
                             command.has_patches = True
+                            work += work_to_check(operation.patch.edits.fields)
                         if len(encoded) > LIGHT_OPERATION_BYTES_MAX:
                             work += checking_work(encoded, has_patches=kind == "patch")
                         command.positions.append(position)

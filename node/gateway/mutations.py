@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 from ...api._internal.access_rules import Permissions, Right
+from ...api._internal.documents.edits import edits_in
 from ...api._internal.documents.merge_patch import check_patch
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
@@ -32,13 +33,14 @@ from ..statemachine.operations import (
     Condition,
     ConditionKind,
     encode_delete,
+    encode_edit,
     encode_increment,
     encode_patch,
     encode_set,
     encode_set_keeping_ttl,
     encode_touch,
 )
-from ..statemachine.patches import encode_requested
+from ..statemachine.patches import Edited, check_edited, encode_edited, encode_requested
 from ..statemachine.quotas import quota_error
 from ..statemachine.stored_names import public_name
 
@@ -108,14 +110,32 @@ def touch_operation(request: kv_pb2.TouchRequest, condition: Condition | None, _
 
 
 def patch_operation(request: kv_pb2.PatchRequest, condition: Condition | None, limits: Limits) -> bytes:
+    if request.ttl_ms and not request.upsert:
+        message = "a patch keeps the TTL, and takes one only for an upsert: see keep_ttl, --set-ttl or new_ttl_ms"
+        raise InvalidRequest(Reason.PATCH_INVALID, message)
+    if request.HasField("edits"):
+        if request.merge or request.add:
+            message = "with `edits`, `merge` and `add` must be empty, so that earlier releases refuse the request"
+            raise InvalidRequest(Reason.PATCH_INVALID, message)
+        if request.ttl_ms and request.edits.HasField("new_ttl_ms"):
+            raise InvalidRequest(Reason.PATCH_INVALID, "a patch that replaces the TTL takes none for a new record")
+        requested = requested_edits(request.edits, limits, upsert=request.upsert)
+        return encode_edit(request.key, requested, condition, checked_ttl(request.ttl_ms or request.edits.new_ttl_ms))
     limits.check_value(request.merge)
     check_patch(request.merge, request.add)
-    if request.ttl_ms and not request.upsert:
-        raise InvalidRequest(
-            Reason.PATCH_INVALID, "a patch keeps the TTL: one is only for a record that upsert creates"
-        )
     requested = encode_requested(request.merge, request.add, upsert=request.upsert)
     return encode_patch(request.key, requested, condition, checked_ttl(request.ttl_ms))
+
+
+def requested_edits(edits: kv_pb2.Edits, limits: Limits, *, upsert: bool = False, filter_text: str = "") -> bytes:
+    """The operand of an EDIT. Raises InvalidRequest."""
+    replaces_ttl = edits.HasField("new_ttl_ms")
+    if not (edits.merge or edits.fields or replaces_ttl):
+        raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to merge, an edit or a new TTL")
+    edited = Edited(edits_in(edits), filter_text)
+    limits.check_value(b"".join([edits.merge, *(each.operand for each in edited.edits)]))
+    check_edited(edits.merge, edited)
+    return encode_edited(edits.merge, edited, upsert=upsert, replaces_ttl=replaces_ttl)
 
 
 MUTATIONS: Mapping[type[MutationRequest], Mutation] = {

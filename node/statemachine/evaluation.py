@@ -32,6 +32,7 @@ from .operations import (
     DELETE,
     DELETE_FILTERED,
     DELETE_MATCHING,
+    EDIT,
     INCREMENT,
     INCREMENT_WITH_TTL,
     INDEX_RECORD,
@@ -46,7 +47,7 @@ from .operations import (
     Acts,
     split_operation,
 )
-from .patches import HOLDS, UPSERT, VALUE, result_for
+from .patches import HOLDS, REPLACES_TTL, UPSERT, VALUE, result_for
 
 NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 NUMBER_MIN, NUMBER_MAX = -(2**63), 2**63 - 1
@@ -76,7 +77,7 @@ class PlainOperation(msgspec.Struct, frozen=True):
     versions: bytes = b""
 
 
-def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | None:  # noqa: C901 - one case each
+def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | None:  # noqa: C901, PLR0912
     """What a valid operation does to its record; None for nothing. Raises Refused, and OtherBase for a PATCH.
 
     `row` is the payload of the present row without its expiry, empty if there is none.
@@ -99,6 +100,9 @@ def to_plain_operation(kind: int, rest: bytes, row: bytes) -> PlainOperation | N
     if kind in (SET_KEEPING_TTL, PATCH):
         content = patched(operand, row, version) if kind == PATCH else operand
         return PlainOperation(SET, content, None if row else ttl_ms)
+    if kind == EDIT:
+        keeps_ttl = row and not operand[0] & REPLACES_TTL
+        return PlainOperation(SET, patched(operand, row, version), None if keeps_ttl else ttl_ms)
     if kind in (INCREMENT, INCREMENT_WITH_TTL):
         content, number = incremented(operand, row, version)
         return PlainOperation(SET, content, None if row else ttl_ms, number)
@@ -151,6 +155,8 @@ def patched(operand: bytes, row: bytes, version: int) -> bytes:
     if not row and not operand[0] & UPSERT:
         raise Refused(NOT_FOUND, 0)
     kind, content = result_for(operand, row)
+    if kind == CONDITION_NOT_MET:
+        raise Refused(kind, version)
     if kind != VALUE:
         raise Refused(kind, version, content)
     return content

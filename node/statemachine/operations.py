@@ -43,7 +43,7 @@ from .encoding import (
     is_valid_derived,
     with_derived,
 )
-from .patches import is_valid_requested, is_valid_result, with_result
+from .patches import is_valid_edited, is_valid_requested, is_valid_result, with_result
 from .steps import ANCHOR_MS_MAX, parse_step
 
 MUTATE = 1
@@ -100,6 +100,7 @@ COMPARE_NUMBER = 18
 COMPARE_FIELD = 19
 INDEX_RECORD = 20
 DELETE_FILTERED = 21
+EDIT = 22
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -108,7 +109,9 @@ REFUSE = 0x7F
 CONDITIONAL = 0x80
 """Added to the kind of an operation that has a condition."""
 
-PATCH_KINDS = frozenset(kind | mark for kind in (PATCH, COMPARE_FIELD, DELETE_FILTERED) for mark in (0, CONDITIONAL))
+PATCH_KINDS = frozenset(
+    kind | mark for kind in (PATCH, EDIT, COMPARE_FIELD, DELETE_FILTERED) for mark in (0, CONDITIONAL)
+)
 """The operations that need JSON, so that the leader computes their results."""
 
 _COMMAND_HEAD = Struct(">BQI")
@@ -144,8 +147,8 @@ class Operand(Enum):
     """What an operation has after its condition and its TTL.
 
     `CONTENT` is that of a record, `NUMBER` is signed (8), `BRANCHES` are the BRANCH_SIZES. `BYTES` are the value that
-    is compared, or the end of a range that starts with the key. patches.py describes `PATCH`. `RESTORED` is the
-    RESTORED_HEAD and a content. `ENTRIES` are the stamp of a catalog (8), and derived entries of one index.
+    is compared, or the end of a range that starts with the key. patches.py describes `PATCH` and `EDITS`. `RESTORED` is
+    the RESTORED_HEAD and a content. `ENTRIES` are the stamp of a catalog (8), and derived entries of one index.
 
     The `BYTES` of a COMPARE_NUMBER are the operator (1) and the number as text. Those of a DELETE_MATCHING are lists of
     ranges of index entries: it deletes a record that has an entry in a range of each list.
@@ -157,6 +160,7 @@ class Operand(Enum):
     BRANCHES = auto()
     BYTES = auto()
     PATCH = auto()
+    EDITS = auto()
     RESTORED = auto()
     ENTRIES = auto()
 
@@ -201,6 +205,7 @@ OPCODES: Mapping[int, Opcode] = {
     COMPARE_FIELD: Opcode(Acts.NEVER, Operand.PATCH, level=2, has_ttl=False, needs_space=False),
     INDEX_RECORD: Opcode(Acts.ON_RECORD, Operand.ENTRIES, level=2, has_ttl=False, needs_space=True),
     DELETE_FILTERED: Opcode(Acts.ON_RECORD, Operand.PATCH, level=3, has_ttl=False, needs_space=False),
+    EDIT: Opcode(Acts.ON_RECORD, Operand.EDITS, level=3, has_ttl=True, needs_space=True),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)
@@ -464,8 +469,8 @@ def is_valid_operation(kind: int, rest: bytes) -> bool:
     expected = OPCODES[kind & ~CONDITIONAL].operand
     if expected is Operand.CONTENT:
         return is_valid_content(operand)
-    if expected is Operand.PATCH:
-        return is_valid_requested(operand)
+    if expected in (Operand.PATCH, Operand.EDITS):
+        return is_valid_requested(operand) if expected is Operand.PATCH else is_valid_edited(operand)
     if expected is Operand.RESTORED:
         if not is_valid_content(operand[RESTORED_HEAD.size :]):
             return False
@@ -583,6 +588,11 @@ def encode_touch(key: bytes, ttl_ms: int, condition: Condition | None = None) ->
 def encode_patch(key: bytes, requested: bytes, condition: Condition | None = None, ttl_ms: int = 0) -> bytes:
     """The operation that changes fields of a record. See `encode_requested`. `ttl_ms` is for a new one."""
     return encode_operation(PATCH, key, ttl_ms.to_bytes(NUMBER_BYTES, "big") + requested, condition)
+
+
+def encode_edit(key: bytes, requested: bytes, condition: Condition | None = None, ttl_ms: int = 0) -> bytes:
+    """A patch with edits. See `encode_edited`, whose `replaces_ttl` says if `ttl_ms` is only for a new record."""
+    return encode_operation(EDIT, key, ttl_ms.to_bytes(NUMBER_BYTES, "big") + requested, condition)
 
 
 def encode_restore(key: bytes, record: StoredRecord, *, overwrites: bool) -> bytes:

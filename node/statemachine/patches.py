@@ -4,6 +4,8 @@
     computed    flags with COMPUTED (1) | result
     result      guard (16) | VALUE and a content with only derived entries, or the effect of a refusal and its message
 
+An EDIT has `Edited` in MessagePack in place of the numbers to add. Its result may also be CONDITION_NOT_MET.
+
 A COMPARE_FIELD is computed in the same way. It has a path in place of the merge patch, then the operator (1) and the
 operand. The value in its result says whether it holds.
 
@@ -13,12 +15,14 @@ result says whether the filter matches. The conditions follow that, because the 
 No command contains the computed form: it takes the place of the other when a wrapped command is parsed.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from struct import Struct
+from typing import Annotated
 
 import msgspec
 from xxhash import xxh3_128_digest
 
+from ...api._internal.documents.edits import EDITS_MAX, Edit, check_edits
 from ...api._internal.documents.merge_patch import check_patch
 from ...api._internal.documents.relations import check_relation
 from ...api._internal.filters.parsing import Filter, invalid_filter, parse_filter
@@ -26,6 +30,7 @@ from ...api.errors import InvalidRequest, Reason
 from ...api.limits import KIB, Limits
 from ..storage.checksums import Damaged
 from .encoding import (
+    CONDITION_NOT_MET,
     NO_INDEXES,
     REFUSED_WITH_MESSAGE,
     ROW_HEAD_BYTES,
@@ -38,6 +43,7 @@ from .encoding import (
 )
 
 UPSERT = 0x01
+REPLACES_TTL = 0x02
 COMPUTED = 0x80
 
 VALUE = 0
@@ -50,6 +56,16 @@ SUMS_BYTES_MAX = 128 * KIB
 
 _HEAD = Struct(">BI")
 _decode_sums = msgspec.json.Decoder(dict[str, str]).decode
+
+
+class Edited(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """What an EDIT does after its merge patch. With the text of a `filter`, it changes only a record that matches."""
+
+    edits: Annotated[Sequence[Edit], msgspec.Meta(max_length=EDITS_MAX)]
+    filter: str = ""
+
+
+_decode_edited = msgspec.msgpack.Decoder(Edited).decode
 
 
 class OtherBase(NotApplied):
@@ -85,6 +101,35 @@ def check_requested(operand: bytes, limits: Limits) -> None:
     merge, add = decode_requested(operand)
     limits.check_value(merge)
     check_patch(merge, add)
+
+
+def encode_edited(merge: bytes, edited: Edited, *, upsert: bool, replaces_ttl: bool) -> bytes:
+    """The requested form of an EDIT."""
+    flags = (UPSERT if upsert else 0) | (REPLACES_TTL if replaces_ttl else 0)
+    return _HEAD.pack(flags, len(merge)) + merge + msgspec.msgpack.encode(edited)
+
+
+def is_valid_edited(operand: bytes) -> bool:
+    """Checks what replicas read of it."""
+    return len(operand) >= _HEAD.size and not operand[0] & ~(UPSERT | REPLACES_TTL)
+
+
+def decode_edited(operand: bytes) -> tuple[bytes, Edited]:
+    """The merge patch and the rest, which nothing has checked yet. Raises InvalidRequest."""
+    end = _HEAD.size + _HEAD.unpack_from(operand)[1]
+    try:
+        return operand[_HEAD.size : end], _decode_edited(operand[end:])
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise InvalidRequest(Reason.PATCH_INVALID, "the edits can't be read") from error
+
+
+def check_edited(merge: bytes, edited: Edited) -> None:
+    """Raises InvalidRequest unless a leader can compute an EDIT."""
+    if merge:
+        check_patch(merge, {})
+    check_edits(edited.edits)
+    if edited.filter:
+        parse_filter(edited.filter)
 
 
 def encode_relation(path: str, operator: int, operand: bytes) -> bytes:
@@ -131,7 +176,7 @@ def is_valid_result(result: bytes) -> bool:
     if len(result) <= GUARD_BYTES:
         return False
     if result[GUARD_BYTES] != VALUE:
-        return result[GUARD_BYTES] in REFUSED_WITH_MESSAGE
+        return result[GUARD_BYTES] in (*REFUSED_WITH_MESSAGE, CONDITION_NOT_MET)
     start = GUARD_BYTES + 1 + SIZE_BYTES
     end = start + int.from_bytes(result[start - SIZE_BYTES : start], "big")
     return end <= len(result) and is_valid_derived(result[start:end])

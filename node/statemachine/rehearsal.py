@@ -5,15 +5,19 @@ Nothing here decides an outcome. If a rehearsal differs from what the replicas d
 
 from collections.abc import Callable, Sequence
 
+from ...api._internal.documents.edits import work_to_check
 from ...api._internal.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ...api._internal.documents.relations import field_relates
+from ...api._internal.filters.parsing import parse_filter
 from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
 from ...api._internal.slicing import Sliced
+from ...api.errors import InvalidRequest
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ..storage.checksums import Damaged
 from .cost import ENTRY_WORK, PATCH_WORK, ROW_WORK, parsing_work
 from .encoding import (
+    CONDITION_NOT_MET,
     NO_INDEXES,
     NOT_INDEXABLE,
     NOT_PATCHABLE,
@@ -32,6 +36,7 @@ from .operations import (
     CONDITIONAL,
     DELETE,
     DELETE_FILTERED,
+    EDIT,
     PATCH_KINDS,
     PATCH_RESULT,
     REFUSE,
@@ -43,7 +48,18 @@ from .operations import (
     split_operation,
     with_addition,
 )
-from .patches import FAILS, HOLDS, VALUE, OtherBase, decode_filtered, decode_relation, decode_requested, encode_result
+from .patches import (
+    FAILS,
+    HOLDS,
+    VALUE,
+    OtherBase,
+    check_edited,
+    decode_edited,
+    decode_filtered,
+    decode_relation,
+    decode_requested,
+    encode_result,
+)
 from .quotas import FullQuotas
 from .unique_entries import Grants, refusal_by_grants
 
@@ -61,6 +77,10 @@ TOO_MUCH_MESSAGE = b"the patches of one request in one partition are too much wo
 
 class ReadTooMuch(Exception):
     """The command names more than READ_BYTES_MAX."""
+
+
+class NoMatch(Exception):
+    """The record does not match the filter of an EDIT."""
 
 
 class Rehearsal:
@@ -227,7 +247,7 @@ class PatchingRehearsal(Rehearsal):
 
     def _result(self, operation: Operation, row: bytes) -> Sliced[bytes | None]:
         """None if it is beyond the limits of the command, as all further ones are then."""
-        kind, key, rest = operation
+        kind, _, rest = operation
         requested, value = split_operation(kind, rest)[2], value_of(row[ROW_HEAD_BYTES:]) if row else b"{}"
         try:
             if kind & ~CONDITIONAL == COMPARE_FIELD:
@@ -235,8 +255,10 @@ class PatchingRehearsal(Rehearsal):
             elif kind & ~CONDITIONAL == DELETE_FILTERED:
                 computed = self._filtered(requested, value)
             else:
-                computed = self._patched(key, requested, value)
+                computed = self._patched(operation, value)
             result = encode_result(row, VALUE, (yield from computed))
+        except NoMatch:
+            result = encode_result(row, CONDITION_NOT_MET, b"")
         except NotPatchable as error:
             result = encode_result(row, NOT_PATCHABLE, str(error).encode())
         except NotIndexable as error:
@@ -247,14 +269,31 @@ class PatchingRehearsal(Rehearsal):
         self._room -= len(result)
         return result if self._room >= 0 else None
 
-    def _patched(self, key: bytes, requested: bytes, old_value: bytes) -> Sliced[bytes]:
-        """Raises NotPatchable, NotIndexable and TooMuchWork."""
-        value = yield from self._patcher.patched_sliced(old_value, *decode_requested(requested))
+    def _patched(self, operation: Operation, old_value: bytes) -> Sliced[bytes]:
+        """Raises NoMatch, NotPatchable, NotIndexable and TooMuchWork."""
+        kind, key, rest = operation
+        requested = split_operation(kind, rest)[2]
+        if kind & ~CONDITIONAL == EDIT:
+            value = yield from self._edited(requested, old_value)
+        else:
+            value = yield from self._patcher.patched_sliced(old_value, *decode_requested(requested))
         if len(value) > self._value_bytes_max:
             raise NotPatchable(f"the new value has {len(value)} bytes, at most {self._value_bytes_max} are allowed")
         entries = (yield from self._deriver.entries_sliced(key, value)) if self._deriver else []
         yield len(entries) * ENTRY_WORK
         return with_derived(NO_INDEXES, encode_derived(entries)) + value
+
+    def _edited(self, requested: bytes, value: bytes) -> Sliced[bytes]:
+        """Raises NoMatch, NotPatchable and TooMuchWork."""
+        merge, edited = decode_edited(requested)
+        try:
+            check_edited(merge, edited)
+        except InvalidRequest as error:  # only a faulty node sends that (P11)
+            raise NotPatchable(error.message) from error
+        yield len(requested) + work_to_check(edited.edits)
+        if edited.filter and not (yield from self._patcher.charged(parse_filter(edited.filter).matches_sliced(value))):
+            raise NoMatch
+        return (yield from self._patcher.patched_sliced(value, merge, {}, edited.edits))
 
     def _compared(self, requested: bytes, value: bytes) -> Sliced[bytes]:
         """Raises TooMuchWork."""

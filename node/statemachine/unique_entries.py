@@ -26,6 +26,7 @@ from .encoding import (
 )
 from .operations import (
     CONDITIONAL,
+    EDIT,
     INDEX_RECORD,
     PATCH,
     REFUSE,
@@ -198,7 +199,7 @@ def is_settled(grant: Grant, key: bytes) -> bool:
 
 def written_content(kind: int, rest: bytes) -> bytes:
     """A content with the derived entries that an operation would give its record. Empty if it writes none."""
-    if kind & ~CONDITIONAL == PATCH:
+    if kind & ~CONDITIONAL in (PATCH, EDIT):
         return computed_content(split_operation(kind, rest)[2])
     if kind & ~CONDITIONAL == INDEX_RECORD:
         return with_derived(NO_INDEXES, split_operation(kind, rest)[2][NUMBER_BYTES:])

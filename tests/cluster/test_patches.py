@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from dataclasses import dataclass, field
 from decimal import Decimal
 
 import pytest
@@ -61,3 +62,40 @@ def test_the_command_line_patches(shared_one, monkeypatch, capsysbinary):
     assert run("txn", stdin=f"\npatch {key} '{{\"a\": 1}}' --upsert --add total=-0.5\n".encode()).code == 0
     assert run("shell", stdin=f"patch {key} --add a=1\n".encode()).code == 0
     assert run("patch", key, "-", "--show", "-o", "plain", stdin=b'{"status": null}').out == b'{"total":4.5,"a":2}'
+
+
+def test_the_command_line_edits(shared_one, monkeypatch, capsysbinary):
+    """Operands are JSON, and keep their digits."""
+    run, key = runner_for([shared_one.grpc], monkeypatch, capsysbinary), "edited-by-hand"
+    lists = ("--append", "t=1.10", "--append", 't="a=b"', "--append", "t=7")
+    assert run("patch", key, *lists, "--add", 'm="0.10"', "--max", "n=2", "--upsert").code == 0
+    for wrong in (("--append", "t=a"), ("--min", "n=1", "--min", "n=2"), ("--set-ttl", "1h", "--ttl", "1h")):
+        assert run("patch", key, *wrong).code == 2, wrong
+    line = f"patch {key} --remove-where 't={{\"$gt\": 5}}' --add-missing t=1.1 --add m=1 --set-ttl 1h"
+    assert run("txn", stdin=f"\n{line}\n".encode()).code == 0
+    assert run("shell", stdin=f"patch {key} --min n=1 --remove t=3\n".encode()).code == 0
+    assert run("get", key, "-o", "plain").out == b'{"m":"1.10","t":[1.10,"a=b"],"n":1}'
+
+
+@dataclass
+class Wallet:
+    balance: Decimal = Decimal(5)
+    tags: list[str] = field(default_factory=list)
+
+
+def test_a_collection_edits_in_the_cluster_or_on_the_loaded_record(shared_one, monkeypatch):
+    """It reads only a record that lacks the field. A transaction by a function has the same edits."""
+    with Client([shared_one.grpc]) as client:
+        wallets = client.collection(Wallet, prefix="edited-wallet/")
+        client.set("edited-wallet/1", b"{}")
+        wallets.patch("1", add={"balance": Decimal("0.10")}, append={"tags": ["a"]}, ttl=60, keep_ttl=False)
+        assert wallets.get("1").ttl_s
+        with monkeypatch.context() as patched:
+            patched.delattr(Client, "get")
+            wallets.patch("1", add={"balance": Decimal("0.20")}, add_missing={"tags": ["a", "b"]}, keep_ttl=False)
+        assert (wallets.get("1").value, wallets.get("1").ttl_s) == (Wallet(Decimal("5.30"), ["a", "b"]), None)
+        wallets.transaction(lambda txn: txn.patch("1", remove={"tags": ["a"]}, ttl=60, keep_ttl=False))
+        client.transaction(lambda txn: txn.patch("edited-wallet/1", maximum={"balance": Decimal("10.00")}))
+        assert (wallets.get("1").value, bool(wallets.get("1").ttl_s)) == (Wallet(Decimal(10), ["b"]), True)
+        with pytest.raises(TypeError, match="apend"):
+            client.transaction(lambda txn: txn.patch("edited-wallet/1", apend={"tags": ["a"]}))

@@ -9,12 +9,12 @@ from typing import Any, ClassVar, Self
 import ringhold
 
 from .calls import CANCELLED, NO_VERSION, Call, Failure, Part, Session
+from .edits import EDITS, edited
 from .reference import (
     MISSING,
     RELATIONS,
     Model,
     Refused,
-    added,
     document_of,
     encoded,
     field_at,
@@ -174,6 +174,8 @@ class Patch(Mutation):
     add: tuple[tuple[str, float], ...] = ()
     upsert: bool = False
     ttl: float | None = None
+    edits: tuple[tuple[str, str, Any], ...] = ()
+    keep_ttl: bool = True
 
     @classmethod
     def draw(cls, palette: Palette) -> Self:
@@ -184,10 +186,17 @@ class Patch(Mutation):
         )
         upsert = dice.chance(0.6)
         arguments = palette.key(), encoded(merge) if merge else None, add, upsert, palette.ttl() if upsert else None
-        return cls(*arguments, condition=palette.condition("absent", "present"))
+        patch = cls(*arguments, condition=palette.condition("absent", "present"))
+        if dice.chance(0.15):
+            patch = replace(patch, ttl=palette.ttl(), keep_ttl=False)
+        if dice.chance(0.4):
+            patch = replace(patch, merge=patch.merge if dice.chance(0.3) else None, add=(), edits=(dice.choice(EDITS),))
+        return patch
 
     def arguments(self) -> dict[str, Any]:
-        return super().arguments() | {"add": dict(self.add)}
+        arguments = super().arguments() | {"add": dict(self.add)}
+        del arguments["edits"]
+        return arguments | {name: {path: operand} for name, path, operand in self.edits}
 
     def check_limits(self, model: Model) -> None:
         if len(self.merge or b"") > model.value_bytes_max:
@@ -200,11 +209,13 @@ class Patch(Mutation):
         if document is None:
             raise Refused("RECORD_NOT_PATCHABLE")
         document = merged(document, document_of(self.merge or b"{}"))
-        for path, number in self.add:
-            document = added(document, path.split("."), number)
+        for name, path, operand in (*(("add", *each) for each in self.add), *self.edits):
+            document = edited(document, name, path.split("."), operand)
         if len(encoded(document)) > model.value_bytes_max:
             raise Refused("RECORD_NOT_PATCHABLE")
-        return model.change_value(self.key, encoded(document), self.ttl)
+        if self.keep_ttl or self.key not in model.records:
+            return model.change_value(self.key, encoded(document), self.ttl)
+        return model.put(self.key, encoded(document), model.records[self.key].explicit, model.expiry_after(self.ttl))
 
 
 MUTATIONS = (Set, Delete, Increment, Touch, Patch)

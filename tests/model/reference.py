@@ -10,7 +10,6 @@ from copy import copy
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cache
-from math import isfinite
 from operator import eq, ge, gt, le, lt, ne
 from typing import Any, NamedTuple
 
@@ -187,15 +186,6 @@ def merged(target: Any, patch: Any) -> Any:
         else:
             result[name] = merged(result.get(name), change)
     return result
-
-
-def added(target: Any, path: list[str], number: float) -> Any:
-    """Raises Refused."""
-    if not path and type(target) in (int, float) and isfinite(target):
-        return target + number
-    if not path or not isinstance(target, dict):
-        raise Refused("RECORD_NOT_PATCHABLE")
-    return {**target, path[0]: added(target.get(path[0], {} if path[1:] else 0), path[1:], number)}
 
 
 def incremented(value: bytes, by: int) -> int:

@@ -137,6 +137,7 @@ LAX_EVERY = 7
 UNINDEXABLE_CHANCE = 0.03
 EXPLICIT_CHANCE = 0.02
 PATCH_CHANCE = 0.5
+EDIT_CHANCE = 0.4
 DELETE_CHANCE = 0.08
 TTL_CHANCE = 0.1
 TTLS_S = (0.05, 0.5, 3.0)
@@ -294,7 +295,18 @@ class DocumentClient(WorkloadClient):
     def _patch_of(self, key: bytes, fields: dict[str, Any]) -> Step:
         changes, upsert = {**fields, "write": f"#{len(self._ledger.writes)}"}, self._rng.random() < 0.75
         write = self._new_write(key, changes=changes, upsert=upsert)
-        return Step(write, Patch(key, changes, add={"n": 1}, upsert=upsert))
+        patch = Patch(key, changes, add={"n": 1}, upsert=upsert)
+        if self._has_edits and self._rng.random() < EDIT_CHANCE:
+            write.tag = self._rng.choice(TEXTS)
+            patch = replace(patch, remove={"tags": [write.tag]}, add_missing={"tags": [write.tag]})
+            if self._draw.has("ttls") and self._rng.random() < 2 * TTL_CHANCE:
+                patch = replace(patch, ttl=self._rng.choice([None, *TTLS_S]), keep_ttl=False)
+        return Step(write, patch)
+
+    @property
+    def _has_edits(self) -> bool:
+        """The small budget of patches has no room for them beside a merge."""
+        return not self._draw.has("previous_level") and not self.has_small_patch_budget
 
     def _delete_of(self, key: bytes) -> Step:
         return Step(self._new_write(key, deletes=True), Delete(key))

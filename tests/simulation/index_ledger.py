@@ -80,7 +80,7 @@ class RecordState:
 
 @dataclass(eq=False)
 class Write:
-    """A Set of `value`, a Delete, or a patch that merges `changes` and adds 1 to "n".
+    """A Set of `value`, a Delete, or a patch that merges `changes`, adds 1 to "n", and moves a `tag` to the end.
 
     `version` is 0 until it is applied; that of a Delete, until it is answered. `later` has the writes of its key that
     follow it in its batch.
@@ -92,6 +92,7 @@ class Write:
     explicit: frozenset[Entry] = frozenset()
     changes: dict[str, Any] = field(default_factory=dict)
     upsert: bool = False
+    tag: str | None = None
     deletes: bool = False
     version: int = 0
     has_failed: bool = False
@@ -100,7 +101,12 @@ class Write:
     def patched(self, value: bytes | None) -> dict[str, Any] | None:
         """None if there is nothing to patch."""
         document = {} if value is None and self.upsert else object_in(value)
-        return None if document is None else merged(document, {**self.changes, "n": document.get("n", 0) + 1})
+        if document is None:
+            return None
+        document = merged(document, {**self.changes, "n": document.get("n", 0) + 1})
+        if self.tag is None:
+            return document
+        return document | {"tags": [*(each for each in document.get("tags", ()) if each != self.tag), self.tag]}
 
 
 class Change(NamedTuple):

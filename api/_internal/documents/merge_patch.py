@@ -1,12 +1,12 @@
-"""Changes some fields of a JSON object: JSON Merge Patch (RFC 7396), then exact sums. See docs/guide/records.md.
+"""Changes some fields of a JSON object: JSON Merge Patch (RFC 7396), then sums and edits. See docs/guide/records.md.
 
 Only the objects on the way to a changed field are taken apart. All other values keep their bytes.
 """
 
 import decimal
 import re
-from collections.abc import Mapping
-from typing import TypeAlias
+from collections.abc import Mapping, Sequence
+from typing import Protocol, TypeAlias
 
 import msgspec
 from msgspec import Raw
@@ -14,7 +14,7 @@ from msgspec import Raw
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import MIB
 from ..indexes.index_fields import PATH_BYTES_MAX
-from ..slicing import Sliced, finished
+from ..slicing import Result, Sliced, finished
 from .json_texts import (
     DEPTH_MAX,
     BrokenJson,
@@ -59,6 +59,25 @@ class TooMuchWork(Exception):
     """A `Patcher` has reached its limit."""
 
 
+class FieldEdit(Protocol):
+    """A change of the field at a dotted `path`. `label` names it in errors. edits.py has the kinds."""
+
+    @property
+    def path(self) -> str: ...
+
+    @property
+    def label(self) -> str: ...
+
+    @property
+    def skips_missing_field(self) -> bool: ...
+
+    def edited(self, stored: bytes | None, patcher: "Patcher", *, is_masked: bool) -> Sliced[bytes]:
+        """The new JSON of a field, whose `stored` JSON is None if it is missing. Both are masked, or neither.
+
+        Raises NotPatchable and TooMuchWork.
+        """
+
+
 def check_patch(merge: bytes, add: Mapping[str, str]) -> None:
     """Raises InvalidRequest unless `merge` is a JSON object or empty, and `add` has dotted paths and JSON numbers."""
     if not merge and not add:
@@ -86,24 +105,28 @@ class Patcher:
     def __init__(self, work_bytes_max: int = WORK_BYTES_MAX) -> None:
         self._work_left = self._work_left_at_pause = work_bytes_max
 
-    def patched(self, value: bytes, merge: bytes, add: Mapping[str, str]) -> bytes:
+    def patched(self, value: bytes, merge: bytes, add: Mapping[str, str], edits: Sequence[FieldEdit] = ()) -> bytes:
         """The value after a patch that has passed `check_patch`. Raises NotPatchable and TooMuchWork.
 
         >>> Patcher().patched(b'{"a": 1.10, "b": 0.1, "c": 1}', b'{"c": null}', {"b": "0.2", "d.e": "5"})
         b'{"a":1.10,"b":0.3,"d":{"e":5}}'
         """
-        return finished(self.patched_sliced(value, merge, add))
+        return finished(self.patched_sliced(value, merge, add, edits))
 
-    def patched_sliced(self, value: bytes, merge: bytes, add: Mapping[str, str]) -> Sliced[bytes]:
+    def patched_sliced(
+        self, value: bytes, merge: bytes, add: Mapping[str, str], edits: Sequence[FieldEdit] = ()
+    ) -> Sliced[bytes]:
         lax = yield from self._masked_if_lax(value)
         if lax is not None:  # the whole result is unmasked, so what the patch adds must be masked too
             merge = merge and (yield from masked(merge))
             add = {masked_path(path): number for path, number in add.items()}
-        members = yield from self._members(lax or value)
+        members = yield from self.members(lax or value)
         if merge:
             yield from self._merge(members, merge)
         for path, number in sorted(add.items()):
             yield from self._add(members, path, number)
+        for edit in edits:
+            yield from self._edit(members, edit, is_masked=lax is not None)
         patched = msgspec.json.encode(members)
         yield len(patched) + len(members) * MEMBER_WORK_BYTES
         return patched if lax is None else unmasked(patched)
@@ -122,7 +145,7 @@ class Patcher:
         except NotPatchable:
             return None
         first, *inner = (path if lax is None else masked_path(path)).split(".")
-        member = (yield from self._members(lax or value)).get(first)
+        member = (yield from self.members(lax or value)).get(first)
         for name in inner:
             member = ((yield from self._object(member)) or {}).get(name)
         if not isinstance(member, Raw):
@@ -131,10 +154,10 @@ class Patcher:
 
     def _masked_if_lax(self, value: bytes) -> Sliced[bytes | None]:
         """None if a stored value is an object in strict JSON. Raises NotPatchable if it is no object at all."""
-        self._spend(len(value))
+        self.spend(len(value))
         problem = _why_no_object(value)
         is_lax = not problem and not is_strict(value)
-        yield self._take_work()
+        yield self.take_work()
         if problem:
             raise NotPatchable(f"the stored value {problem}")
         try:
@@ -143,8 +166,8 @@ class Patcher:
             raise NotPatchable("the stored value is not valid JSON in UTF-8") from None
 
     def _merge(self, target: Members, patch: bytes | Raw) -> Sliced[None]:
-        changes = yield from self._members(patch)
-        self._spend(len(changes) * CHANGE_WORK_BYTES)
+        changes = yield from self.members(patch)
+        self.spend(len(changes) * CHANGE_WORK_BYTES)
         for name, change in changes.items():
             assert isinstance(change, Raw)
             if change == _NULL:
@@ -157,45 +180,71 @@ class Patcher:
 
     def _add(self, target: Members, path: str, number: str) -> Sliced[None]:
         *outer, last = path.split(".")
-        self._spend((len(outer) + 4) * CHANGE_WORK_BYTES)
+        self.spend((len(outer) + 4) * CHANGE_WORK_BYTES)
         for name in outer:
             inner = yield from self._object(target.get(name, {}))
             if inner is None:
                 raise NotPatchable(f"nothing can be added to {_shown(path)}: {_shown(name)} is not an object")
             target[name] = inner
             target = inner
-        stored = target.get(last, _ZERO)
-        if isinstance(stored, dict) or memoryview(stored)[0] not in b"-0123456789":
-            raise NotPatchable(f"nothing can be added to {_shown(path)}: it is not a number")
-        present, added = exact_number(bytes(stored).decode()), exact_number(number)
+        stored, added = target.get(last, _ZERO), exact_number(number)
         assert added is not None, "the patch was not checked"
-        if present is None:
-            raise NotPatchable(f"the number in {_shown(path)} must have at most {NUMBER_LIMITS}")
         try:
-            target[last] = Raw(_EXACT.to_sci_string(_EXACT.add(present, added)).encode())
-        except decimal.DecimalException:
-            raise NotPatchable(f"the exact sum in {_shown(path)} must have at most {NUMBER_LIMITS}") from None
+            target[last] = Raw(summed(_text_of(stored), added))
+        except NotPatchable as error:
+            raise NotPatchable(f"nothing can be added to {_shown(path)}: {error}") from None
+
+    def _edit(self, target: Members, edit: FieldEdit, *, is_masked: bool) -> Sliced[None]:
+        *outer, last = (masked_path(edit.path) if is_masked else edit.path).split(".")
+        self.spend((len(outer) + 4) * CHANGE_WORK_BYTES)
+        for name in outer:
+            if name not in target and edit.skips_missing_field:
+                return
+            inner = yield from self._object(target.get(name, {}))
+            if inner is None:
+                raise NotPatchable(f"{edit.label} is impossible: {_shown(name)} is not an object")
+            target[name] = inner
+            target = inner
+        if last not in target and edit.skips_missing_field:
+            return
+        stored = _text_of(target[last]) if last in target else None
+        self.spend(len(stored or b""))
+        try:
+            target[last] = Raw((yield from edit.edited(stored, self, is_masked=is_masked)))
+        except NotPatchable as error:
+            raise NotPatchable(f"{edit.label} is impossible: {error}") from None
+        yield self.take_work()
 
     def _object(self, member: "Raw | Members | None") -> Sliced[Members | None]:
         """The members of a member; None if it is no object."""
         if isinstance(member, Raw):
-            return (yield from self._members(member)) if _is_object(member) else None
+            return (yield from self.members(member)) if _is_object(member) else None
         return member
 
-    def _members(self, text: bytes | Raw) -> Sliced[Members]:
-        self._spend(len(text))
+    def members(self, text: bytes | Raw) -> Sliced[Members]:
+        self.spend(len(text))
         members: Members = yield from members_of(text)  # type: ignore[assignment]  # nothing else refers to the dict
-        self._spend(len(members) * MEMBER_WORK_BYTES)
-        yield self._take_work()
+        self.spend(len(members) * MEMBER_WORK_BYTES)
+        yield self.take_work()
         return members
 
-    def _take_work(self) -> int:
+    def charged(self, steps: Sliced[Result]) -> Sliced[Result]:
+        """Runs a computation whose work counts towards the limit. Raises TooMuchWork."""
+        while True:
+            try:
+                self.spend(next(steps))
+            except StopIteration as end:
+                result: Result = end.value
+                return result
+            yield self.take_work()
+
+    def take_work(self) -> int:
         """What was spent since the last call."""
         work = self._work_left_at_pause - self._work_left
         self._work_left_at_pause = self._work_left
         return work
 
-    def _spend(self, work_bytes: int) -> None:
+    def spend(self, work_bytes: int) -> None:
         self._work_left -= work_bytes
         if self._work_left < 0:
             raise TooMuchWork
@@ -212,6 +261,41 @@ def _why_no_object(text: bytes) -> str:
 
 def _is_object(text: Raw) -> bool:
     return memoryview(text)[0] == ord("{")
+
+
+def _text_of(member: "Raw | Members") -> bytes:
+    """No sum or edit takes an object, so its members do not matter."""
+    return bytes(member) if isinstance(member, Raw) else b"{}"
+
+
+def summed(field: bytes, amount: decimal.Decimal) -> bytes:
+    """The JSON of a number, or of a text that spells one, after an exact addition. Raises NotPatchable.
+
+    >>> summed(b"0.1", decimal.Decimal("0.2")), summed(b'"0.00000001"', decimal.Decimal("1e-8"))
+    (b'0.3', b'"0.00000002"')
+    """
+    present = number_in(field)
+    if present is None and field[0] in b"-0123456789":
+        raise NotPatchable(f"the number must have at most {NUMBER_LIMITS}")
+    if present is None:
+        raise NotPatchable("it is not a number")
+    try:
+        total = _EXACT.add(present, amount)
+    except decimal.DecimalException:
+        raise NotPatchable(f"the exact sum must have at most {NUMBER_LIMITS}") from None
+    if not field.startswith(b'"'):
+        return _EXACT.to_sci_string(total).encode()
+    # Not every reader of an amount of money knows exponents.
+    digits = format(total, "f")
+    is_readable = exact_number(digits) is not None
+    return b'"%b"' % (digits if is_readable else _EXACT.to_sci_string(total)).encode()
+
+
+def number_in(field: bytes) -> decimal.Decimal | None:
+    """The value of a JSON number within the limits, or of a JSON text that spells one."""
+    if len(field) > NUMBER_CHARACTERS_MAX + 2 or not field.isascii():
+        return None
+    return exact_number((field[1:-1] if field.startswith(b'"') else field).decode())
 
 
 def exact_number(number: str) -> decimal.Decimal | None:

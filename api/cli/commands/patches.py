@@ -1,10 +1,11 @@
 """`patch`: changes some fields of a JSON record."""
 
 import decimal
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Annotated
+import json
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
-from ..._internal.durations import NEVER
+from ..._internal.durations import NEVER, parse_ttl
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..options import ClientOptions, as_bytes, read_input
@@ -14,15 +15,49 @@ from ..views.records import record_view
 from .records import PANEL, Key, Ttl, WriteConditions
 
 if TYPE_CHECKING:
-    from ...client.operations import PatchOptions
+    from ...client._core.edit_arguments import JsonText
 
 app = Commands(PANEL)
+
+
+class EditFlags(NamedTuple):
+    """The options that change fields at dotted paths, or the TTL."""
+
+    add: Annotated[list[str] | None, option("--add PATH=NUMBER", "Add to the number at a dotted path.")] = None
+    append: Annotated[list[str] | None, option("--append PATH=JSON", "Append a value to a list.")] = None
+    add_missing: Annotated[
+        list[str] | None, option("--add-missing PATH=JSON", "Append a value unless the list has it.")
+    ] = None
+    remove: Annotated[list[str] | None, option("--remove PATH=JSON", "Remove a value from a list.")] = None
+    remove_where: Annotated[
+        list[str] | None, option("--remove-where PATH=FILTER", "Remove the elements that match a filter.")
+    ] = None
+    minimum: Annotated[list[str] | None, option("--min PATH=JSON", "Store a value if it is less.")] = None
+    maximum: Annotated[list[str] | None, option("--max PATH=JSON", "Store a value if it is greater.")] = None
+    set_ttl: Annotated[str | None, option("--set-ttl TIME", f"Replace the TTL, or remove it with `{NEVER}`.")] = None
+
+    def arguments(self) -> dict[str, Any]:
+        """For the client. It has only what was given. Raises UsageError."""
+        arguments: dict[str, Any] = {
+            "add": sums_of(self.add or ()),
+            "append": lists_of("--append", self.append or ()),
+            "add_missing": lists_of("--add-missing", self.add_missing or ()),
+            "remove": lists_of("--remove", self.remove or ()),
+            "remove_where": operands_of("--remove-where", self.remove_where or ()),
+            "minimum": operands_of("--min", self.minimum or ()),
+            "maximum": operands_of("--max", self.maximum or ()),
+        }
+        arguments = {name: operands for name, operands in arguments.items() if operands}
+        if self.set_ttl is not None:
+            arguments |= {"ttl": parse_ttl(self.set_ttl), "keep_ttl": False}
+        return arguments
 
 
 @app.subcommand(
     "patch",
     """ringhold patch order/17 '{"status": "paid"}' --add total=5""",
     """ringhold patch order/17 '{"note": null}' --show""",
+    """ringhold patch order/17 --add-missing 'tags="gift"' --max score=7 --set-ttl 30d""",
     "ringhold patch stats --add orders.paid=1 --upsert",
     cls=RecordCommand,
 )
@@ -33,9 +68,7 @@ def patch_record(
         str | None, argument("FIELDS", "A JSON object to merge. `-` reads it from stdin, `@path` from a file.")
     ] = None,
     *,
-    add: Annotated[
-        list[str] | None, option("--add PATH=NUMBER", "Add to the number at a dotted path. Repeatable.")
-    ] = None,
+    edits: EditFlags,
     upsert: Annotated[bool, option("--upsert", "Create the record if there is none. `--ttl` is for that.")] = False,
     ttl: Ttl = NEVER,
     conditions: WriteConditions,
@@ -43,16 +76,13 @@ def patch_record(
 ) -> None:
     """Change some fields of a JSON record in one atomic step.
 
-    FIELDS is a JSON Merge Patch (RFC 7396): objects are merged, and null removes a field. The record keeps its TTL and
-    its explicit index entries. The exit code is 3 if the key does not exist, and 6 if a condition is not met.
+    FIELDS is a JSON Merge Patch (RFC 7396): objects are merged, and null removes a field. The options with a PATH are
+    repeatable, and a text in their JSON needs double quotes. The record keeps its TTL and its explicit index entries.
+    The exit code is 3 if the key does not exist, and 6 if a condition is not met.
     """
-    if fields is None and not add:
-        raise UsageError("give the fields to change as a JSON object, or --add PATH=NUMBER")
-    given: PatchOptions = {**conditions.arguments(ttl), "add": sums_of(add or ()), "upsert": upsert}
-    name, merge = as_bytes(key), None
-    if fields is not None:
-        is_file = fields == "-" or fields[:1] == "@"
-        merge = read_input(fields.removeprefix("@"), "the patch") if is_file else as_bytes(fields)
+    given: Any = with_edits({**conditions.arguments(ttl), "upsert": upsert}, edits)
+    name = as_bytes(key)
+    merge = merge_of(fields, edits)
     with options.connect() as client:
         if show:
             options.show(record_view(client.patch(name, merge, return_record=True, **given)))
@@ -60,19 +90,67 @@ def patch_record(
             options.show(patch_view(name, client.patch(name, merge, **given)))
 
 
-def sums_of(words: Iterable[str]) -> dict[str, decimal.Decimal]:
+def merge_of(fields: str | None, edits: EditFlags) -> bytes | None:
+    """The JSON of the argument FIELDS. Raises UsageError if the patch is empty."""
+    if fields is None:
+        if not any(edits):
+            raise UsageError("give the fields to change as a JSON object, or --add PATH=NUMBER, --append and the like")
+        return None
+    is_file = fields == "-" or fields[:1] == "@"
+    return read_input(fields.removeprefix("@"), "the patch") if is_file else as_bytes(fields)
+
+
+def with_edits(arguments: dict[str, Any], edits: EditFlags) -> dict[str, Any]:
+    """Raises UsageError."""
+    if arguments["ttl"] is not None and edits.set_ttl is not None:
+        raise UsageError("give only one of --ttl and --set-ttl")
+    return arguments | edits.arguments()
+
+
+def paths_and_json(flag: str, words: Iterable[str]) -> Iterator[tuple[str, "JsonText"]]:
+    """A path ends at the first `=`. Raises UsageError."""
+    from ...client._core.edit_arguments import JsonText  # here, because the help needs no client
+
+    for word in words:
+        path, _, text = word.partition("=")
+        try:
+            json.loads(text)
+        except (ValueError, RecursionError):
+            raise UsageError(f"{flag} takes PATH=JSON, such as n=5 or 'tags=\"new\"', not {word!r}") from None
+        yield path, JsonText(as_bytes(text))
+
+
+def lists_of(flag: str, words: Iterable[str]) -> dict[str, list["JsonText"]]:
+    lists: dict[str, list[JsonText]] = {}
+    for path, value in paths_and_json(flag, words):
+        lists.setdefault(path, []).append(value)
+    return lists
+
+
+def operands_of(flag: str, words: Iterable[str]) -> dict[str, "JsonText"]:
+    operands: dict[str, JsonText] = {}
+    for path, value in paths_and_json(flag, words):
+        if path in operands:
+            raise UsageError(f"{flag} names {path!r} twice")
+        operands[path] = value
+    return operands
+
+
+def sums_of(words: Iterable[str]) -> dict[str, decimal.Decimal | str]:
     """Raises UsageError.
 
     >>> sums_of(["total=5", "a.b=-0.10"])
     {'total': Decimal('5'), 'a.b': Decimal('-0.10')}
     """
-    sums: dict[str, decimal.Decimal] = {}
+    sums: dict[str, decimal.Decimal | str] = {}
     for word in words:
         path, _, number = word.rpartition("=")
         if path in sums:
             raise UsageError(f"--add names {path!r} twice")
         try:
-            sums[path] = decimal.Decimal(number if path else "")
+            is_text = len(number) > 2 and number[0] == number[-1] == '"'
+            amount = decimal.Decimal((number[1:-1] if is_text else number) if path else "")
+            sums[path] = number[1:-1] if is_text else amount
         except decimal.InvalidOperation as error:
             raise UsageError(f"--add takes PATH=NUMBER, such as total=5, not {word!r}") from error
     return sums

@@ -12,7 +12,7 @@ from ..errors import ExitCode, print_note
 from ..index_values import indexes_of
 from ..options import ClientOptions, as_bytes, edited_text, read_input
 from ..output import OutputView, stacked, styled, tab_separated
-from .patches import patch_view, sums_of
+from .patches import EditFlags, patch_view, with_edits
 from .records import PANEL, delete_view, increment_view, operation_read_view, set_view, touch_view
 
 if TYPE_CHECKING:
@@ -37,7 +37,17 @@ def verbs() -> "dict[str, Verb]":
     def make_patch(words: OperationWords) -> Patch:
         key, arguments, options, ttl = words
         merge = as_bytes(arguments[0]) if arguments else None
-        return Patch(key, merge, add=sums_of(options.get("--add", [])), upsert="--upsert" in options, ttl=ttl)
+        edits = EditFlags(
+            add=options.get("--add"),
+            append=options.get("--append"),
+            add_missing=options.get("--add-missing"),
+            remove=options.get("--remove"),
+            remove_where=options.get("--remove-where"),
+            minimum=options.get("--min"),
+            maximum=options.get("--max"),
+            set_ttl=options["--set-ttl"][-1] if "--set-ttl" in options else None,
+        )
+        return Patch(key, merge, **with_edits({"upsert": "--upsert" in options, "ttl": ttl}, edits))
 
     table = [
         Verb("get KEY", Get, lambda words: Get(words.key), lambda key, _, record: operation_read_view(key, record)),
@@ -61,7 +71,9 @@ def verbs() -> "dict[str, Verb]":
             lambda key, touch, version: touch_view(key, version, touch.ttl),
         ),
         Verb(
-            "patch KEY [FIELDS] [--add PATH=NUMBER] [--upsert] [--ttl TIME]",
+            "patch KEY [FIELDS] [--add PATH=NUMBER] [--append PATH=JSON] [--add-missing PATH=JSON] "
+            "[--remove PATH=JSON] [--remove-where PATH=FILTER] [--min PATH=JSON] [--max PATH=JSON] [--set-ttl TIME] "
+            "[--upsert] [--ttl TIME]",
             Patch,
             make_patch,
             lambda key, _, version: patch_view(key, version),

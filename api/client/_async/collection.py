@@ -22,7 +22,6 @@ from ..._internal.arguments import (
 )
 from ...errors import (
     ConditionNotMet,
-    Conflict,
     InvalidRequest,
     KeyNotFound,
     Reason,
@@ -31,6 +30,7 @@ from ...errors import (
 )
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
+from .._core.edit_arguments import PreparedPatch, fill_new_ttl
 from .._core.hints import warn_program
 from .._core.model_checks import RecordProblem
 from .._core.model_filters import index_advice, model_criteria, stored_filter
@@ -44,15 +44,19 @@ from .._core.model_options import (
     check_on_mismatch,
     check_options,
 )
-from .._core.model_patches import Amount, ModelPatch
+from .._core.model_patches import ModelPatch
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model
 from .._core.value_codecs import Codec, Model, decoded_results
 from .._transport.channels import now_s
 from ..operations import (
+    Bounds,
     Delete,
     DeleteOptions,
+    EditOptions,
+    ElementFilters,
+    Elements,
     Filter,
     Get,
     GetManyOptions,
@@ -68,9 +72,11 @@ from ..operations import (
     Set,
     SetOptions,
     StreamOptions,
+    Sums,
     Touch,
     UpdateOptions,
     check_operations,
+    check_patch_ttl,
 )
 from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
 from .collection_indexes import AsyncCollectionIndexes
@@ -240,9 +246,9 @@ class AsyncCollection(Generic[Model]):
         encoded = self._writer.encode(value) if stored is None else self._writer.encode_over(stored, value)
         return self._keys.checked(whole_key, encoded)
 
-    def _patched(self, record: Record, changes: Mapping[str, object] | None, add: Mapping[str, Amount] | None) -> bytes:
+    def _patched(self, record: Record, changes: Mapping[str, object] | None, edits: EditOptions) -> bytes:
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
-        patch = ModelPatch(writer=self._writer, changes=changes, amounts=add)
+        patch = ModelPatch(writer=self._writer, changes=changes, amounts=edits.get("add"), edits=edits)
         return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
 
     @overload
@@ -400,14 +406,24 @@ class AsyncCollection(Generic[Model]):
         key: Text,
         changes: Mapping[str, object] | None = None,
         *,
-        add: Mapping[str, Amount] | None = None,
         upsert: bool = False,
         ttl: Duration | None = None,
+        keep_ttl: bool = True,
         if_version: int | None = None,
         return_record: bool = False,
         timeout: Duration | None = None,
+        add: Sums | None = None,
+        append: Elements | None = None,
+        add_missing: Elements | None = None,
+        remove: Elements | None = None,
+        remove_where: ElementFilters | None = None,
+        minimum: Bounds | None = None,
+        maximum: Bounds | None = None,
     ) -> int | Record[Model]:
-        """Replaces the fields in `changes` and adds to those in `add`, atomically. Nested fields have dotted names.
+        """Replaces the fields in `changes` and edits others, atomically. Nested fields have dotted names.
+
+        The edits and `keep_ttl` are those of `AsyncClient.patch`, with at most one edit for each field. They take a
+        field that is None for one without a value.
 
         Returns the new version, or with `return_record` the new record. Raises ConditionNotMet if the record does not
         have `if_version`. Raises KeyNotFound without a record, unless `upsert` creates one from the patch and the
@@ -417,21 +433,23 @@ class AsyncCollection(Generic[Model]):
         not know. For a plain model the cluster does that in one step, unless the call has `return_record`.
         """
         whole_key = self.key(key)
-        patch = ModelPatch(writer=self._writer, changes=changes, amounts=add)
+        lists = {"append": append, "add_missing": add_missing, "remove": remove, "remove_where": remove_where}
+        edits = {**lists, "minimum": minimum, "maximum": maximum}
+        patch = ModelPatch(writer=self._writer, changes=changes, amounts=add, edits=edits)
         check_bool("return_record", return_record)
-        ttl_s = upsert_ttl_s(upsert, ttl)
+        check_bool("keep_ttl", keep_ttl)
+        if not check_bool("upsert", upsert):
+            check_patch_ttl(ttl, keep_ttl)
+        ttl_s = None if ttl is None else to_ttl_ms(ttl) / 1_000
         await self._before_write()
         # The cluster does not check the other fields. A record that it returned might fail to load after the write.
         # It would not check the shard key either.
-        if not return_record and not self._keys.depend_on(patch.paths) and (parts := patch.for_cluster()) is not None:
-            merge, sums = parts
+        if not return_record and not self._keys.depend_on(patch.paths):
             try:
-                return await self.client.patch(whole_key, merge, add=sums, if_version=if_version, timeout=timeout)
+                if version := await self._patch_in_cluster(whole_key, patch, ttl_s, keep_ttl, if_version, timeout):
+                    return version
             except KeyNotFound:
                 if not upsert:  # the cluster's own upsert knows neither defaults nor required fields
-                    raise
-            except Conflict as error:
-                if error.reason != Reason.RECORD_NOT_PATCHABLE:  # the model may read a number that is stored as text
                     raise
         timeout_s = self.client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
         deadline = now_s() + timeout_s
@@ -441,7 +459,7 @@ class AsyncCollection(Generic[Model]):
             present: Record | None = await self.client.get(whole_key, default=missing, timeout=timeout)
             check_version(whole_key, present, if_version)
             try:
-                written = await self._store_patched(whole_key, present, patch, ttl_s, timeout)
+                written = await self._store_patched(whole_key, present, patch, ttl_s, keep_ttl, timeout)
             except ConditionNotMet:
                 if now_s() >= deadline:
                     raise
@@ -449,8 +467,40 @@ class AsyncCollection(Generic[Model]):
             else:
                 return self.decoded(written) if return_record else written.version
 
+    async def _patch_in_cluster(
+        self,
+        whole_key: bytes,
+        patch: ModelPatch,
+        ttl_s: float | None,
+        keep_ttl: bool,
+        if_version: int | None,
+        timeout: Duration | None,
+    ) -> int | None:
+        """Returns the new version, or None if nothing has changed and the record must be loaded."""
+        try:
+            if keep_ttl and (parts := patch.for_cluster()) is not None:
+                merge, sums = parts
+                return await self.client.patch(whole_key, merge, add=sums, if_version=if_version, timeout=timeout)
+            if (edits := patch.edits_for_cluster()) is None:
+                return None
+            fill_new_ttl(edits, ttl_s, keep_ttl)
+            prepared = PreparedPatch(whole_key, edits=edits, if_version=if_version)
+            return cast("int", await self.client._run(self.client._core.patch(prepared, timeout, return_record=False)))
+        except RingholdError as error:
+            # The model may have a default for a missing field, and a cluster below level 3 has no edits.
+            lacks_edits = error.reason == Reason.FEATURE_NOT_ENABLED and error.details.get("needed_level") == "3"
+            if not lacks_edits and error.reason not in (Reason.RECORD_NOT_PATCHABLE, Reason.PATCHES_TOO_LARGE):
+                raise
+            return None
+
     async def _store_patched(
-        self, whole_key: bytes, present: Record | None, patch: ModelPatch, ttl_s: float | None, timeout: Duration | None
+        self,
+        whole_key: bytes,
+        present: Record | None,
+        patch: ModelPatch,
+        ttl_s: float | None,
+        keep_ttl: bool,
+        timeout: Duration | None,
     ) -> Record:
         """Returns the new record. Raises ConditionNotMet if somebody else has written since `present` was read."""
         if present is None:
@@ -459,9 +509,15 @@ class AsyncCollection(Generic[Model]):
             return Record(whole_key, value, version, create_version=version, indexes={}, ttl_s=ttl_s)
         value = self._keys.checked(whole_key, patch.applied_to(whole_key, present.value))
         version = await self.client.set(
-            whole_key, value, present.indexes, keep_ttl=True, if_version=present.version, timeout=timeout
+            whole_key,
+            value,
+            present.indexes,
+            ttl=None if keep_ttl else ttl_s,
+            keep_ttl=keep_ttl,
+            if_version=present.version,
+            timeout=timeout,
         )
-        return replace(present, value=value, version=version)
+        return replace(present, value=value, version=version, ttl_s=present.ttl_s if keep_ttl else ttl_s)
 
     async def touch(self, key: Text, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
         """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its version."""
@@ -746,12 +802,6 @@ class AsyncCollection(Generic[Model]):
                 raise
             on_mismatch(error)
             return None
-
-
-def upsert_ttl_s(upsert: bool, ttl: Duration | None) -> float | None:
-    if not check_bool("upsert", upsert) and ttl is not None:
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, "the ttl of a patch is for the record that upsert creates")
-    return None if ttl is None else to_ttl_ms(ttl) / 1_000
 
 
 def check_version(key: bytes, record: Record | None, if_version: int | None) -> None:

@@ -23,6 +23,7 @@ from ..operations import (
     Comparison,
     Delete,
     DeleteOptions,
+    EditOptions,
     Fields,
     Filter,
     FindOptions,
@@ -43,7 +44,6 @@ from ..operations import (
     Set,
     SetOptions,
     StartsWith,
-    Sums,
     Touch,
     UpdateOptions,
     WatchOptions,
@@ -128,11 +128,11 @@ class AsyncView(Generic[Decoded]):
     async def _before_write(self) -> None:
         """Does nothing: only a collection has something to check before a transaction writes."""
 
-    def _patched(self, record: Record, changes: Fields | None, add: Sums | None) -> bytes:
+    def _patched(self, record: Record, changes: Fields | None, edits: EditOptions) -> bytes:
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
         from .._core.record_changes import patched_value
 
-        return patched_value(record.value, Patch(record.key, changes, add=add))
+        return patched_value(record.value, Patch(record.key, changes, **edits))
 
     @overload
     async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Decoded]: ...

@@ -72,9 +72,12 @@ from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
 from ..operations import (
+    Bounds,
     Consistency,
     Delete,
     DeleteOptions,
+    ElementFilters,
+    Elements,
     Fields,
     Filter,
     FindOptions,
@@ -495,8 +498,15 @@ class Client:
         merge: Fields | None = None,
         *,
         add: Sums | None = None,
+        append: Elements | None = None,
+        add_missing: Elements | None = None,
+        remove: Elements | None = None,
+        remove_where: ElementFilters | None = None,
+        minimum: Bounds | None = None,
+        maximum: Bounds | None = None,
         upsert: bool = False,
         ttl: Duration | None = None,
+        keep_ttl: bool = True,
         if_absent: bool = False,
         if_present: bool = False,
         if_version: int | None = None,
@@ -507,9 +517,16 @@ class Client:
     ) -> int | Record:
         """Changes some fields of the JSON object under `key`. Returns the new version, or with `return_record` all.
 
-        `merge` is a JSON Merge Patch, as a mapping or as JSON: None removes a field. Then the numbers in `add` are
-        added to the fields at their dotted paths. The record keeps its TTL and its explicit index entries. In
-        `merge` a dot is a part of the name, and the first such name that hides a nested field gets a warning.
+        `merge` is a JSON Merge Patch, as a mapping or as JSON: None removes a field. A dot is a part of a name there,
+        and the first such name that hides a nested field gets a warning. The other changes name fields by dotted paths,
+        and follow in this order:
+
+        * `add` adds numbers, also to texts that spell one.
+        * `remove` takes a list of values out of a list, and `remove_where` the elements that match a filter.
+        * `append` appends a list of values, and `add_missing` those that the list lacks.
+        * `minimum` and `maximum` store a number, text, datetime or date if it is less, or greater, than the field.
+
+        The record keeps its explicit index entries and its TTL. With `keep_ttl=False` it gets `ttl`, or none.
 
         Raises KeyNotFound if there is no record, unless `upsert` creates one, which expires after `ttl`. Raises
         Conflict if the patch does not fit the value. See `set` for the conditions and InDoubt.
@@ -520,6 +537,13 @@ class Client:
             request_id,
             anchor,
             add=add,
+            append=append,
+            add_missing=add_missing,
+            remove=remove,
+            remove_where=remove_where,
+            minimum=minimum,
+            maximum=maximum,
+            keep_ttl=keep_ttl,
             upsert=upsert,
             ttl=ttl,
             if_absent=if_absent,

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from contextlib import closing
 from itertools import count
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Unpack, overload
 
 from ..._internal.arguments import Duration, NoDefault, Text, check_keys, check_seconds, wrong_type
 from ..._internal.deprecated import add_methods
@@ -28,7 +28,7 @@ from .._core.record_changes import incremented_number
 from .._core.retry_state import without_doubt
 from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
-from ..operations import Delete, Fields, Increment, Indexes, Set, Sums
+from ..operations import Delete, EditOptions, Fields, Increment, Indexes, Set, check_edit_names, check_patch_ttl
 from ..results import Record
 
 if TYPE_CHECKING:
@@ -150,14 +150,26 @@ class TransactionScope(Generic[Decoded]):
         whole_key = self._space.key(key)
         self._reads.write(whole_key, Delete(whole_key))
 
-    def patch(self, key: Text, changes: Fields | None = None, *, add: Sums | None = None) -> None:
+    def patch(
+        self,
+        key: Text,
+        changes: Fields | None = None,
+        *,
+        ttl: Duration | None = None,
+        keep_ttl: bool = True,
+        **edits: Unpack[EditOptions],
+    ) -> None:
         """Reads the record, and changes it at the commit as the `patch` of the client, view or collection would.
 
-        Raises KeyNotFound without a record. The record keeps its TTL and its explicit index entries.
+        Raises KeyNotFound without a record. The record keeps its explicit index entries, and its TTL unless `keep_ttl`
+        is false.
         """
+        check_edit_names(edits)
+        check_patch_ttl(ttl, keep_ttl)
         record = self._whole_record(key)
-        value = self._space._patched(record, changes, add)
-        self._reads.write(record.key, Set(record.key, value, record.indexes, keep_ttl=True))
+        is_only_ttl = not keep_ttl and changes is None
+        value = self._space._patched(record, {} if is_only_ttl else changes, edits)
+        self._reads.write(record.key, Set(record.key, value, record.indexes, ttl=ttl, keep_ttl=keep_ttl))
         self._reads.before_commit[self._space._before_write] = None
 
     def increment(self, key: Text, by: int = 1, *, ttl: Duration | None = None) -> int:

@@ -35,6 +35,8 @@ HARMLESS_FIELDS = frozenset({"stored_format", "infer_types", "floats", "start_at
 """Without declared indexes, a node that ignores these gives the same matches, or further ones that the client drops."""
 
 HOW_TO_UPGRADE = "upgrade all nodes, then run `ringhold cluster upgrade`"
+EMPTY_PATCH_OF_LEVEL_2 = "a patch needs fields to merge or numbers to add"
+"""What a node of version 0.2.0 says to `PatchRequest.edits`, which it does not see."""
 RIGHTS_OF_LEVEL_2 = frozenset({RIGHT_NUMBERS[Right.INDEX], RIGHT_NUMBERS[Right.BACKUP]})
 
 
@@ -96,6 +98,9 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
     if is_healing_refused(error, request):
         message = f"healing needs feature level {HEALING_LEVEL}, and a node runs an earlier release: {HOW_TO_UPGRADE}"
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(HEALING_LEVEL)})
+    if error.reason == Reason.PATCH_INVALID and EMPTY_PATCH_OF_LEVEL_2 in error.message and has_edits(request):
+        message = f"this patch needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
+        return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
     needing = refused_part(error, request) or refused_change(error, request)
     if needing is None:
         return error
@@ -160,6 +165,12 @@ def refused_change(error: RingholdError, request: Message) -> str | None:
     if isinstance(request, auth_pb2.ChangeAccessRequest) and any(map(needs_level_2, request.operations)):
         return "the limits of a role, and the rights `index` and `backup`, need"
     return None
+
+
+def has_edits(request: Message) -> bool:
+    if isinstance(request, kv_pb2.TransactRequest):
+        return any(has_edits(each.patch) for each in (*request.then, *request.otherwise))
+    return isinstance(request, kv_pb2.PatchRequest) and request.HasField("edits")
 
 
 def has_wrapped_condition(request: Message) -> bool:

@@ -4,9 +4,8 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TypeAlias, TypedDict
 
 from ..._internal.arguments import Duration, Text, wrong_type
-from ..operations import Consistency, Filter
+from ..operations import Consistency, EditOptions, Filter
 from .model_indexes import ModelSelection
-from .model_patches import Amount
 from .models import ModelMismatch, suggestion
 
 OnMismatch: TypeAlias = Callable[[ModelMismatch], object] | None
@@ -33,11 +32,11 @@ class ModelQueryOptions(ModelMatchOptions, total=False):
     consistency: Consistency
 
 
-class ModelPatchOptions(TypedDict, total=False):
+class ModelPatchOptions(EditOptions, total=False):
     """The options of `Collection.patch` that do not determine the type of its result."""
 
-    add: Mapping[str, Amount] | None
     upsert: bool
+    keep_ttl: bool
     ttl: Duration | None
     if_version: int | None
     timeout: Duration | None

@@ -13,6 +13,11 @@ from typing import Any, TypeAlias
 import msgspec
 
 from ..._internal.arguments import check_str, wrong_type
+from ..._internal.documents.edits import EditKind, check_edits, edits_in
+from ...errors import InvalidRequest
+from ...proto.ringhold.v1 import kv_pb2
+from .edit_arguments import add_edit, given_edits
+from .model_edits import ModelEdit, amount_for_cluster, default_of
 from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, key_text, members
 from .model_records import LoadedRecord, parsed, set_field
 from .model_writes import ModelWriter, has_json_form
@@ -28,15 +33,22 @@ from .plain_models import is_plain_path, is_plain_sum, plain_json
 
 Amount: TypeAlias = int | float | Decimal
 
+UNCHANGED = object()
+
 SUM_DIGITS_MAX = 1_000
 """The exact sum of any two floats has fewer."""
 
 
 class ModelPatch:
-    """New values and amounts to add, by dotted paths. Raises ModelMismatch and TypeError."""
+    """New values, amounts to add and other edits, by dotted paths. Raises ModelMismatch and TypeError."""
 
     def __init__(
-        self, *, writer: ModelWriter, changes: Mapping[str, object] | None, amounts: Mapping[str, Amount] | None
+        self,
+        *,
+        writer: ModelWriter,
+        changes: Mapping[str, object] | None,
+        amounts: Mapping[str, Any] | None,
+        edits: Mapping[str, Any] | None = None,
     ) -> None:
         for name, given in (("changes", changes), ("add", amounts)):
             if not isinstance(given, Mapping | None):
@@ -48,7 +60,9 @@ class ModelPatch:
         except RecursionError:
             raise ModelMismatch("a value of the patch contains itself, or is nested too deeply") from None
         self._amounts = dict(amounts or {})
-        paths = [check_str("the name of a field", each) for each in (*self._changes, *self._amounts)]
+        given_others = list(given_edits({**(edits or {}), "add": None}))
+        edited = [path for _, path, _ in given_others]
+        paths = [check_str("the name of a field", each) for each in (*self._changes, *self._amounts, *edited)]
         self.paths = paths
         choices = {path: path_choices(self._model, path) for path in paths}
         self._steps = {path: [each[-1] for each in steps] for path, steps in choices.items()}
@@ -61,6 +75,11 @@ class ModelPatch:
                 raise ModelMismatch(f"the patch changes {self._label(path)} twice", path)
         for path, amount in self._amounts.items():
             self._check_amount(path, amount)
+        self._given_edits = given_others
+        self._edits = {
+            path: ModelEdit(model=self._model, path=path, field=self._steps[path][-1], kind=kind, operand=operand)
+            for kind, path, operand in given_others
+        }
 
     def _check_amount(self, path: str, amount: Amount) -> None:
         is_number = type(amount) in (int, float, Decimal) and exact(amount).is_finite()
@@ -72,20 +91,50 @@ class ModelPatch:
         return f"{self._model.__name__}.{path}"
 
     def for_cluster(self) -> tuple[bytes, dict[str, Amount]] | None:
-        """The `merge` and the `add` of `Client.patch`. None if the patch must be applied to the loaded record."""
+        """The `merge` and the `add` of `Client.patch`. None if they would not do the same as `applied_to`."""
+        if self._edits or not all(is_plain_sum(self._steps[path][-1], by) for path, by in self._amounts.items()):
+            return None
+        if (merge := self._plain_merge()) is None:
+            return None
+        return merge, {self._stored_path(path): amount for path, amount in self._amounts.items()}
+
+    def edits_for_cluster(self) -> kv_pb2.Edits | None:
+        """The same as strict edits. A record that they refuse must be loaded: a field may be missing, or null."""
+        if (merge := self._plain_merge()) is None:
+            return None
+        operands = [
+            *(
+                (EditKind.ADD, path, amount_for_cluster(self._steps[path][-1], by))
+                for path, by in self._amounts.items()
+            ),
+            *((edit.kind, path, edit.for_cluster()) for path, edit in self._edits.items()),
+        ]
+        edits = kv_pb2.Edits(merge=merge)
+        for kind, path, operand in operands:
+            if operand is None:
+                return None
+            add_edit(edits, kind, self._stored_path(path), operand, is_strict=True)
+        try:
+            check_edits(edits_in(edits))
+        except InvalidRequest:  # beyond a limit of the cluster, which the model does not have
+            return None
+        return edits
+
+    def _stored_path(self, path: str) -> str:
+        return ".".join(step.stored_name for step in self._steps[path])
+
+    def _plain_merge(self) -> bytes | None:
+        """The new values as a merge patch. None unless these and all paths are plain."""
         if not all(map(is_plain_path, self._steps.values())):
             return None
         if any("." in step.stored_name for steps in self._steps.values() for step in steps):
-            return None
-        if not all(is_plain_sum(self._steps[path][-1], amount) for path, amount in self._amounts.items()):
             return None
         merge: dict[str, Any] = {}
         for path, value in self._changes.items():
             if (text := plain_json(self._steps[path][-1], value)) is None:
                 return None
             merge = with_member(merge, self._steps[path], msgspec.Raw(text))
-        sums = {".".join(it.stored_name for it in self._steps[path]): by for path, by in self._amounts.items()}
-        return msgspec.json.encode(merge), sums
+        return msgspec.json.encode(merge)
 
     def applied_to(self, key: bytes, stored: bytes) -> bytes:
         """The new value of a record. It keeps fields that the model does not know. Raises ModelMismatch."""
@@ -95,10 +144,9 @@ class ModelPatch:
         for path in self._steps:
             place, present = self._located(value, path)
             missing = self._steps[path][len(place) :]
-            if path in self._changes:
-                new = self._changes[path]
-            else:
-                new = self._sum(path, missing[-1].default if missing else present)
+            new = self._new_value(record.value, path, place, present)
+            if new is UNCHANGED:
+                continue
             if missing:
                 given[place] = with_member(given.get(place, {}), missing, new)
             elif path in self._amounts and is_converted(record.value, place, present):
@@ -107,10 +155,29 @@ class ModelPatch:
                 given[place] = new
         value = changed(value, given)
         for path, steps in self._steps.items():
-            record.forget(steps)
+            if path not in self._edits:  # the elements that stay keep their unknown fields
+                record.forget(steps)
             if steps[-1].is_excluded and has_json_form(new := self._located(value, path)[1]):
                 record.store_excluded(steps, unchecked_json(new))
         return self._writer.checked(value, record.updated, validated=given.keys())
+
+    def _new_value(self, loaded: Any, path: str, place: Path, present: Any) -> Any:
+        """What the patch gives a field, before validation. `place` and `present` are from `_located`."""
+        if path in self._changes:
+            return self._changes[path]
+        field = self._steps[path][-1]
+        lacks_parent = len(place) < len(self._steps[path])
+        if path in self._amounts:
+            return self._sum(path, field.default if lacks_parent else present)
+        old = default_of(field) if lacks_parent else present
+        old = None if old is msgspec.UNSET else old
+        new = self._edits[path].applied(old)
+        if new is old:
+            return UNCHANGED
+        if not lacks_parent and old is not None and changes_again(loaded, place, old):
+            message = f"a validator changes {self._label(path)} each time, so it can't be edited: use update"
+            raise ModelMismatch(message, path)
+        return new
 
     def created(self, key: bytes) -> bytes:
         """The value of the record that an upsert creates. Raises ModelMismatch, also for a missing required field.
@@ -119,6 +186,7 @@ class ModelPatch:
         """
         arguments: Any = {}
         first_sums: dict[str, Amount] = {}
+        first_edits: set[str] = set()
         for path, steps in self._steps.items():
             *parents, field = steps
             if not all(each.is_required for each in parents):
@@ -126,6 +194,10 @@ class ModelPatch:
             named = [replace(each, stored_name=argument_name(each)) for each in steps]
             if path in self._changes:
                 arguments = with_member(arguments, named, self._changes[path])
+            elif field.is_required and path in self._edits:
+                first_edits.add(path)
+                if (first := self._edits[path].applied(None)) is not None:
+                    arguments = with_member(arguments, named, first)
             elif field.is_required:
                 first_sums[path] = self._sum(path, None)
                 arguments = with_member(arguments, named, first_sums[path])
@@ -138,8 +210,16 @@ class ModelPatch:
                 value = assigned(value, {place: total})
         # All changes are applied once more, so that a constructor which ignores an argument does not lose it.
         later_sums = {path: amount for path, amount in self._amounts.items() if path not in first_sums}
-        rest = ModelPatch(writer=self._writer, changes=self._changes, amounts=later_sums)
+        later_edits = self._edits_without(first_edits)
+        rest = ModelPatch(writer=self._writer, changes=self._changes, amounts=later_sums, edits=later_edits)
         return rest.applied_to(key, self._writer.encode(value))
+
+    def _edits_without(self, paths: set[str]) -> dict[str, dict[str, Any]]:
+        edits: dict[str, dict[str, Any]] = {}
+        for kind, path, operand in self._given_edits:
+            if path not in paths:
+                edits.setdefault(kind.name.lower(), {})[path] = operand
+        return edits
 
     def _loaded(self, key: bytes, stored: bytes) -> LoadedRecord:
         """A record that does not fit counts as loaded if it fits with the new values, so that a patch can repair it."""
@@ -209,8 +289,11 @@ def exact(number: Amount) -> Decimal:
 
 def is_converted(value: Any, place: Path, present: object) -> bool:
     """Whether the validator of a number takes another unit than it returns. Then a sum must not pass it again."""
-    if not isinstance(present, int | float | Decimal):
-        return False
+    return isinstance(present, int | float | Decimal) and changes_again(value, place, present)
+
+
+def changes_again(value: Any, place: Path, present: object) -> bool:
+    """Whether validation makes something else of what is `present` at a place."""
     try:
         return not is_same(changed(value, {place: present}), value)
     except ModelMismatch:

@@ -1,5 +1,6 @@
 """Patches and increments of a value that a transaction has read, with the results that the cluster has for them."""
 
+from ..._internal.documents.edits import check_edits, edits_in
 from ..._internal.documents.merge_patch import NotPatchable, Patcher, TooMuchWork, check_patch
 from ...errors import Conflict, InvalidRequest, Reason, format_key
 from ...proto.ringhold.v1.kv_pb2 import PatchRequest
@@ -12,9 +13,12 @@ DIGITS_MAX = 20
 def patched_value(stored: bytes, patch: Patch) -> bytes:
     """Raises InvalidRequest for a wrong patch, and Conflict if it does not fit the value."""
     patch._fill(request := PatchRequest())
-    check_patch(request.merge, request.add)
+    merge = request.merge or request.edits.merge
+    check_edits(edits := edits_in(request.edits))
+    if merge or not edits:
+        check_patch(merge, request.add)
     try:
-        return Patcher().patched(stored, request.merge, request.add)
+        return Patcher().patched(stored, merge, request.add, edits)
     except NotPatchable as error:
         raise Conflict(Reason.RECORD_NOT_PATCHABLE, f"{error}: {format_key(request.key)}") from None
     except TooMuchWork:

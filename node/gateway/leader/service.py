@@ -34,6 +34,7 @@ from ...statemachine.operations import (
     COMPARE_FIELD,
     CONDITIONAL,
     DELETE_FILTERED,
+    EDIT,
     LEADER_KINDS,
     PATCH_KINDS,
     SET,
@@ -43,7 +44,7 @@ from ...statemachine.operations import (
     record_content,
     split_operation,
 )
-from ...statemachine.patches import check_requested, decode_filtered, decode_relation
+from ...statemachine.patches import check_requested, decode_edited, decode_filtered, decode_relation
 from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, AggregateSpec, QuerySpec
 from ...storage.keyspace import Bounds
@@ -344,5 +345,7 @@ def check_computable(kind: int, requested: bytes, limits: Limits) -> None:
         decode_relation(requested)
     elif kind & ~CONDITIONAL == DELETE_FILTERED:
         decode_filtered(requested)
+    elif kind & ~CONDITIONAL == EDIT:
+        decode_edited(requested)  # the rehearsal checks the rest, because it can pause between operations
     else:
         check_requested(requested, limits)

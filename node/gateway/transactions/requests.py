@@ -1,6 +1,7 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
 from ....api._internal.access_rules import Permissions
+from ....api._internal.documents.edits import work_to_check
 from ....api._internal.documents.relations import check_relation, is_converting
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api._internal.wire.filtered import FILTERS_LEVEL
@@ -24,6 +25,9 @@ from ..mutations import (
     refusal_of,
 )
 from ..records import get_response, is_stale, not_found, unreadable
+
+EDITS_WORK_MAX = 2 * 1024 * 1024
+"""A transaction is checked without a pause (P8). This allows 1,024 edits, or 8 KiB of filters."""
 
 
 def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list[bytes], list[bytes], list[bytes]]:
@@ -69,6 +73,10 @@ def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> N
         raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
     if (size := request.ByteSize()) > limits.batch_bytes_max:
         raise too_large(Reason.TRANSACTION_INVALID, "the transaction", size, limits.batch_bytes_max)
+    edits = [each.patch.edits for each in (*request.then, *request.otherwise) if each.HasField("patch")]
+    if sum(work_to_check(each.fields) for each in edits) > EDITS_WORK_MAX:
+        message = "the patches of the transaction have too many edits, or too large filters, together"
+        raise InvalidRequest(Reason.PATCHES_TOO_LARGE, message)
 
 
 def step_of(operation: kv_pb2.Operation, limits: Limits) -> bytes:

@@ -10,6 +10,7 @@ from urllib.parse import quote
 from aiohttp import HttpVersion11, web
 from msgspec import UNSET, Meta, Raw, UnsetType, field
 
+from ....api._internal.documents.edits import EDITS_MAX, EditKind
 from ....api._internal.documents.json_forms import TypeName, json_bytes, parse_bytes, typed_text
 from ....api._internal.documents.merge_patch import SUMS_MAX
 from ....api._internal.durations import DURATION, NEVER, parse_ttl
@@ -22,7 +23,17 @@ from .call import RestCall, Route
 from .etags import TAG, VERSION, has_tag, tag_of, version_in
 from .parameters import ANCHOR, BEHIND, CREATE_VERSION, INDEX, REQUEST_ID, TTL, TYPED_INDEX, Parameters, Stale, text
 from .problems import malformed
-from .values import Fields, consistency_of, index_name, json_value, only_one, raw_bytes, typed_value, unescape
+from .values import (
+    Fields,
+    consistency_of,
+    decode_json,
+    index_name,
+    json_value,
+    only_one,
+    raw_bytes,
+    typed_value,
+    unescape,
+)
 
 RAW_TYPE: Final = "application/octet-stream"
 MERGE_PATCH_TYPE: Final = "application/merge-patch+json"
@@ -398,21 +409,87 @@ class PatchParameters(MutationParameters, kw_only=True):
     return_record: Annotated[bool, Meta(description="Include the new record.")] = False
 
 
-class PatchJson(MutationModel, kw_only=True, tag="patch"):
-    """Merge an object into a JSON record, then add numbers by their dotted paths. `ttl_s` is for a new record."""
+# Raw, so that no number passes a float.
+JsonObject: TypeAlias = Annotated[Raw, Meta(extra_json_schema={"type": "object"})]
+Amounts: TypeAlias = Annotated[
+    dict[str, Annotated[Raw, Meta(extra_json_schema={"type": ["number", "string"]})]], Meta(max_length=SUMS_MAX)
+]
+Lists: TypeAlias = Annotated[
+    dict[str, Annotated[Raw, Meta(extra_json_schema={"type": "array"})]], Meta(max_length=EDITS_MAX)
+]
+Filters: TypeAlias = Annotated[dict[str, JsonObject], Meta(max_length=EDITS_MAX)]
+Bounds: TypeAlias = Annotated[
+    dict[str, Annotated[Raw, Meta(extra_json_schema={"type": ["number", "string", "object"]})]],
+    Meta(max_length=EDITS_MAX),
+]
 
-    # Raw, so that no number passes a float.
-    merge: Annotated[Raw, Meta(extra_json_schema={"type": "object"})] = field(default_factory=Raw)
-    add: Annotated[dict[str, Annotated[Raw, Meta(extra_json_schema={"type": "number"})]], Meta(max_length=SUMS_MAX)] = (
-        field(default_factory=dict)
-    )
+
+class ChangesJson(models.RequestModel, kw_only=True):
+    """A JSON Merge Patch, and then edits by dotted paths, in this order. Without `keep_ttl` a record gets `ttl_s`."""
+
+    merge: JsonObject = field(default_factory=Raw)
+    add: Amounts = field(default_factory=dict)
+    remove: Lists = field(default_factory=dict)
+    remove_where: Filters = field(default_factory=dict)
+    append: Lists = field(default_factory=dict)
+    add_missing: Lists = field(default_factory=dict)
+    minimum: Bounds = field(default_factory=dict)
+    maximum: Bounds = field(default_factory=dict)
+    ttl_s: Seconds | None = None
+    keep_ttl: bool = True
+
+
+class PatchJson(MutationModel, kw_only=True, tag="patch"):
+    """Change fields of a JSON record; see ChangesJson. With `keep_ttl`, `ttl_s` is for a new record."""
+
+    merge: JsonObject = field(default_factory=Raw)
+    add: Amounts = field(default_factory=dict)
+    remove: Lists = field(default_factory=dict)
+    remove_where: Filters = field(default_factory=dict)
+    append: Lists = field(default_factory=dict)
+    add_missing: Lists = field(default_factory=dict)
+    minimum: Bounds = field(default_factory=dict)
+    maximum: Bounds = field(default_factory=dict)
     upsert: bool = False
     ttl_s: Seconds | None = None
+    keep_ttl: bool = True
 
     def as_operation(self, _limits: Limits) -> kv_pb2.Operation:
-        add = {path: bytes(number).decode(errors="replace") for path, number in self.add.items()}
-        own = {"merge": bytes(self.merge), "add": add, "upsert": self.upsert, "ttl_ms": milliseconds(self.ttl_s)}
-        return kv_pb2.Operation(patch={**self.fields(), **own})
+        return kv_pb2.Operation(patch={**self.fields(), **patch_fields(self), "upsert": self.upsert})
+
+
+def edits_of(changes: ChangesJson | PatchJson) -> kv_pb2.Edits:
+    """The paths are sorted, because all attempts must have the same fingerprint (P3)."""
+    new_ttl_ms = None if changes.keep_ttl else milliseconds(changes.ttl_s)
+    edits = kv_pb2.Edits(merge=bytes(changes.merge), new_ttl_ms=new_ttl_ms)
+    for kind in EditKind:
+        operands: dict[str, Raw] = getattr(changes, kind.name.lower())
+        for path in sorted(operands):
+            edits.fields.add(kind=f"EDIT_KIND_{kind.name}", path=path, operand=bytes(operands[path]))
+    return edits
+
+
+def patch_fields(changes: ChangesJson | PatchJson) -> Fields:
+    """Those of a PatchRequest. A merge with sums of numbers keeps the form of feature level 2."""
+    edits = edits_of(changes)
+    fields: Fields = {"ttl_ms": milliseconds(changes.ttl_s) if changes.keep_ttl else 0}
+    has_edits = any(each.kind != EditKind.ADD or each.operand.startswith(b'"') for each in edits.fields)
+    if has_edits or not changes.keep_ttl:
+        return {**fields, "edits": edits}
+    add = {each.path: each.operand.decode(errors="replace") for each in edits.fields}
+    return {**fields, "merge": edits.merge, "add": add}
+
+
+class EditParameters(MutationParameters, kw_only=True):
+    upsert: Annotated[bool, Meta(description="Create the record if there is none. `ttl_s` is for that.")] = False
+    return_record: Annotated[bool, Meta(description="Include the new record.")] = False
+
+
+async def edit(call: RestCall, given: EditParameters) -> ResultJson:
+    """Change some fields of a JSON record, also lists, minimums and maximums, or its TTL."""
+    body = decode_json(call.body, ChangesJson, "the body")
+    own: Fields = {"upsert": given.upsert, "return_record": given.return_record}
+    return await mutate(call, kv_pb2.PatchRequest(**patch_fields(body), **own, **given.fields()))
 
 
 async def patch(call: RestCall, given: PatchParameters) -> ResultJson:
@@ -442,5 +519,6 @@ ROUTES: Final = (
     Route("PATCH", "/v1/kv/{key}", "Patch", patch, body=bytes, headers=("ETag", ANCHOR)),
     Route("DELETE", "/v1/kv/{key}", "Delete", delete, headers=(ANCHOR,)),
     Route("POST", "/v1/increment/{key}", "Increment", increment, headers=("ETag", ANCHOR)),
+    Route("POST", "/v1/patch/{key}", "Patch", edit, body=ChangesJson, headers=("ETag", ANCHOR)),
     Route("POST", "/v1/touch/{key}", "Touch", touch, headers=("ETag", ANCHOR)),
 )

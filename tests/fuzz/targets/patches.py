@@ -2,6 +2,7 @@
 
 from fuzz.choices import Choices
 
+from ringhold.api._internal.documents.edits import Edit, EditKind
 from ringhold.api._internal.slicing import finished
 from ringhold.api.errors import RingholdError
 from ringhold.api.limits import Limits
@@ -15,13 +16,14 @@ from ringhold.node.statemachine.operations import (
     Condition,
     ConditionKind,
     encode_delete,
+    encode_edit,
     encode_operation,
     encode_patch,
     encode_set,
     encode_transaction,
     wrap_command,
 )
-from ringhold.node.statemachine.patches import encode_requested
+from ringhold.node.statemachine.patches import Edited, encode_edited, encode_requested
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.rehearsal import PatchingRehearsal
 from ringhold.node.statemachine.staged import StagedBatch
@@ -34,6 +36,7 @@ GROUP = 1
 LIMITS = Limits()
 KEYS = (b"k", b"l")
 TEXTS = (b"{}", b'{"a":1}', b'{"a":{"b":0.1}}', b'{"a":null}', b'{"a":[{}],"b":1e400}', b'{"\\ud800":1}')
+OPERANDS = (b"[1,{}]", b"0.5", b'"0.5"', b'{"$gt":0}', b'{"$date":"2026-01-31"}', b'{"$numberDecimal":"1"}')
 
 
 def text(choices: Choices) -> bytes:
@@ -43,6 +46,18 @@ def text(choices: Choices) -> bytes:
         return valid
     at = choices.byte() % len(valid)
     return valid[:at] + choices.octets() + valid[at + choices.byte() % 4 :]
+
+
+def edit(choices: Choices, key: bytes, condition: Condition | None) -> bytes:
+    edits = []
+    for _ in range(choices.byte() % 3):
+        operand = choices.pick(OPERANDS) if choices.byte() % 4 else text(choices)
+        edits.append(
+            Edit(choices.pick(tuple(EditKind)), choices.pick(("a", "a.b", "b")), operand, choices.byte() > 200)
+        )
+    edited = Edited(edits, choices.pick(("", "", '{"a":1}', "{")))
+    requested = encode_edited(text(choices), edited, upsert=choices.byte() % 2 == 0, replaces_ttl=choices.byte() > 127)
+    return encode_edit(key, requested + choices.octets() if choices.byte() == 255 else requested, condition)
 
 
 def operation(choices: Choices) -> bytes:
@@ -57,6 +72,8 @@ def operation(choices: Choices) -> bytes:
             return encode_operation(CHECK, key, condition=condition)
         case 4 if choices.byte() % 4 == 3:
             return encode_patch(key, choices.octets(), condition)
+        case 5 | 6:
+            return edit(choices, key, condition)
         case _:
             paths = [choices.pick(("a", "a.b", "b")) for _ in range(choices.byte() % 3)]
             add = {path: choices.text() if choices.byte() % 8 == 7 else "-0.5" for path in paths}

@@ -88,7 +88,7 @@ async def test_conditions_upsert_and_refusals() -> None:
         assert (await mutate(cluster, patch(key, add=ONE, upsert=True, return_record=True))).record.value == b'{"n":1}'
         for value, message in (
             (b"[1]", "not a JSON object"),
-            (b'{"n": "1"}', "it is not a number"),
+            (b'{"n": "one"}', "it is not a number"),
             (b'{"a":' * 65 + b"1" + b"}" * 65, "more than 64 levels"),
             (b'{"a":"%b"}' % (b"x" * (MIB - 10)), "at most 1048576 are allowed"),
         ):
@@ -231,6 +231,60 @@ async def test_64_callers_lose_nothing_when_the_leader_fails() -> None:
         await asyncio.gather(*map(patcher, range(64)))
         assert sorted(versions) == list(range(1, 257))
         assert (await get(cluster, key)).value == b'{"n":256}'
+
+
+APPEND = kv_pb2.Edits(fields=[{"kind": "EDIT_KIND_APPEND", "path": "t", "operand": b"[1]"}])
+
+
+@virtual_time
+async def test_edits_are_applied_once_and_belong_to_the_request() -> None:
+    """The same id with other edits or another TTL is another request."""
+    async with small_cluster() as cluster:
+        key = cluster.key_at("b")
+        identity = {"request_id": b"id", "anchor": (await mutate(cluster, put(key, b"{}"))).header.log_time_ms}
+        assert {(await mutate(cluster, patch(key, edits=APPEND, **identity), node)).version for node in "ab"} == {2}
+        strict = {"kind": "EDIT_KIND_APPEND", "path": "t", "operand": b"[1]", "strict": True}
+        for other in ({"fields": APPEND.fields, "new_ttl_ms": 0}, {"fields": [strict]}):
+            with pytest.raises(RingholdError, match="already used"):
+                await mutate(cluster, patch(key, edits=other, **identity))
+        assert (await get(cluster, key)).value == b'{"t":[1]}'
+
+
+@virtual_time
+async def test_edits_keep_replace_or_remove_the_ttl() -> None:
+    """A refused patch leaves the TTL as it is."""
+    async with small_cluster() as cluster:
+        key = cluster.key_at("b")
+        await mutate(cluster, patch(key, edits=APPEND, upsert=True, ttl_ms=1_000))
+        await mutate(cluster, patch(key, edits=APPEND, upsert=True, ttl_ms=9_000))
+        assert 0 < (await get(cluster, key)).ttl_ms <= 1_000
+        await mutate(cluster, patch(key, edits={"new_ttl_ms": 0}))
+        with pytest.raises(Conflict):
+            await mutate(cluster, patch(key, edits={"merge": b'{"t":1}', "fields": APPEND.fields, "new_ttl_ms": 5}))
+        assert (await get(cluster, key)).ttl_ms == 0
+        await mutate(cluster, patch(key, edits={"new_ttl_ms": 2_000}))
+        await cluster.clock.sleep(3)
+        with pytest.raises(KeyNotFound):
+            await get(cluster, key)
+
+
+@virtual_time
+async def test_edits_that_a_node_could_misread_are_refused() -> None:
+    """Version 0.2.0 would apply `merge` or `add` without them."""
+    async with small_cluster() as cluster:
+        for wrong in (
+            {"edits": APPEND, "add": ONE},
+            {"edits": APPEND, "merge": b"{}"},
+            {"edits": {}},
+            {"edits": {"fields": [{"kind": 99, "path": "t", "operand": b"1"}]}},
+            {"edits": {"new_ttl_ms": 5}, "upsert": True, "ttl_ms": 5},
+        ):
+            with pytest.raises(InvalidRequest) as caught:
+                await mutate(cluster, patch(b"k", **wrong))
+            assert caught.value.reason == "PATCH_INVALID"
+        many = [operation(patch(b"k", edits={"fields": [*APPEND.fields] * 64}))] * 17
+        with pytest.raises(InvalidRequest, match="too many edits"):
+            await cluster.nodes["a"].gateway.transact(kv_pb2.TransactRequest(then=many), cluster.deadline)
 
 
 REQUESTED = encode_requested(b"{}", {}, upsert=False)

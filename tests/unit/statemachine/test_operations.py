@@ -15,7 +15,7 @@ from ringhold.node.statemachine.operations import (
     encode_operation,
     is_valid_operation,
 )
-from ringhold.node.statemachine.patches import encode_requested
+from ringhold.node.statemachine.patches import Edited, encode_edited, encode_requested
 from ringhold.ring.topology import FEATURE_LEVEL
 
 OPERANDS = {
@@ -25,6 +25,7 @@ OPERANDS = {
     Operand.BRANCHES: bytes(4),
     Operand.BYTES: b"z",
     Operand.PATCH: encode_requested(b'{"a":1}', {}, upsert=False),
+    Operand.EDITS: encode_edited(b'{"a":1}', Edited([]), upsert=False, replaces_ttl=True),
     Operand.RESTORED: operations.RESTORED_HEAD.pack(True, 1, 1) + encode_content(b"a longer value"),
     Operand.ENTRIES: bytes(8) + encode_derived([("name", b"value")]),
 }
@@ -45,7 +46,7 @@ def test_the_kinds_keep_their_numbers() -> None:
     stored = (
         "SET DELETE INCREMENT SET_WITH_TTL TOUCH CHECK CHECK_VALUE READ TRANSACT DELETE_RANGE KEEP_HISTORY "
         "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING PATCH RESTORE "
-        "COMPARE_NUMBER COMPARE_FIELD INDEX_RECORD DELETE_FILTERED"
+        "COMPARE_NUMBER COMPARE_FIELD INDEX_RECORD DELETE_FILTERED EDIT"
     )
     assert [getattr(operations, name) for name in stored.split()] == list(OPCODES) == list(range(1, len(OPCODES) + 1))
     valid = {kind for kind in range(CONDITIONAL) for size in range(17) if is_valid_operation(kind, bytes(size))}

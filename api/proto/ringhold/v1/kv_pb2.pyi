@@ -12,6 +12,17 @@ class Consistency(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     CONSISTENCY_LINEARIZABLE: _ClassVar[Consistency]
     CONSISTENCY_STALE: _ClassVar[Consistency]
 
+class EditKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    EDIT_KIND_UNSPECIFIED: _ClassVar[EditKind]
+    EDIT_KIND_ADD: _ClassVar[EditKind]
+    EDIT_KIND_REMOVE: _ClassVar[EditKind]
+    EDIT_KIND_REMOVE_WHERE: _ClassVar[EditKind]
+    EDIT_KIND_APPEND: _ClassVar[EditKind]
+    EDIT_KIND_ADD_MISSING: _ClassVar[EditKind]
+    EDIT_KIND_MINIMUM: _ClassVar[EditKind]
+    EDIT_KIND_MAXIMUM: _ClassVar[EditKind]
+
 class ChangeKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     CHANGE_KIND_UNSPECIFIED: _ClassVar[ChangeKind]
@@ -45,6 +56,14 @@ class Fate(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
 CONSISTENCY_UNSPECIFIED: Consistency
 CONSISTENCY_LINEARIZABLE: Consistency
 CONSISTENCY_STALE: Consistency
+EDIT_KIND_UNSPECIFIED: EditKind
+EDIT_KIND_ADD: EditKind
+EDIT_KIND_REMOVE: EditKind
+EDIT_KIND_REMOVE_WHERE: EditKind
+EDIT_KIND_APPEND: EditKind
+EDIT_KIND_ADD_MISSING: EditKind
+EDIT_KIND_MINIMUM: EditKind
+EDIT_KIND_MAXIMUM: EditKind
 CHANGE_KIND_UNSPECIFIED: ChangeKind
 CHANGE_KIND_SET: ChangeKind
 CHANGE_KIND_DELETE: ChangeKind
@@ -252,7 +271,7 @@ class TouchResponse(_message.Message):
     def __init__(self, version: _Optional[int] = ..., header: _Optional[_Union[Header, _Mapping]] = ...) -> None: ...
 
 class PatchRequest(_message.Message):
-    __slots__ = ("key", "merge", "add", "request_id", "anchor", "condition", "upsert", "ttl_ms", "return_record")
+    __slots__ = ("key", "merge", "add", "request_id", "anchor", "condition", "upsert", "ttl_ms", "return_record", "edits")
     class AddEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -269,6 +288,7 @@ class PatchRequest(_message.Message):
     UPSERT_FIELD_NUMBER: _ClassVar[int]
     TTL_MS_FIELD_NUMBER: _ClassVar[int]
     RETURN_RECORD_FIELD_NUMBER: _ClassVar[int]
+    EDITS_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     merge: bytes
     add: _containers.ScalarMap[str, str]
@@ -278,7 +298,30 @@ class PatchRequest(_message.Message):
     upsert: bool
     ttl_ms: int
     return_record: bool
-    def __init__(self, key: _Optional[bytes] = ..., merge: _Optional[bytes] = ..., add: _Optional[_Mapping[str, str]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., upsert: bool = ..., ttl_ms: _Optional[int] = ..., return_record: bool = ...) -> None: ...
+    edits: Edits
+    def __init__(self, key: _Optional[bytes] = ..., merge: _Optional[bytes] = ..., add: _Optional[_Mapping[str, str]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., upsert: bool = ..., ttl_ms: _Optional[int] = ..., return_record: bool = ..., edits: _Optional[_Union[Edits, _Mapping]] = ...) -> None: ...
+
+class Edits(_message.Message):
+    __slots__ = ("merge", "fields", "new_ttl_ms")
+    MERGE_FIELD_NUMBER: _ClassVar[int]
+    FIELDS_FIELD_NUMBER: _ClassVar[int]
+    NEW_TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    merge: bytes
+    fields: _containers.RepeatedCompositeFieldContainer[Edit]
+    new_ttl_ms: int
+    def __init__(self, merge: _Optional[bytes] = ..., fields: _Optional[_Iterable[_Union[Edit, _Mapping]]] = ..., new_ttl_ms: _Optional[int] = ...) -> None: ...
+
+class Edit(_message.Message):
+    __slots__ = ("kind", "path", "operand", "strict")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    OPERAND_FIELD_NUMBER: _ClassVar[int]
+    STRICT_FIELD_NUMBER: _ClassVar[int]
+    kind: EditKind
+    path: str
+    operand: bytes
+    strict: bool
+    def __init__(self, kind: _Optional[_Union[EditKind, str]] = ..., path: _Optional[str] = ..., operand: _Optional[bytes] = ..., strict: bool = ...) -> None: ...
 
 class PatchResponse(_message.Message):
     __slots__ = ("version", "header", "record")

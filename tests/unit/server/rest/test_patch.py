@@ -34,6 +34,18 @@ async def test_patches_in_batches_and_transactions_keep_their_digits() -> None:
         assert "version" in (await node.ask("POST /v1/batch", b'{"operations": [%b]}' % patch)).json["results"][0]
         done = await node.ask("POST /v1/txn", b'{"then": [%b, {"op": "get", "key": "k"}]}' % patch)
         assert done.json["results"][1]["record"]["value"] == '{"m":1.10,"n":0.20000000000000000002}'
-        for wrong in (b'"add": {"n": "1"}', b'"add": {"n": "\xff"}', b'"merge": null'):
+        for wrong in (b'"add": {"n": "one"}', b'"add": {"n": "\xff"}', b'"merge": null'):
             answer = await node.ask("POST /v1/txn", b'{"then": [{"op": "patch", "key": "k", %b}]}' % wrong)
             assert answer.json["reason"] == "PATCH_INVALID"
+
+
+async def test_lists_money_and_the_ttl_are_edited() -> None:
+    """Alone and in a batch, with the same JSON."""
+    async with rest_node() as node:
+        edits = b'"append": {"t": [1.10]}, "add": {"m": "0.10"}, "maximum": {"n": 2}, "ttl_s": 60, "keep_ttl": false'
+        assert (await node.ask("POST /v1/patch/k", b"{%b}" % edits)).status == 404
+        await node.ask("POST /v1/batch", b'{"operations": [{"op": "patch", "key": "k", "upsert": true, %b}]}' % edits)
+        record = (await node.ask("POST /v1/patch/k?return_record=true", b"{%b}" % edits)).json["record"]
+        assert (record["value"], record["ttl_s"] > 0) == ('{"m":"0.20","t":[1.10,1.10],"n":2}', True)
+        for body, status in ((b"{}", 422), (b'{"push": {}}', 400), (b'{"remove": {"n": [2]}}', 409)):
+            assert (await node.ask("POST /v1/patch/k", body)).status == status, body
