@@ -1,7 +1,7 @@
 """Answers DeleteRange with a filter: each call deletes the keys in its token if they still match, and scans for more.
 
 Replicas parse no JSON, so they can't find these records as they do those of a plain range (delete_range.py). The tokens
-and commands are those of delete_matches.py. A key can't move, so the scan misses no record that matches all the time.
+and commands are those of key_pages.py. A key can't move, so the scan misses no record that matches all the time.
 """
 
 from ...api._internal.access_rules import Permissions
@@ -11,7 +11,7 @@ from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.topology import Topology
 from ..statemachine.queries import QuerySpec
 from ..storage.keyspace import Bounds, bounds_after
-from .delete_matches import TOKEN_KEY_BYTES_MAX, KeyDeletes, PendingKeys, Recheck
+from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
 from .queries.coverage import Coverage
 from .queries.filters import filter_identity
 from .queries.scan import NO_INDEX, check_selection, selected_groups, selected_keys
@@ -20,7 +20,7 @@ from .queries.scan import NO_INDEX, check_selection, selected_groups, selected_k
 class FilteredDeletes:
     """Deletes the records in a range of keys that match a filter."""
 
-    def __init__(self, *, coverage: Coverage, deletes: KeyDeletes) -> None:
+    def __init__(self, *, coverage: Coverage, deletes: KeyPages) -> None:
         self._coverage = coverage
         self._deletes = deletes
 

@@ -35,9 +35,10 @@ from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operati
 from ..storage.engine import Engine
 from .batches import BatchInProgress, check_batch
 from .delete_filtered import FilteredDeletes, scan_of
-from .delete_matches import KeyDeletes, MatchDeletes
+from .delete_matches import MatchDeletes
 from .delete_range import RangeDeletes
 from .gathering import GatheringRoom
+from .key_pages import KeyPages
 from .leader.local_claims import LocalClaims
 from .leader.local_history import LocalHistory
 from .leader.local_query import LocalQueries
@@ -151,9 +152,9 @@ class Gateway:
         self._range_deletes = RangeDeletes(router=router, limits=limits, rng=rng)
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
         self._planner = Planner(self._coverage)
-        key_deletes = KeyDeletes(coverage=self._coverage, rng=rng)
-        self._match_deletes = MatchDeletes(coverage=self._coverage, planner=self._planner, deletes=key_deletes)
-        self._filtered_deletes = FilteredDeletes(coverage=self._coverage, deletes=key_deletes)
+        key_pages = KeyPages(submitter=self.submitter, limits=limits, rng=rng)
+        self._match_deletes = MatchDeletes(coverage=self._coverage, planner=self._planner, deletes=key_pages)
+        self._filtered_deletes = FilteredDeletes(coverage=self._coverage, deletes=key_pages)
         self._counts = Counts(self._coverage)
         self.local_claims = LocalClaims(
             router=router,

@@ -18,7 +18,7 @@ from ringhold.api.client._core.routing import Routing
 from ringhold.node.backups import pages
 from ringhold.node.backups.leader import BackupLeader
 from ringhold.node.datadir import verification
-from ringhold.node.gateway import delete_matches
+from ringhold.node.gateway import key_pages
 from ringhold.node.gateway.delete_range import RangeDeletes
 from ringhold.node.gateway.leader import local_claims, local_query
 from ringhold.node.gateway.leader.local_claims import LocalClaims
@@ -155,7 +155,7 @@ DEDUPE_TABLE_RECORD = method(DedupeTable.record)
 DEDUPE_TABLE_RECORD_UNLESS_STORED = method(DedupeTable.record_unless_stored)
 DEDUPE_TABLE_REFUSAL = method(DedupeTable._refusal)
 DEDUPE_TABLE_REPEATED = method(DedupeTable._repeated)
-DELETE_MATCHES_ENCODE_OPERATION = used_by(delete_matches, operations.encode_operation)
+DELETE_MATCHES_ENCODE_OPERATION = used_by(key_pages, operations.encode_operation)
 EXPIRY_INDEX_ATTACH = method(ExpiryIndex.attach)
 GROUPS_CHECK_UNLOCKED = method(Groups._check_unlocked)
 GROUPS_READ = method(Groups.read)

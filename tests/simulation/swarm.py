@@ -14,7 +14,7 @@ from typing import Any, NamedTuple, Self, TypeAlias
 from ringhold.api._internal.documents import json_texts
 from ringhold.api._internal.wire import commands
 from ringhold.node.backups import restoring
-from ringhold.node.gateway import batches, delete_matches, gateway
+from ringhold.node.gateway import batches, gateway, key_pages
 from ringhold.node.gateway.leader import local_query, service
 from ringhold.node.gateway.routing import ordered_commands, router
 from ringhold.node.gateway.transactions import claims, coordinator, resolver
@@ -109,7 +109,7 @@ LIMITS: Mapping[str, Limit] = {
     "commands": Limit(
         0.6,
         [
-            *constants("MUTATIONS_PER_COMMAND_MAX", 2, commands, batches, delete_matches, restoring, expiry),
+            *constants("MUTATIONS_PER_COMMAND_MAX", 2, commands, batches, key_pages, restoring, expiry),
             *constants("ORDERED_COMMANDS_MAX", 2, ordered_commands),
             *constants("COMMANDS_PER_REQUEST_MAX", 2, router),
         ],
@@ -157,7 +157,7 @@ LIMITS: Mapping[str, Limit] = {
     "pages": Limit(
         0.75,
         [
-            *constants("KEYS_PER_PAGE_MAX", 3, delete_matches),
+            *constants("KEYS_PER_PAGE_MAX", 3, key_pages),
             *constants("KEYS_PER_ROUND_MAX", 2, expiry),
             (seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
             (seams.BUILDER_STEP_RECORDS_MAX, lambda _: 2),

@@ -20,7 +20,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway import delete_matches
+from ringhold.node.gateway import delete_matches, key_pages
 from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.queries.sweep import Sweep, SweepPosition
 from ringhold.node.indexes import builder, coordinator, rights, service
@@ -181,7 +181,7 @@ async def test_page_tokens_end_if_later_rules_move_entries():
 
 @pytest.mark.parametrize(
     ("owner", "step"),
-    [(delete_matches.MatchDeletes, "delete_page"), (delete_matches.KeyDeletes, "delete")],
+    [(delete_matches.MatchDeletes, "delete_page"), (key_pages.KeyPages, "delete")],
     ids=["between pages", "before the commands"],
 )
 @virtual_time

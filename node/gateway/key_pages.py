@@ -1,0 +1,212 @@
+"""Changes the records whose keys are in a page token, each only if it still matches, for deletes and patches by query.
+
+The token determines the commands completely. So a repeated page finds their outcomes (P3), and has the same results.
+"""
+
+import asyncio
+import random
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import Annotated, NamedTuple
+
+import msgspec
+
+from ...api._internal.access_rules import Permissions
+from ...api._internal.filters.parsing import Filter
+from ...api._internal.wire import page_token
+from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
+from ...api.errors import DataLoss, InvalidRequest, Reason, RingholdError, error_for
+from ...api.limits import KIB, MIB, Limits
+from ...ring.hashing import partition_of
+from ...ring.topology import Topology, group_of_partition
+from ..replication.pending import Applied
+from ..statemachine.encoding import NOT_INDEXABLE, PATCHES_TOO_LARGE, OperationResult
+from ..statemachine.entry_conditions import encode_conditions
+from ..statemachine.levels import owner_at
+from ..statemachine.operations import DELETE_FILTERED, DELETE_MATCHING, PATCH_KINDS, Command, encode_operation
+from ..statemachine.patches import encode_filtered
+from ..statemachine.queries import FILTERS_MAX, Edges
+from .mutations import refusal_of
+from .outcomes import applied_outcome
+from .queries.sweep import SweepPosition
+from .submitter import Submitter
+
+KEYS_PER_PAGE_MAX = 256
+TOKEN_KEY_BYTES_MAX = 24 * KIB
+"""A token must fit into a URL."""
+
+
+REFUSALS_OF_COMMANDS = (PATCHES_TOO_LARGE, NOT_INDEXABLE)
+"""These may be due to the work or the new unique values of other records in a command. The record is tried alone."""
+
+
+class PendingKeys(msgspec.Struct, array_like=True):
+    """The content of a page token: the keys to change, each after its anchor, and the token of the next matches.
+
+    After the last of these pages, `sweep` says how the deletion goes on. `rebuilt_ids` has, for each condition, the id
+    in the stored name of the index that has found the keys. Tokens of release 0.2.0 lack both.
+    """
+
+    request_id: Annotated[bytes, msgspec.Meta(max_length=REQUEST_ID_BYTES)]
+    keys: Annotated[
+        list[tuple[Annotated[int, msgspec.Meta(ge=1, le=2**62)], bytes]], msgspec.Meta(max_length=KEYS_PER_PAGE_MAX)
+    ]
+    following: bytes
+    sweep: SweepPosition | None = None
+    rebuilt_ids: Annotated[
+        tuple[Annotated[int, msgspec.Meta(ge=0)], ...], msgspec.Meta(max_length=FILTERS_MAX + 1)
+    ] = ()
+
+    def token(self, checksum: bytes) -> bytes:
+        return page_token.encode(msgspec.msgpack.encode(self), checksum)
+
+
+class Recheck(NamedTuple):
+    """The operation that deletes or patches a record only if it matches at that moment."""
+
+    kind: int
+    operand: bytes
+
+    @classmethod
+    def of(cls, conditions: Sequence[Edges], wanted: Filter | None) -> "Recheck":
+        """A leader tests a filter on the value that it expects, as it computes a patch. So a record that is changed all
+        the time is deleted, which it would never be if the token had the version that was found."""
+        encoded = encode_conditions(conditions)
+        return (
+            cls(DELETE_MATCHING, encoded) if wanted is None else cls(DELETE_FILTERED, encode_filtered(wanted, encoded))
+        )
+
+    @property
+    def fitting_keys(self) -> int:
+        """The operation of each key carries the operand, and the commands of a page must fit into a frame."""
+        return max(1, MIB // len(self.operand))
+
+    def keys_per_page(self, limits: Limits) -> int:
+        return min(KEYS_PER_PAGE_MAX, limits.page_items_max, self.fitting_keys)
+
+
+class KeysCommand(NamedTuple):
+    """The keys that one command of a page changes."""
+
+    group: int
+    request_id: bytes
+    anchor_ms: int
+    keys: Sequence[bytes]
+
+
+def commands_of(position: PendingKeys, topology: Topology) -> list[KeysCommand]:
+    by_group: dict[tuple[int, int], list[bytes]] = {}
+    for anchor_ms, key in position.keys:
+        by_group.setdefault((group_of_partition(partition_of(key, topology.partitions)), anchor_ms), []).append(key)
+    commands: list[KeysCommand] = []
+    for (group, anchor_ms), keys in by_group.items():
+        for first in range(0, len(keys), MUTATIONS_PER_COMMAND_MAX):
+            some = keys[first : first + MUTATIONS_PER_COMMAND_MAX]
+            commands.append(KeysCommand(group, command_id(position.request_id, first), anchor_ms, some))
+    return commands
+
+
+class KeyPages:
+    """Makes the `PendingKeys` of a token, and changes them."""
+
+    def __init__(self, *, submitter: Submitter, limits: Limits, rng: random.Random) -> None:
+        self._submitter = submitter
+        self._router = submitter.router
+        self._limits = limits
+        self._rng = rng
+
+    def new_request_id(self) -> bytes:
+        return self._rng.randbytes(REQUEST_ID_BYTES)
+
+    async def anchored(self, found: list[bytes], topology: Topology, deadline: float) -> list[tuple[int, bytes]]:
+        """Each key once, anchored at the present log time of its partition."""
+        keys = {key: group_of_partition(partition_of(key, topology.partitions)) for key in found}
+        groups = sorted(set(keys.values()))
+        reads = await asyncio.gather(*(self._router.read(group, (), deadline) for group in groups))
+        anchors = {group: max(1, read.log_time_ms) for group, read in zip(groups, reads, strict=True)}
+        return [(anchors[group], key) for key, group in keys.items()]
+
+    def decode(self, token: bytes, checksum: bytes, may_delete: Callable[[bytes], bool]) -> PendingKeys:
+        """Raises InvalidRequest."""
+        try:
+            position = msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=PendingKeys)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise page_token.invalid_token("the page token is damaged") from error
+        self.check_keys(position, may_delete)
+        return position
+
+    def check_keys(self, position: PendingKeys, may_change: Callable[[bytes], bool]) -> None:
+        """Raises InvalidRequest."""
+        for _, key in position.keys:
+            if not may_change(key) or not 0 < len(key) <= self._limits.key_bytes_max:
+                raise page_token.invalid_token("the page token has keys that this request may not delete or patch")
+
+    async def delete(
+        self, position: PendingKeys, recheck: Recheck, topology: Topology, deadline: float, user: Permissions | None
+    ) -> int:
+        """Run the commands of a page, and return the number of deleted records."""
+        results = [result for _, result in await self.results(position, recheck, topology, deadline, user)]
+        for result in results:
+            if result.refusal:
+                raise refusal_of(result, 0, user)
+        return sum(result.version > 0 for result in results)
+
+    async def results(
+        self, position: PendingKeys, recheck: Recheck, topology: Topology, deadline: float, user: Permissions | None
+    ) -> list[tuple[bytes, OperationResult]]:
+        """Run the commands of a page, and return each key with its result. Raises as `submit`."""
+        if len(position.keys) > recheck.fitting_keys:  # anybody can make a token (P11)
+            raise page_token.invalid_token("the page token has more keys than a page of this query")
+        commands = commands_of(position, topology)
+        run = partial(self._run, recheck=recheck, owner=owner_at(topology.feature_level, user), deadline=deadline)
+        final: list[tuple[bytes, OperationResult]] = []
+        singles: list[KeysCommand] = []
+        for command, results in zip(commands, await run(commands), strict=True):
+            for place, (key, result) in enumerate(zip(command.keys, results, strict=True)):
+                if result.refusal in REFUSALS_OF_COMMANDS:
+                    singles.append(command._replace(request_id=b"%b#%d" % (command.request_id, place), keys=[key]))
+                else:
+                    final.append((key, result))
+        # The refusal is stored, so a repeated page gets here too.
+        for command in singles:
+            ((result,),) = await run([command])
+            final.append((command.keys[0], result))
+        return final
+
+    async def _run(
+        self, commands: Sequence[KeysCommand], *, recheck: Recheck, owner: bytes | None, deadline: float
+    ) -> list[Sequence[OperationResult]]:
+        proposed: list[tuple[int, Command]] = []
+        has_patches = recheck.kind in PATCH_KINDS
+        for group, request_id, anchor_ms, keys in commands:
+            operations = b"".join([encode_operation(recheck.kind, key, recheck.operand) for key in keys])
+            command = Command(request_id, anchor_ms, operations, len(keys), owner=owner, has_patches=has_patches)
+            proposed.append((group, command))
+        answers = await self.submit(proposed, deadline)
+        with repeating_advised():
+            return [
+                applied_outcome(applied, changes=len(command.keys)).results
+                for command, applied in zip(commands, answers, strict=True)
+            ]
+
+    async def submit(self, commands: Sequence[tuple[int, Command]], deadline: float) -> list[Applied]:
+        """Raises InvalidRequest and DataLoss, and Incomplete if the page should be repeated."""
+        answers = []
+        with repeating_advised():
+            for applied in await self._submitter.submit_many(commands, deadline):
+                if isinstance(applied, RingholdError):
+                    raise applied
+                answers.append(applied)
+        return answers
+
+
+@contextmanager
+def repeating_advised() -> Iterator[None]:
+    try:
+        yield
+    except (InvalidRequest, DataLoss):
+        raise
+    except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
+        message = f"the page may be applied in part ({error.reason}); repeat it with the same token"
+        raise error_for(Reason.INCOMPLETE, message, {"missing": error.details.get("partition", "")}) from error
