@@ -134,6 +134,8 @@ class Reason(StrEnum):
     """A patch is empty or no JSON object, or a path or a number to add is invalid; correct it as the message says."""
     RECORD_NOT_PATCHABLE = "RECORD_NOT_PATCHABLE"
     """The patch does not fit the stored value, or makes it too large, and nothing was changed; see the message."""
+    PARTLY_PATCHED = "PARTLY_PATCHED"
+    """`patch_matches` has stopped early, or some records have refused it; resume it, or patch these by their keys."""
     PATCHES_TOO_LARGE = "PATCHES_TOO_LARGE"
     """The patches of a request are too much for one partition, and this one changed nothing; send fewer at a time."""
     RECORD_NOT_AGGREGATABLE = "RECORD_NOT_AGGREGATABLE"
@@ -379,6 +381,32 @@ class Incomplete(RingholdError):
     code = Code.UNAVAILABLE
 
 
+class PartlyPatched(RingholdError):
+    """`patch_matches` has not patched all matches. Calling it anew would patch the others again."""
+
+    code = Code.FAILED_PRECONDITION
+
+    @property
+    def patched(self) -> int:
+        """The number of records that the call has patched. A resumed call counts those of the unfinished page."""
+        return number_in(self.details, "patched") or 0
+
+    @property
+    def refused(self) -> int:
+        """The number of records that have refused the patch."""
+        return number_in(self.details, "refused") or 0
+
+    @property
+    def refused_keys(self) -> list[bytes]:
+        """The keys of the first 100 of them, unless `on_refused` has got them."""
+        return [bytes.fromhex(each) for each in self.details.get("refused_keys", "").split(",") if each]
+
+    @property
+    def resume_token(self) -> str | None:
+        """Continues the call within five minutes. None if it has reached its end, or can't be resumed."""
+        return self.details.get("resume_token") or None
+
+
 class Overloaded(RingholdError):
     """A node has reached a limit of load or space. Nothing was applied. Retry after `details["retry_after_ms"]`."""
 
@@ -518,6 +546,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.NOT_A_NUMBER: Conflict,
     Reason.PATCH_INVALID: InvalidRequest,
     Reason.RECORD_NOT_PATCHABLE: Conflict,
+    Reason.PARTLY_PATCHED: PartlyPatched,
     Reason.PATCHES_TOO_LARGE: InvalidRequest,
     Reason.NUMBER_OUT_OF_RANGE: Conflict,
     Reason.RECORD_NOT_AGGREGATABLE: Conflict,

@@ -44,6 +44,7 @@ CLASSES = (
     "Iterator",
     "KeySpace",
     "Lock",
+    "MatchPatches",
     "Matches",
     "PageMigration",
     "Query",

@@ -40,6 +40,8 @@ EXAMPLES = {
     },
     "RebuildIndex": {"fields": ["customer", "total:number"]},
     "CreateIndex": {"prefix": "order/", "fields": ["customer", "created:datetime"]},
+    "Patch": {"add_missing": {"tags": ["gift"]}, "maximum": {"rating": 5}},
+    "PatchMatches": {"filter": {"status": "open"}, "prefix": "order/", "allow_scan": True, "add": {"reminders": 1}},
     "Batch": {
         "operations": [
             {"op": "set", "key": "user/1", "value": "Ada", "indexes": {"age": {"number": "36"}}, "ttl_s": 3600},
@@ -132,7 +134,7 @@ def operation(route: Route, components: Components) -> Json:
         "parameters": [parameter_object(each, parser.model, components) for each in parser.parameters],
         "responses": responses,
     }
-    if route.rpc == "Patch":
+    if route.method == "PATCH":
         body = {"schema": {"type": "object"}, "example": {"status": "paid"}}
         described["requestBody"] = {"content": {MERGE_PATCH_TYPE: body}}
     elif route.body is bytes:

@@ -22,6 +22,7 @@ from .commands import (
     changes,
     cluster,
     indexes,
+    patch_matches,
     patches,
     planned_queries,
     queries,
@@ -48,7 +49,18 @@ class Program:
         shell = Commands(records.PANEL)
         lines = ("ringhold shell", "ringhold shell --context production -o json", "ringhold shell < commands.txt")
         shell.subcommand("shell", *lines)(self._run_shell)
-        with_records = (records, patches, queries, planned_queries, aggregates, indexes, transactions, watches, bulk)
+        with_records = (
+            records,
+            patches,
+            patch_matches,
+            queries,
+            planned_queries,
+            aggregates,
+            indexes,
+            transactions,
+            watches,
+            bulk,
+        )
         for_records = (module.app for module in with_records)
         for_clusters = (module.app for module in (cluster, top, usage, changes, access, backups, scrub, bench))
         self._parts = (*for_records, shell, *for_clusters, *further)

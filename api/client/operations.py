@@ -4,7 +4,7 @@ An operation names its protobuf request in `_request_type` and writes it in `_fi
 batch or a transaction. Pickles of programs name this module, so it keeps its path.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import date
@@ -39,6 +39,7 @@ from .._internal.indexes.index_values import (
 from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
 from ..errors import InvalidRequest, Reason
 from ..proto.ringhold.v1 import kv_pb2
+from .results import PatchProgress
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
 
@@ -393,6 +394,8 @@ def check_edit_names(edits: Mapping[str, object]) -> None:
 
 def check_patch_ttl(ttl: Duration | None, keep_ttl: bool) -> None:
     """For a patch that creates no record."""
+    if ttl is not None:
+        to_ttl_ms(ttl)  # a collection may use it only after some pages
     if check_bool("keep_ttl", keep_ttl) and ttl is not None:
         message = "the ttl of a patch is for the record that upsert creates; to replace a TTL, add keep_ttl=False"
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
@@ -552,6 +555,26 @@ class PatchOptions(IncrementOptions, EditOptions, total=False):
 
     upsert: bool
     keep_ttl: bool
+
+
+class ResumableOptions(EditOptions, total=False):
+    """The options of `Collection.patch_matches`."""
+
+    allow_scan: bool
+    ttl: Duration | None
+    keep_ttl: bool
+    dry_run: bool
+    resume_token: str | None
+    on_progress: Callable[[PatchProgress], object] | None
+    on_refused: Callable[[bytes, Exception], object] | None
+    timeout: Duration | None
+
+
+class PatchMatchesOptions(ResumableOptions, total=False):
+    """The options of `Client.patch_matches`."""
+
+    prefix: Text
+    hash_tag: Text | None
 
 
 class UpdateOptions(TypedDict, total=False):

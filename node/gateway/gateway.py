@@ -45,6 +45,7 @@ from .leader.local_query import LocalQueries
 from .leader.service import LeaderService
 from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from .outcomes import applied_outcome, check_answered, read_outcome
+from .patch_matches import MatchPatches
 from .queries.aggregates import Aggregates
 from .queries.counts import Counts
 from .queries.coverage import Coverage
@@ -178,6 +179,7 @@ class Gateway:
             routes=self.routes,
         )
         self._aggregates = Aggregates(coverage=self._coverage, planner=self._query_planner, routes=self.routes)
+        self._match_patches = MatchPatches(coverage=self._coverage, planner=self._query_planner, pages=key_pages)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
 
@@ -348,6 +350,12 @@ class Gateway:
     ) -> kv_pb2.DeleteMatchesResponse:
         """Delete one page of the records that a query finds, or count it. Raises as `get_by_index`."""
         return await self._match_deletes.delete_page(request, self._topology(), deadline, user)
+
+    async def patch_matches(
+        self, request: queries_pb2.PatchMatchesRequest, deadline: float, user: Permissions | None = None
+    ) -> queries_pb2.PatchMatchesResponse:
+        """Patch one page of the records that match a filter, or count it. Raises as `query`."""
+        return await self._match_patches.patch_page(request, self._topology(), deadline, user)
 
     async def batch(
         self, request: kv_pb2.BatchRequest, deadline: float, user: Permissions | None = None

@@ -188,6 +188,10 @@ METHODS: Final = {method.name: method for method in (
     Method(f"{QUERIES}/Aggregate", queries_pb2.AggregateRequest, lambda node: node.gateway.aggregate,
            check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
            check_lists=check_aggregation_lists, long_list_reason=Reason.QUERY_INVALID),
+    mutation(f"{QUERIES}/PatchMatches", queries_pb2.PatchMatchesRequest,
+             lambda node: with_encrypted_tokens(node.gateway.patch_matches, node.secrets),
+             check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
+             long_list_reason=Reason.PATCH_INVALID),
 
     # Their number depends on the rivals of a user, and a ticket whose end was refused would hold those up.
     Method(f"{TURNS}/TakeTurn", turns_pb2.TakeTurnRequest, lambda node: node.gateway.turns.take,

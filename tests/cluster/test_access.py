@@ -1,5 +1,6 @@
 """Users, roles and tokens on running nodes."""
 
+import base64
 import urllib.request
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -231,3 +232,18 @@ def test_backups_have_their_own_right(nodes: Sequence[NodeProcess], root: str) -
         return any("BeginInstant" in line and "saver" in line for node in nodes for line in node.output.splitlines())
 
     wait_until(is_audited, "the audit log has the backup")
+
+
+def test_a_patch_by_filter_needs_both_rights_for_its_whole_prefix(nodes: Sequence[NodeProcess], root: str) -> None:
+    """Its tokens, which contain keys, are encrypted."""
+    with Client([nodes[0].grpc], token=root) as admin:
+        admin.admin.change_access(Role("patcher", (Grant(Right.READ, b"lot/"), Grant(Right.WRITE, b"lot/open/"))))
+        token = admin.admin.create_user("patcher", roles=["patcher"])
+        admin.batch([Set(key, "{}") for key in ("lot/open/1", "lot/closed/1", "other")])
+    with Client([nodes[1].grpc], token=token) as client:
+        seen: list[Any] = []
+        for prefix in ("", "lot/"):
+            with pytest.raises(AccessDenied):
+                client.patch_matches({}, {"a": 1}, prefix=prefix, allow_scan=True)
+        assert client.patch_matches({}, {"a": 1}, prefix="lot/open/", allow_scan=True, on_progress=seen.append) == 1
+        assert b"lot/" not in base64.urlsafe_b64decode(seen[0].resume_token + "==")

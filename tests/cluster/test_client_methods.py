@@ -39,6 +39,7 @@ GUIDES = (
     "models",
     "changing-models",
     "aggregates",
+    "patch-by-filter",
     "shard-keys",
     "watches",
     "recipes",

@@ -19,7 +19,7 @@ EDITS = (
     *((name, "n", bound) for name in ("minimum", "maximum") for bound in (1, 2.5)),
     ("maximum", "u", "ab"),
     ("minimum", "o.x", 0),
-    ("add", "m", "0.50"),
+    ("add", "m", "0.5"),
 )
 """Each is the name of an argument, a path and an operand."""
 

@@ -35,12 +35,14 @@ from ringhold import (
 )
 from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api._internal.wire import page_token
+from ringhold.api._internal.wire.status import from_operation_error
 from ringhold.api.client._core.calls import Call
 from ringhold.api.client._core.declared_indexes import create_request, rebuild_request
 from ringhold.api.client._core.pages import Pages
+from ringhold.api.client._core.query_pages import criteria_of
 from ringhold.api.client._core.wire import query_request, with_filter
 from ringhold.api.client.operations import branch_of, comparison_of
-from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2, queries_pb2
 from ringhold.node.statemachine.catalog import READY
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.statemachine.steps import CANDIDATES_MAX
@@ -232,6 +234,7 @@ class DocumentClient(WorkloadClient):
             (self._read_together, 5, "transactions"),
             (self._swap_addresses, 4 * draw.has("unique_indexes"), "transactions"),
             (self.contend, 2, "patches"),
+            (self._patch_some, 3 * self._has_edits, "patches"),
             (self._touch, 3, "ttls"),
             (self._delete_some, 3, "deletes_by_query"),
             (self._scan_with_filter, 6, "filters"),
@@ -785,6 +788,44 @@ class DocumentClient(WorkloadClient):
         self._ledger.deletions.remove(is_match)
         left = expected_matches(self._ledger, scan, {}, began).certain
         self._report(scan, (f"{key!r} is not deleted" for _, key in left))
+
+    async def _patch_some(self) -> None:
+        """It patches each record once, only if it matches then, and all that match throughout unless they refuse."""
+        rng, began = self._rng, self._now
+        prefix, cities = rng.choice([b"", b"order/"]), rng.sample(TEXTS, rng.choice([1, 3]))
+
+        def is_match(key: bytes, state: RecordState) -> bool:
+            return key.startswith(prefix) and (object_in(state.value) or {}).get("city") in cities
+
+        changes = {"city": rng.choice(cities), "write": f"#{len(self._ledger.writes)}"}
+        if self._draw.has("unique_indexes") and rng.random() < 0.3:
+            changes["email"] = self._address()
+        write = self._new_write(prefix, changes=changes, matches=is_match)
+        request = queries_pb2.PatchMatchesRequest(criteria=criteria_of({"city": {"$in": cities}}, prefix, None, True))
+        Patch(b"", changes, add={"n": 1})._fill_edits(request.edits)
+        count, left = 0, set()
+        while True:
+            page = await self._outcome_unless_given_up(
+                b"patch", self._core.bulk_read(request, self._settings.timeout_s)
+            )
+            if isinstance(page, RingholdError) and not has_reason(page, "REQUEST_EXPIRED"):
+                self._check_failure(page, Incomplete)
+            if page is None or isinstance(page, Incomplete):
+                continue
+            if isinstance(page, RingholdError):
+                return
+            count += page.count
+            for each in page.left:
+                left.add(each.key)
+                self._check_refusal(from_operation_error(each.error), replace(write, key=each.key), beside=[write])
+            request.page_token = page.next_page_token
+            if not request.page_token:
+                break
+            await asyncio.sleep(rng.uniform(0, 0.2))
+        self._trace.count("patched by query", count)
+        steady = {key for key in KEYS if all(is_match(key, state) for state in self._states_since(key, began))}
+        if count != len(write.patched_keys) or left & write.patched_keys or steady - left - write.patched_keys:
+            self._report(write, [f"it has counted {count} and left {left}; {steady} have matched throughout"])
 
 
 class IndexAdministrator(DocumentClient):

@@ -10,7 +10,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from math import inf
 from operator import itemgetter
@@ -94,6 +94,9 @@ class Write:
     upsert: bool = False
     tag: str | None = None
     deletes: bool = False
+    matches: "Callable[[bytes, RecordState], bool] | None" = None
+    """If set, it is a patch of all records that match, and `key` is their prefix. It has patched `patched_keys`."""
+    patched_keys: set[bytes] = field(default_factory=set)
     version: int = 0
     has_failed: bool = False
     later: "Sequence[Write]" = field(default=(), repr=False)
@@ -322,6 +325,12 @@ class Ledger:
 
     def _check_write(self, key: bytes, before: RecordState, after: RecordState) -> Iterator[str]:
         write = self.writes[int(WRITE_NUMBER.search(after.value)[1])]
+        if write.matches is not None:
+            if not write.matches(key, before):
+                yield f"{write} is applied to {before}, which does not match"
+            is_repeated = key in write.patched_keys
+            write.patched_keys.add(key)
+            write = replace(write, key=key, version=int(is_repeated))
         if write.version or write.has_failed:
             yield f"{write} is applied {'twice' if write.version else 'although it has failed'}"
         if overtaking := [each for each in write.later if each.version]:

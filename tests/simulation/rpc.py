@@ -206,6 +206,7 @@ class ClientService:
             "Scan": (kv_pb2.ScanRequest, gateway.scan),
             "Query": (queries_pb2.QueryRequest, gateway.query),
             "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
+            "PatchMatches": (queries_pb2.PatchMatchesRequest, gateway.patch_matches),
             "DeleteMatches": (kv_pb2.DeleteMatchesRequest, gateway.delete_matches),
             "CreateIndex": (indexes_pb2.CreateIndexRequest, node.indexes.create),
             "ListDefinitions": (indexes_pb2.ListDefinitionsRequest, node.indexes.list_definitions),

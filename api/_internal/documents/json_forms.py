@@ -140,6 +140,13 @@ def parse_token(text: str, reason: str) -> bytes:
         raise InvalidRequest(reason, "the token is damaged") from error
 
 
+def resumed_token(text: str) -> bytes:
+    """`parse_token` for a change that must not begin again by mistake. Raises InvalidRequest if the token is empty."""
+    if not (token := parse_token(text, Reason.BAD_PAGE_TOKEN)):
+        raise InvalidRequest(Reason.BAD_PAGE_TOKEN, "the token is empty: leave it out to begin anew")
+    return token
+
+
 def parse_index_value(kind: TypeName, text: str) -> IndexValue:
     """The value that a text stands for. Raises InvalidRequest.
 

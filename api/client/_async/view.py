@@ -36,6 +36,7 @@ from ..operations import (
     MatchOptions,
     MutationOptions,
     Patch,
+    PatchMatchesOptions,
     PatchOptions,
     QueryOptions,
     RangeOptions,
@@ -426,6 +427,12 @@ class AsyncView(Generic[Decoded]):
                 before = counts.get(encoded := encode_index_value(fields), ValueCount(None, 0))
                 counts[encoded] = ValueCount(fields if is_tuple else fields[-1], before.matches + 1)
         return list(counts.values())
+
+    async def patch_matches(
+        self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]
+    ) -> int:
+        """Patches the records of the view that match `filter`, like `AsyncClient.patch_matches`."""
+        return await self.client._patch_matches(filter, merge, options, self.key(b""))
 
     async def delete_matches(
         self,

@@ -72,6 +72,7 @@ from .._transport.contexts import URL_SCHEME, environment_settings, url_settings
 from .._transport.tls import ClientTls, Tls
 from .._transport.tokens import TokenSupply
 from ..operations import (
+    EDIT_NAMES,
     Bounds,
     Consistency,
     Delete,
@@ -90,6 +91,7 @@ from ..operations import (
     Operation,
     OrderBy,
     Patch,
+    PatchMatchesOptions,
     PatchOptions,
     ScanOptions,
     SetOptions,
@@ -986,6 +988,29 @@ class Client:
         if not (count := self._delete_pages(request, self._core.call_timeout_s(options.get("timeout")))):
             self._explain_no_matches(options.get("where"))
         return count
+
+    def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
+        """Patches each record that `query` would find, once, if it still matches then. Returns their number.
+
+        It takes the changes of `patch`, and `prefix`, `hash_tag` and `allow_scan` of `query`. `dry_run` only counts.
+
+        It works page by page, each within `timeout`. `on_progress` gets a `PatchProgress` after each. If it stops
+        early, it raises PartlyPatched with the `resume_token` that continues the same call. It also raises that, at the
+        end, if records have refused the patch, unless `on_refused` has got each key and its error.
+        """
+        return self._patch_matches(filter, merge, options, b"")
+
+    def _patch_matches(
+        self, filter: Filter, merge: Fields | None, options: PatchMatchesOptions, key_prefix: bytes
+    ) -> int:
+        """Reports keys without `key_prefix`, which is that of a view."""
+        from .._core.match_patches import request_without_edits
+        from .match_patches import MatchPatches
+
+        request = request_without_edits(filter, options, key_prefix)
+        edits: Any = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
+        Patch(b"", merge, **edits)._fill_edits(request.edits)
+        return MatchPatches(client=self, request=request, options=options, key_prefix=key_prefix).run()
 
     def index_sizes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
         """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""

@@ -33,6 +33,7 @@ from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
 from .._core.edit_arguments import PreparedPatch, fill_new_ttl
 from .._core.hints import warn_program
+from .._core.match_patches import check_filter, request_without_edits
 from .._core.model_checks import RecordProblem
 from .._core.model_filters import index_advice, model_criteria, stored_filter
 from .._core.model_indexes import ModelIndex, ModelSelection
@@ -66,9 +67,11 @@ from ..operations import (
     MutationOptions,
     OrderBy,
     Patch,
+    PatchMatchesOptions,
     PlannedOptions,
     RangeOptions,
     ReadOptions,
+    ResumableOptions,
     ScanOptions,
     Set,
     SetOptions,
@@ -83,6 +86,7 @@ from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
 from .collection_indexes import CollectionIndexes
 from .deprecated import add_to_collection
 from .iterators import Results
+from .match_patches import MatchPatches
 from .migrations import PageMigration
 from .queries import Query, Send
 from .run import Result
@@ -736,6 +740,43 @@ class Collection(Generic[Model]):
         query = self._checked_query(name, value, options)
         self._indexes.check_for_deleting((name, *(options.get("where") or ())), options.get("timeout"))
         return self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
+
+    def patch_matches(
+        self, filter: Filter, changes: Mapping[str, object] | None = None, **options: Unpack[ResumableOptions]
+    ) -> int:
+        """Patches each record that `query` would find, once, like `Client.patch_matches`. Returns their number.
+
+        Each is changed as by `patch`: in the cluster if that is safe for the model, and otherwise by a read and a
+        write. A record that does not fit the model afterwards refuses the patch with ModelMismatch.
+        """
+        check_options(options, ResumableOptions.__optional_keys__)
+        criteria = model_criteria(self._keys, check_filter(filter))
+        given = cast("PatchMatchesOptions", options)
+        request = request_without_edits(criteria["filter"], given, criteria["prefix"])
+        patch = ModelPatch(writer=self._writer, changes=changes, amounts=options.get("add"), edits=options)
+        keep_ttl = options.get("keep_ttl", True)
+        if not patch.paths and keep_ttl:
+            raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
+        if self._keys.depend_on(patch.paths) or (edits := patch.edits_for_cluster()) is None:
+            request.only_keys = True
+        else:
+            request.edits.CopyFrom(edits)
+            fill_new_ttl(request.edits, options.get("ttl"), keep_ttl)
+
+        def by_model(record: Record) -> bytes:
+            return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
+
+        self._indexes.before_query(options.get("timeout"))
+        self._before_write()
+        patches = MatchPatches(
+            client=self.client, request=request, options=given, key_prefix=self.prefix, by_model=by_model
+        )
+        try:
+            return patches.run()
+        except InvalidRequest as error:
+            if error.reason == Reason.INDEX_NEEDED:
+                error.add_note(index_advice(self.model, filter, None))
+            raise
 
     def explain_query(
         self,

@@ -37,6 +37,7 @@ from ..operations import (
     MatchOptions,
     MutationOptions,
     Patch,
+    PatchMatchesOptions,
     PatchOptions,
     QueryOptions,
     RangeOptions,
@@ -425,6 +426,10 @@ class View(Generic[Decoded]):
                 before = counts.get(encoded := encode_index_value(fields), ValueCount(None, 0))
                 counts[encoded] = ValueCount(fields if is_tuple else fields[-1], before.matches + 1)
         return list(counts.values())
+
+    def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
+        """Patches the records of the view that match `filter`, like `Client.patch_matches`."""
+        return self.client._patch_matches(filter, merge, options, self.key(b""))
 
     def delete_matches(
         self,

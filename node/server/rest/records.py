@@ -473,7 +473,7 @@ def patch_fields(changes: ChangesJson | PatchJson) -> Fields:
     """Those of a PatchRequest. A merge with sums of numbers keeps the form of feature level 2."""
     edits = edits_of(changes)
     fields: Fields = {"ttl_ms": milliseconds(changes.ttl_s) if changes.keep_ttl else 0}
-    has_edits = any(each.kind != EditKind.ADD or each.operand.startswith(b'"') for each in edits.fields)
+    has_edits = any(each.kind != kv_pb2.EDIT_KIND_ADD or each.operand.startswith(b'"') for each in edits.fields)
     if has_edits or not changes.keep_ttl:
         return {**fields, "edits": edits}
     add = {each.path: each.operand.decode(errors="replace") for each in edits.fields}

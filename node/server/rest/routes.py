@@ -6,7 +6,7 @@ from typing import Final
 
 from aiohttp import web
 
-from . import aggregates, batches, definitions, events, planned_queries, queries, records, usage
+from . import aggregates, batches, definitions, events, patch_matches, planned_queries, queries, records, usage
 from .call import JSON_TYPE, RestCall, Route
 from .models import AnswerModel
 from .parameters import Parameters
@@ -55,6 +55,7 @@ ROUTES: Final = (
     *queries.ROUTES,
     *planned_queries.ROUTES,
     *aggregates.ROUTES,
+    *patch_matches.ROUTES,
     *events.ROUTES,
     *definitions.ROUTES,
     *usage.ROUTES,

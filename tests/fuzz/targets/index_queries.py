@@ -19,7 +19,7 @@ from ringhold.api._internal.wire import page_token
 from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.gateway.queries.selections import equal_values, selected_ranges
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
 from ringhold.node.statemachine.projection import chosen_by, project_row
@@ -99,6 +99,26 @@ async def ask_as_client(choices: Choices, cluster: SmallCluster) -> None:
             forged = page_token.encode(position, token[1 : page_token.HEADER_BYTES])
             deletion.page_token = choices.pick((token, forged))
             await gateway.delete_matches(deletion, cluster.deadline)
+    await patch_with_any_token(choices, cluster)
+
+
+async def patch_with_any_token(choices: Choices, cluster: SmallCluster) -> None:
+    gateway, criteria = cluster.nodes["a"].gateway, {"prefix": b"{", "allow_scan": True}
+    request = queries_pb2.PatchMatchesRequest(criteria=criteria, edits={"merge": b'{"a":2}'})
+    checksum = (await gateway.patch_matches(request, cluster.deadline)).next_page_token[1 : page_token.HEADER_BYTES]
+    keys = [[choices.number(64), choices.pick((b"{t}1", KEPT, b""))] for _ in range(choices.byte() % 3)]
+    following = [
+        choices.number(64),
+        choices.number(8),
+        choices.pick((b"", b"{t", choices.octets())),
+        choices.byte() > 99,
+    ]
+    turn = [bytes(16), choices.number(64)]
+    page = [[choices.octets(), keys, b""], choices.pick((following, None)), choices.pick((turn, None))]
+    request.page_token = page_token.encode(choices.pick((msgspec.msgpack.encode(page), choices.octets())), checksum)
+    with suppress(RingholdError):
+        await gateway.patch_matches(request, cluster.deadline)
+    assert b'"a":1.5' in (await gateway.get(kv_pb2.GetRequest(key=KEPT), cluster.deadline)).value
 
 
 async def ask_as_node(choices: Choices, cluster: SmallCluster) -> None:

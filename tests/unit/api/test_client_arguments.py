@@ -24,7 +24,7 @@ from ringhold import (
     InvalidRequest,
     Set,
 )
-from ringhold.api.client.operations import MatchOptions
+from ringhold.api.client.operations import MatchOptions, PatchMatchesOptions
 
 WRONG: Any = {"age": None}
 INDEX_VALUE = "bytes, str, a number, a bool, a date, a datetime or a UUID"
@@ -39,6 +39,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "update": {"key": "k", "function": bytes.upper},
     "touch": {"key": "k", "ttl": 1},
     "patch": {"key": "k", "merge": {"a": 1}},
+    "patch_matches": {"filter": {}, "merge": {"a": 1}},
     "transact": {},
     "transaction": {"function": print},
     "resolve": {"request_id": b"id", "anchor": 1, "key": "k"},
@@ -107,7 +108,8 @@ def named_arguments() -> list[tuple[str, str]]:
     found = [(name, parameter) for name, method in methods().items() for parameter in parameters_of(method)]
     for name in [name for name, parameter in found if parameter == "options"]:
         found.remove((name, "options"))
-        found += [(name, option) for option in sorted(MatchOptions.__optional_keys__)]
+        options = PatchMatchesOptions if name == "patch_matches" else MatchOptions
+        found += [(name, option) for option in sorted(options.__optional_keys__)]
     found.remove(("get", "default"))  # can be any object
     found.remove(("update", "default"))
     assert len(found) > 50

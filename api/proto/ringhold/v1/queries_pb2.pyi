@@ -90,3 +90,39 @@ class AggregateResponse(_message.Message):
     next_page_token: bytes
     examined: int
     def __init__(self, parts: _Optional[_Iterable[_Union[_aggregates_pb2.AggregatePart, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ...) -> None: ...
+
+class PatchMatchesRequest(_message.Message):
+    __slots__ = ("criteria", "edits", "page_token", "dry_run", "only_keys")
+    CRITERIA_FIELD_NUMBER: _ClassVar[int]
+    EDITS_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    ONLY_KEYS_FIELD_NUMBER: _ClassVar[int]
+    criteria: Criteria
+    edits: _kv_pb2.Edits
+    page_token: bytes
+    dry_run: bool
+    only_keys: bool
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., edits: _Optional[_Union[_kv_pb2.Edits, _Mapping]] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., only_keys: bool = ...) -> None: ...
+
+class PatchMatchesResponse(_message.Message):
+    __slots__ = ("count", "next_page_token", "left", "page_id")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    LEFT_FIELD_NUMBER: _ClassVar[int]
+    PAGE_ID_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    next_page_token: bytes
+    left: _containers.RepeatedCompositeFieldContainer[LeftRecord]
+    page_id: bytes
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., left: _Optional[_Iterable[_Union[LeftRecord, _Mapping]]] = ..., page_id: _Optional[bytes] = ...) -> None: ...
+
+class LeftRecord(_message.Message):
+    __slots__ = ("key", "error", "anchor")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    ANCHOR_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    error: _kv_pb2.OperationError
+    anchor: int
+    def __init__(self, key: _Optional[bytes] = ..., error: _Optional[_Union[_kv_pb2.OperationError, _Mapping]] = ..., anchor: _Optional[int] = ...) -> None: ...

@@ -25,6 +25,11 @@ class QueriesStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateResponse.FromString,
                 )
+        self.PatchMatches = channel.unary_unary(
+                '/ringhold.v1.Queries/PatchMatches',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesResponse.FromString,
+                )
 
 
 class QueriesServicer(object):
@@ -47,6 +52,14 @@ class QueriesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PatchMatches(self, request, context):
+        """PatchMatches patches each record that meets the criteria once, one page after the other. It is not atomic. The first
+        call changes nothing, and a call with the same page token takes effect at most once. It also needs the right to write.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_QueriesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -59,6 +72,11 @@ def add_QueriesServicer_to_server(servicer, server):
                     servicer.Aggregate,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateResponse.SerializeToString,
+            ),
+            'PatchMatches': grpc.unary_unary_rpc_method_handler(
+                    servicer.PatchMatches,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -102,5 +120,22 @@ class Queries(object):
         return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Queries/Aggregate',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.AggregateResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def PatchMatches(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Queries/PatchMatches',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

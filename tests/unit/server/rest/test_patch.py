@@ -1,5 +1,7 @@
 """Patches over HTTP."""
 
+import json
+
 from support.rest import rest_node
 
 MERGE_PATCH = "Content-Type: application/merge-patch+json"
@@ -49,3 +51,23 @@ async def test_lists_money_and_the_ttl_are_edited() -> None:
         assert (record["value"], record["ttl_s"] > 0) == ('{"m":"0.20","t":[1.10,1.10],"n":2}', True)
         for body, status in ((b"{}", 422), (b'{"push": {}}', 400), (b'{"remove": {"n": [2]}}', 409)):
             assert (await node.ask("POST /v1/patch/k", body)).status == status, body
+
+
+async def test_matches_are_patched_page_by_page() -> None:
+    """The first request changes nothing, and a repeated one nothing more."""
+    async with rest_node() as node:
+        await node.ask("PUT /v1/kv/a%2F1", b'{"n": 1}')
+        await node.ask("PUT /v1/kv/a%2F2", b'{"n": "many"}')
+        body = {"filter": {}, "prefix": "a/", "allow_scan": True, "add": {"n": 1}}
+
+        async def ask(**more):
+            return await node.ask("POST /v1/patch-matches", json.dumps(body | more).encode())
+
+        first = (await ask()).json
+        assert (first["count"], (await ask(dry_run=True)).json) == (0, {"count": 2, "refused": []})
+        for _ in range(2):
+            page = (await ask(page_token=first["next_page_token"])).json
+            assert (page["count"], [each["key"] for each in page["refused"]], len(page)) == (1, ["a/2"], 2)
+        for wrong in ({"page_token": ""}, {"hash_tag": ""}, {"ttl_s": 5}, {"filter": None}, {"allow_scan": False}):
+            assert (await ask(**wrong)).status in (400, 422), wrong
+        assert (await node.ask("GET /v1/kv/a%2F1")).body == b'{"n":2}'

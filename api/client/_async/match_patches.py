@@ -1,0 +1,166 @@
+"""Runs the pages of `patch_matches`, and patches the records that only a model can. See docs/internals/patches.md."""
+
+from collections.abc import Callable, Sequence
+from hashlib import blake2b
+from itertools import count
+from typing import TYPE_CHECKING
+
+from ..._internal.arguments import Duration
+from ..._internal.filters.parsing import parse_filter
+from ..._internal.wire.commands import REQUEST_ID_BYTES
+from ..._internal.wire.status import from_operation_error
+from ...errors import AccessDenied, ConditionNotMet, InvalidRequest, Reason, RingholdError, error_for
+from ...proto.ringhold.v1.queries_pb2 import LeftRecord, PatchMatchesRequest, PatchMatchesResponse
+from .._core.match_patches import PatchRun
+from .._core.models import ModelMismatch
+from ..operations import PatchMatchesOptions, Set
+from ..results import Record, RequestOutcome
+
+if TYPE_CHECKING:
+    from .client import AsyncClient
+
+FOR_THE_MODEL = ("", Reason.RECORD_NOT_PATCHABLE, Reason.PATCHES_TOO_LARGE)
+"""A record that the cluster has not tried to patch, or has refused for these reasons, may fit once it is loaded."""
+
+REFUSALS = (Reason.DUPLICATE_VALUE, Reason.RECORD_NOT_INDEXABLE, Reason.VALUE_TOO_LARGE, Reason.QUOTA_EXCEEDED)
+
+RECORDS_PER_ROUND_MAX = 32
+ROUNDS_MAX = 100
+"""A record that others change between so many reads and writes is left as it is."""
+
+Refusals = list[tuple[bytes, Exception]]
+
+
+class AsyncMatchPatches:
+    """One call of `patch_matches`. A collection gives `by_model`, which makes the new value of a record."""
+
+    def __init__(
+        self,
+        *,
+        client: "AsyncClient",
+        request: PatchMatchesRequest,
+        options: PatchMatchesOptions,
+        key_prefix: bytes = b"",
+        by_model: Callable[[Record], bytes] | None = None,
+    ) -> None:
+        self._client = client
+        self._request = request
+        self._options = options
+        self._timeout: Duration = client._core.call_timeout_s(options.get("timeout"))
+        self._run = PatchRun(options, key_prefix)
+        self._by_model = by_model
+
+    async def run(self) -> int:
+        request = self._request
+        has_answer = False
+        while True:
+            try:
+                page = await self._client._run(self._client._core.bulk_read(request, self._timeout))
+                has_answer = True
+                patched, refusals = await self._finish(page)
+            except RingholdError as error:
+                is_wrong_call = not has_answer and isinstance(error, InvalidRequest | AccessDenied)
+                if request.dry_run or not request.page_token or is_wrong_call:
+                    raise
+                raise self._run.interruption(error) from error
+            self._run.add_page(patched, refusals, page.next_page_token)
+            if not page.next_page_token:
+                return self._run.result()
+            request.page_token = page.next_page_token
+
+    async def _finish(self, page: PatchMatchesResponse) -> tuple[int, Refusals]:
+        """The number of patched records of a page, and the keys of the refused ones with their errors."""
+        refusals: Refusals = []
+        loadable = []
+        for left in page.left:
+            if self._by_model is not None and left.error.reason in FOR_THE_MODEL:
+                loadable.append(left)
+            else:
+                refusals.append((left.key, from_operation_error(left.error)))
+        patched = page.count
+        for start in range(0, len(loadable), RECORDS_PER_ROUND_MAX):
+            patched += await self._patch_loaded(page.page_id, loadable[start : start + RECORDS_PER_ROUND_MAX], refusals)
+        return patched, refusals
+
+    async def _patch_loaded(self, page_id: bytes, records: Sequence[LeftRecord], refusals: Refusals) -> int:
+        """Reads, patches and writes records until nobody has come between. Returns how many are patched.
+
+        The write of a key in a round has the same request id whenever the page is repeated, and a round follows only
+        one that has certainly not patched the record. So none is patched twice.
+        """
+        patched = 0
+        for round_ in range(ROUNDS_MAX):
+            found = await self._client.get_many([each.key for each in records], timeout=self._timeout)
+            writes: list[tuple[LeftRecord, Set]] = []
+            for left, record in zip(records, found, strict=True):
+                write = self._write_for(record, write_id(page_id, left.key, round_), left.anchor)
+                if isinstance(write, Set):
+                    writes.append((left, write))
+                elif await self._was_patched(page_id, left, round_):
+                    patched += 1
+                elif write is not None:
+                    refusals.append((left.key, write))
+            results = await self._client.batch([write for _, write in writes], timeout=self._timeout)
+            records = []
+            for (left, _), result in zip(writes, results, strict=True):
+                if isinstance(result, RingholdError) and result.reason in REFUSALS:
+                    refusals.append((left.key, result))
+                elif await self._has_patched(result, write_id(page_id, left.key, round_), left):
+                    patched += 1
+                else:
+                    records.append(left)
+            if not records:
+                return patched
+        error = ConditionNotMet(
+            Reason.CONDITION_NOT_MET, f"the record has changed {ROUNDS_MAX} times while it was read"
+        )
+        refusals += [(each.key, error) for each in records]
+        return patched
+
+    def _write_for(self, record: Record | None, request_id: bytes, anchor: int) -> Set | ModelMismatch | None:
+        """None if the record no longer matches."""
+        assert self._by_model is not None
+        if record is None or not parse_filter(self._request.criteria.filter).matches(record.value):
+            return None
+        try:
+            value = self._by_model(record)
+        except ModelMismatch as error:
+            return error
+        ttl, keep_ttl = self._options.get("ttl"), self._options.get("keep_ttl", True)
+        return Set(
+            record.key, value, record.indexes, request_id, anchor, ttl, keep_ttl=keep_ttl, if_version=record.version
+        )
+
+    async def _has_patched(self, result: object, request_id: bytes, left: LeftRecord) -> bool:
+        """Whether the write under an id has been applied, now or when the page was tried before."""
+        if not isinstance(result, RingholdError):
+            return True
+        if result.reason == Reason.REQUEST_ID_REUSED:
+            return bool(await self._earlier_result(request_id, left))
+        if result.reason in (Reason.CONDITION_NOT_MET, Reason.REQUEST_ABORTED):
+            return False
+        raise result
+
+    async def _was_patched(self, page_id: bytes, left: LeftRecord, first_round: int) -> bool:
+        """Whether a record that gets no write has been patched when the page was tried before."""
+        if self._options.get("resume_token") is None:
+            return False
+        for round_ in count(first_round):
+            if (is_applied := await self._earlier_result(write_id(page_id, left.key, round_), left)) is not False:
+                break
+        return bool(is_applied)
+
+    async def _earlier_result(self, request_id: bytes, left: LeftRecord) -> bool | None:
+        """Whether a write has changed its record. None if there has been no such write."""
+        resolution = await self._client.resolve(
+            request_id=request_id, anchor=left.anchor, key=left.key, timeout=self._timeout
+        )
+        if resolution.outcome is RequestOutcome.UNKNOWN:
+            raise error_for(Reason.REQUEST_EXPIRED, "the page has taken more than five minutes")
+        if resolution.outcome is RequestOutcome.ABORTED:
+            return None
+        return not any(each.error for each in resolution.results)
+
+
+def write_id(page_id: bytes, key: bytes, round_: int) -> bytes:
+    return blake2b(b"%b%d/%b" % (page_id, round_, key), digest_size=REQUEST_ID_BYTES).digest()

@@ -1,0 +1,183 @@
+"""Answers PatchMatches: each call patches the keys in its token if they still match, and finds those of the next one.
+
+The token determines the commands, so a repeated page finds their outcomes (P3). No key is in two tokens of a run
+(queries/key_walk.py), and of two tokens for the same page only one can be used. See docs/internals/patches.md.
+"""
+
+from functools import partial
+from typing import Annotated
+
+import msgspec
+from xxhash import xxh3_128_digest
+
+from ...api._internal.access_rules import Permissions
+from ...api._internal.filters.parsing import parse_filter
+from ...api._internal.wire import page_token
+from ...api._internal.wire.commands import REQUEST_ID_BYTES
+from ...api._internal.wire.status import to_operation_error
+from ...api.errors import InvalidRequest, Reason, error_for
+from ...api.proto.ringhold.v1 import queries_pb2
+from ...ring.hashing import hashed_part
+from ...ring.topology import Topology
+from ..statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
+from ..statemachine.levels import owner_at
+from ..statemachine.operations import CHECK, EDIT, Command, encode_operation
+from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
+from .mutations import checked_ttl, refusal_of, requested_edits
+from .outcomes import applied_outcome, read_outcome
+from .queries.coverage import Coverage
+from .queries.key_walk import SORTED_KEYS_MAX, KeyWalk, WalkPosition
+from .queries.planner import QueryPlan, QueryPlanner, asked_groups, check_criteria
+
+NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
+
+
+class Turn(msgspec.Struct, array_like=True, frozen=True):
+    """The request id and the anchor under which a page is claimed. All tokens for that page of a run have the same."""
+
+    request_id: Annotated[bytes, msgspec.Meta(min_length=REQUEST_ID_BYTES, max_length=REQUEST_ID_BYTES)]
+    anchor_ms: Annotated[int, msgspec.Meta(ge=1, le=2**62)]
+
+
+class PatchPage(msgspec.Struct, array_like=True, frozen=True):
+    """The content of a page token. `following` is None after the last keys. A dry run has no turn and no keys."""
+
+    pending: PendingKeys
+    following: WalkPosition | None
+    turn: Turn | None
+
+
+class MatchPatches:
+    """Patches the records that meet some criteria."""
+
+    def __init__(self, *, coverage: Coverage, planner: QueryPlanner, pages: KeyPages) -> None:
+        self._coverage = coverage
+        self._planner = planner
+        self._pages = pages
+
+    async def patch_page(
+        self, request: queries_pb2.PatchMatchesRequest, topology: Topology, deadline: float, user: Permissions | None
+    ) -> queries_pb2.PatchMatchesResponse:
+        """Raises as `QueryPlanner.run`. Raises Incomplete if the same request should be repeated."""
+        criteria, limits = request.criteria, self._coverage.limits
+        check_criteria(criteria, topology, limits)
+        wanted = parse_filter(criteria.filter or "{}").text
+        recheck = self._recheck(request, wanted)
+        identity = [wanted.encode(), criteria.prefix, criteria.hash_tag, recheck.operand, b"%d" % topology.partitions]
+        checksum = page_token.query_checksum("", "count" if request.dry_run else "patch", identity, descending=False)
+        response = queries_pb2.PatchMatchesResponse()
+        position = turn = None
+        if request.page_token:
+            page = self._decode(request, checksum)
+            if page.turn is not None:
+                turn = await self._claim(page, asked_groups(criteria, topology)[0], topology, deadline, user)
+                await self._patch(request, page.pending, recheck, response, topology, deadline, user)
+            if (position := page.following) is None:
+                return response
+        find = partial(self._find, request, recheck, position, deadline)
+        keys, following = await self._planner.run(criteria, topology, deadline, user, find)
+        if request.dry_run:
+            response.count, keys = len(keys), []
+        if not keys and following is None:
+            return response
+        if turn is None and not request.dry_run:
+            read = await self._coverage.router.read(asked_groups(criteria, topology)[0], (), deadline)
+            turn = Turn(self._pages.new_request_id(), max(1, read.log_time_ms))
+        pending = PendingKeys(self._pages.new_request_id(), await self._pages.anchored(keys, topology, deadline), b"")
+        content = msgspec.msgpack.encode(PatchPage(pending, following, turn))
+        response.next_page_token = page_token.encode(content, checksum)
+        return response
+
+    def _recheck(self, request: queries_pb2.PatchMatchesRequest, filter_text: str) -> Recheck:
+        """The operation for each key; with `only_keys` one that is never run. Raises InvalidRequest."""
+        if request.only_keys:
+            if request.HasField("edits"):
+                raise InvalidRequest(Reason.PATCH_INVALID, "only_keys takes no edits")
+            return Recheck(CHECK, b"only keys")
+        requested = requested_edits(request.edits, self._coverage.limits, filter_text=filter_text)
+        return Recheck(EDIT, checked_ttl(request.edits.new_ttl_ms).to_bytes(NUMBER_BYTES, "big") + requested)
+
+    def _decode(self, request: queries_pb2.PatchMatchesRequest, checksum: bytes) -> PatchPage:
+        """Raises InvalidRequest. Anybody can make a token (P11), so it must stay within the criteria."""
+        prefix, hash_tag = request.criteria.prefix, request.criteria.hash_tag
+        try:
+            page = msgspec.msgpack.decode(page_token.decode_position(request.page_token, checksum), type=PatchPage)
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise page_token.invalid_token("the page token is damaged") from error
+        except InvalidRequest as error:
+            message = "the page token is damaged, or belongs to other criteria or edits"
+            raise page_token.invalid_token(message) from error
+        self._pages.check_keys(
+            page.pending, lambda key: key.startswith(prefix) and (not hash_tag or hashed_part(key) == hash_tag != key)
+        )
+        last_key = page.following.last_key if page.following else b""
+        is_within = last_key.startswith(prefix) and len(last_key) <= self._coverage.limits.key_bytes_max
+        if (last_key and not is_within) or (page.turn is None) != request.dry_run:
+            raise page_token.invalid_token("the page token is damaged")
+        return page
+
+    async def _claim(
+        self, page: PatchPage, group: int, topology: Topology, deadline: float, user: Permissions | None
+    ) -> Turn:
+        """Make this token the only one for its page, and return the turn of the next. Raises InvalidRequest.
+
+        Each repetition of a page makes another token for the next. If two of these were used, both could have a key.
+        The command changes no record: only its outcome matters, whose fingerprint stands for the token.
+        """
+        assert page.turn is not None
+        operation = encode_operation(CHECK, xxh3_128_digest(msgspec.msgpack.encode(page)))
+        owner = owner_at(topology.feature_level, user)
+        command = Command(page.turn.request_id, page.turn.anchor_ms, operation, 1, owner=owner)
+        try:
+            (applied,) = await self._pages.submit([(group, command)], deadline)
+        except InvalidRequest as error:
+            if error.reason != Reason.REQUEST_EXPIRED:
+                raise
+            message = "the page token is older than five minutes, so it is unknown which of its records are patched"
+            raise error_for(error.reason, message) from error
+        if read_outcome(applied).verdict is Verdict.REUSED:
+            raise page_token.invalid_token("a later token of this run has been used: continue with the last one")
+        # The stored outcome has the log time of the first attempt.
+        return Turn(xxh3_128_digest(page.turn.request_id), applied_outcome(applied, changes=None).log_time_ms)
+
+    async def _patch(
+        self,
+        request: queries_pb2.PatchMatchesRequest,
+        pending: PendingKeys,
+        recheck: Recheck,
+        response: queries_pb2.PatchMatchesResponse,
+        topology: Topology,
+        deadline: float,
+        user: Permissions | None,
+    ) -> None:
+        """Patch the keys of a token, and put the results into the response."""
+        response.page_id = pending.request_id
+        anchors = {key: anchor_ms for anchor_ms, key in pending.keys}
+        if request.only_keys:
+            response.left.extend(queries_pb2.LeftRecord(key=key, anchor=anchor) for key, anchor in anchors.items())
+            return
+        for key, result in await self._pages.results(pending, recheck, topology, deadline, user):
+            if not result.refusal:
+                response.count += 1
+            elif result.refusal not in NO_LONGER_MATCHING:
+                error = to_operation_error(refusal_of(result, anchors[key], user))
+                response.left.add(key=key, anchor=anchors[key], error=error)
+
+    async def _find(
+        self,
+        request: queries_pb2.PatchMatchesRequest,
+        recheck: Recheck,
+        position: WalkPosition | None,
+        deadline: float,
+        planned: QueryPlan,
+    ) -> tuple[list[bytes], WalkPosition | None]:
+        limits = self._coverage.limits
+        walk = KeyWalk(
+            coverage=self._coverage,
+            criteria=request.criteria,
+            planned=planned,
+            limit=min(SORTED_KEYS_MAX, limits.page_examined_max) if request.dry_run else recheck.keys_per_page(limits),
+            bytes_max=limits.page_bytes_max if request.dry_run else TOKEN_KEY_BYTES_MAX,
+            deadline=deadline,
+        )
+        return await walk.next_keys(position)

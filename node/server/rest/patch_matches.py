@@ -1,0 +1,80 @@
+"""The route that patches the records which match a filter."""
+
+from typing import Final
+
+from msgspec import UNSET, UnsetType
+
+from ....api._internal.documents.json_forms import json_bytes, parse_bytes, resumed_token, token_text
+from ....api.errors import InvalidRequest, Reason
+from ....api.proto.ringhold.v1.queries_pb2 import Criteria, PatchMatchesRequest
+from ..methods import QUERIES
+from . import models
+from .batches import json_body
+from .call import RestCall, Route
+from .parameters import Parameters
+from .problems import malformed
+from .records import ChangesJson, JsonObject, edits_of
+
+
+class PatchMatchesJson(ChangesJson, kw_only=True):
+    """The records under `prefix` that match `filter`, and their changes. `ttl_s` needs `"keep_ttl": false`."""
+
+    filter: JsonObject
+    prefix: models.Bytes = ""
+    hash_tag: models.Bytes | None = None
+    allow_scan: bool = False
+    dry_run: bool = False
+    page_token: str | None = None
+
+
+class RefusedJson(models.AnswerModel, kw_only=True):
+    """A record that matches, but stays as it is."""
+
+    key: models.Written
+    reason: str
+    message: str
+
+
+class PatchedPageJson(models.AnswerModel, kw_only=True):
+    """`count` has the records that this page has patched. All are patched only if there is no `next_page_token`."""
+
+    count: int
+    refused: list[RefusedJson]
+    next_page_token: str | UnsetType = UNSET
+
+
+async def patch_matches(call: RestCall, _given: Parameters) -> PatchedPageJson:
+    """Patch one page of the records that match a filter.
+
+    The first call changes nothing. Repeat it with each `next_page_token` as the `page_token` of the body. A call
+    with the same token patches nothing twice, so one without a response can be repeated.
+    """
+    body = await json_body(call, PatchMatchesJson)
+    if body.keep_ttl and body.ttl_s is not None:
+        raise InvalidRequest(Reason.PATCH_INVALID, 'a patch keeps the TTL: with ttl_s, add "keep_ttl": false')
+    try:
+        criteria = Criteria(filter=bytes(body.filter).decode(), allow_scan=body.allow_scan)
+    except UnicodeDecodeError as error:
+        raise malformed("the filter is not UTF-8") from error
+    criteria.prefix = parse_bytes(body.prefix)
+    if body.hash_tag is not None:
+        criteria.hash_tag = parse_bytes(body.hash_tag)
+        if not criteria.hash_tag:  # often a variable that was not set, and it would select all
+            raise InvalidRequest(Reason.QUERY_INVALID, "hash_tag is empty")
+    request = PatchMatchesRequest(criteria=criteria, edits=edits_of(body), dry_run=body.dry_run)
+    if body.page_token is not None:
+        request.page_token = resumed_token(body.page_token)
+    page = await call.run(request)
+    return PatchedPageJson(
+        count=page.count,
+        refused=[
+            RefusedJson(key=json_bytes(each.key), reason=each.error.reason, message=each.error.message)
+            for each in page.left
+        ],
+        next_page_token=token_text(page.next_page_token) or UNSET,
+    )
+
+
+ROUTES: Final = (
+    Route("POST", "/v1/patch-matches", "PatchMatches", patch_matches, service=QUERIES, body=PatchMatchesJson),
+)
