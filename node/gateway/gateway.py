@@ -101,6 +101,17 @@ class GatewayHost:
     timeout_factor: float = 1.0
 
 
+def router_of(host: GatewayHost) -> Router:
+    return Router(
+        groups=host.groups,
+        proposals=host.proposals,
+        liveness=host.liveness,
+        exchange=host.exchange,
+        retry_policy=RetryPolicy(config=host.retries, clock=host.clock, rng=host.rng),
+        rng=host.rng,
+    )
+
+
 class Gateway:
     """Serves reads and mutations of every key, wherever its partition is led, and builds all parts of this package.
 
@@ -125,14 +136,7 @@ class Gateway:
         self.leader = LeaderService(
             groups=groups, proposals=host.proposals, queries=self.local_queries, history=history, limits=limits
         )
-        self.router = router = Router(
-            groups=groups,
-            proposals=host.proposals,
-            liveness=host.liveness,
-            exchange=host.exchange,
-            retry_policy=RetryPolicy(config=host.retries, clock=clock, rng=rng),
-            rng=rng,
-        )
+        self.router = router = router_of(host)
         supervisor, factor = host.supervisor, host.timeout_factor
         self.coordinator = Coordinator(
             router=router, topology=host.topology, supervisor=supervisor, rng=rng, timeout_factor=factor

@@ -766,7 +766,11 @@ class Client:
         request = query_request(criteria_of(filter, prefix, hash_tag, allow_scan), order_by, fields)
         pages = QueryPages(query=request, page_size=page_size, limit=limit, consistency=consistency)
         timeout_s = self._core.call_timeout_s(timeout)
-        return Query(pages, page_token, lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)))
+        return Query(
+            pages=pages,
+            page_token=page_token,
+            send=lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)),
+        )
 
     def aggregate(
         self,

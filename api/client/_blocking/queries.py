@@ -20,7 +20,7 @@ Send: TypeAlias = Callable[[QueryRequest, Callable[[Any], Any]], Any]
 class Query(Results[Item]):
     """An iterator over the records that match a filter. It can also count them, and say how it finds them."""
 
-    def __init__(self, pages: "QueryPages", page_token: str | None, send: Send) -> None:
+    def __init__(self, *, pages: "QueryPages", page_token: str | None, send: Send) -> None:
         super().__init__(pages, partial(fetch_page, send, pages))
         self._convert = lambda match: match.record
         self._query_pages = pages

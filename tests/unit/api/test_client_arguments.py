@@ -46,6 +46,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "batch": {"operations": [Get("k")]},
     "find": {"name": "i"},
     "scan": {},
+    "query": {},
     "count": {},
     "count_matches": {"name": "i"},
     "create_index": {"name": "i", "fields": ["a"]},

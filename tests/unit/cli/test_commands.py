@@ -369,7 +369,7 @@ def test_usage(ringhold: RunCommand) -> None:
         (["delete", "k", "--dry-run"], "--dry-run needs"),
         (["delete", "--prefix", "a", "--if-version", "1", "--yes"], "need a KEY"),
         (["find", "i", "x", "--where", "j"], "--where: 'j' is not of the form"),
-        (["find", "i", "x", "--where", "j>1"], "a range of `>=` and `<`"),
+        (["find", "i", "x", "--where", "j>1", "--where", "j>=2"], "one lower and one upper bound"),
         (["find", "i", "x", "--where", "j=1", "--where", "j<2"], "can have `=`"),
         (["find", "i", "x", "--typed-where", "j^=number:1"], "with a text"),
         (["watch", "k", "--prefix", "a"], "give either a KEY"),

@@ -11,7 +11,7 @@ from ringhold.api._internal.wire.access import message_of, operation_of
 from ringhold.api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server.access.rate_limits import RateLimits, cost_of
-from ringhold.node.server.methods import BACKUPS, INDEXES, KV, LEGACY, METHODS
+from ringhold.node.server.methods import BACKUPS, INDEXES, KV, LEGACY, METHODS, QUERIES, USAGE
 from ringhold.node.statemachine.topology import decode_change, encode_change
 from ringhold.ring.changes import TopologyChange, change_access
 from ringhold.ring.placement import initial_topology
@@ -94,7 +94,7 @@ def test_watches_and_administration_are_not_limited() -> None:
     node.wait_s(kv_pb2.BatchRequest(operations=[{"get": GET}] * 100))
     assert node.wait_s(GET) == 9.1
     limited = {name for name, method in METHODS.items() if method.is_rate_limited}
-    records = {name for name in METHODS if name.startswith((KV, INDEXES, LEGACY))}
+    records = {name for name in METHODS if name.startswith((KV, QUERIES, INDEXES, USAGE, LEGACY))}
     records |= {f"{BACKUPS}/ReadInstant", f"{BACKUPS}/RestoreRecords"}
     assert limited == {*records, "ringhold.v1.Cluster/Explain"} - {f"{KV}/Watch"}
 

@@ -13,7 +13,7 @@ from ringhold.api.errors import CLASS_BY_REASON, error_for
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.server import http_connections
-from ringhold.node.server.methods import METHODS
+from ringhold.node.server.methods import METHODS, QUERIES, USAGE
 from ringhold.node.server.rest.problems import STATUS_BY_REASON, problem_json
 from ringhold.node.server.rest.routes import ROUTES
 
@@ -31,6 +31,7 @@ def test_the_routes_cover_the_data_api() -> None:
     """Each method has a route, each route the rule of its method, and each reason a status."""
     services = kv_pb2.DESCRIPTOR.services_by_name["KV"], indexes_pb2.DESCRIPTOR.services_by_name["Indexes"]
     methods = {f"{service.full_name}/{method.name}" for service in services for method in service.methods}
+    methods |= {name for name in METHODS if name.startswith((QUERIES, USAGE))}
     assert {f"{route.service}/{route.rpc}" for route in ROUTES if route.rpc} == methods
     assert methods <= METHODS.keys()
     assert [route.path for route in ROUTES if not route.rpc] == ["/v1/openapi.json", "/"]
@@ -43,6 +44,7 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
     operation = [{"op": "delete", "key": "k"}]
     bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}, "CreateIndex": {"fields": ["a"]}}
     bodies |= {"Patch": {"merge": {}}, "PatchMatches": {"filter": {}}}
+    bodies["Aggregate"] = {"allow_scan": True}
     needed = {"Touch": ["Ringhold-TTL: 1s"], "Resolve": ["Ringhold-Request-Id: 01", "Ringhold-Anchor: 1"]}
     async with rest_node(rules=RULES) as node:
         for route in ROUTES:

@@ -55,9 +55,8 @@ async def test_head_is_get_without_a_body(node):
         for route in ROUTES:
             if route.method == "GET":
                 client.send(f"HEAD {route.path.format(key='k', name='i')}")
-                expected = (
-                    (await node.ask(f"GET {route.path}")).status if route.rpc == "ListDefinitions" else 200
-                )  # at level 1
+                is_refused = route.rpc in ("ListDefinitions", "Query")  # at level 1, and without an index
+                expected = (await node.ask(f"GET {route.path}")).status if is_refused else 200
                 assert (await client.answer(has_body=False)).status == expected, route.path
         client.send("GET /v1/kv/k")
         assert (await client.answer()).body == b"v"
