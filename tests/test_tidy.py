@@ -28,6 +28,7 @@ GENERATED = ROOT / "api" / "proto"
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 7
 ONE_PARAMETER_PER_CONDITION = {
+    "api/client/_async/client.py: aggregate",
     "api/client/_async/client.py: count_matches",
     "api/client/_async/client.py: find",
     "api/client/_async/client.py: increment",
@@ -35,6 +36,7 @@ ONE_PARAMETER_PER_CONDITION = {
     "api/client/_async/client.py: scan",
     "api/client/_async/client.py: set",
     "api/client/_async/client.py: patch",
+    "api/client/_blocking/client.py: aggregate",
     "api/client/_blocking/client.py: count_matches",
     "api/client/_blocking/client.py: find",
     "api/client/_blocking/client.py: increment",
@@ -444,7 +446,7 @@ INTERNALS = {
 SELF_TESTED = {"node/server/grpc/completion_queue.py", "node/server/grpc/queue_self_test.py"}
 EXTENDS_ASYNCIO = {"node/runtime/eager_task.py"}
 """Python documents these names, though they begin with an underscore."""
-USES_OWN_INTERNALS = {"api/_internal/deprecated.py", "api/bulk/export_pages.py"}
+USES_OWN_INTERNALS = {"api/_internal/aggregates/results.py", "api/_internal/deprecated.py", "api/bulk/export_pages.py"}
 """The private members that these use are those of Ringhold's client, not of a dependency."""
 
 

@@ -76,7 +76,7 @@ def aggregate_in_slices(
     The page ends after `spec.limit` records, before its part exceeds `spec.bytes_max`, after too much work, or when it
     `is_late`. It always gets further. The groups after the last one that it has read have no count.
     """
-    page = AggregatePage(view, spec, times, is_late)
+    page = AggregatePage(view=view, spec=spec, times=times, is_late=is_late)
     steps = page.add_groups(groups)
     pause_at = WORK_PER_SLICE
     try:
@@ -93,7 +93,7 @@ def aggregate_in_slices(
 class AggregatePage:
     """`work` is what its generators have yielded so far."""
 
-    def __init__(self, view: EngineView, spec: QuerySpec, times: ReadTimes, is_late: Callable[[], bool]) -> None:
+    def __init__(self, *, view: EngineView, spec: QuerySpec, times: ReadTimes, is_late: Callable[[], bool]) -> None:
         assert spec.aggregate is not None
         self._view = view
         self._spec = spec

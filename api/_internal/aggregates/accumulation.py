@@ -21,6 +21,7 @@ from .columns import CELL_WORK, ColumnReader
 from .values import (
     EXACT,
     NUMBER,
+    STORED_BYTES_MAX,
     TEXT,
     TYPE_NAMES,
     UTC_ZONE,
@@ -99,7 +100,7 @@ class Batch:
             except Unusable as error:
                 self.refuse(position, f"the field {field.stored.path!r} {error}")
                 readings.append(None)
-            yield VALUE_WORK + VALUE_WORK_FACTOR * len(text)
+            yield VALUE_WORK + VALUE_WORK_FACTOR * min(len(text), STORED_BYTES_MAX)
         return readings
 
 

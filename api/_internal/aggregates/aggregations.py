@@ -109,7 +109,7 @@ def decode_aggregation(encoded: bytes) -> Aggregation:
     except DecodeError as error:
         raise invalid_aggregate("the aggregation can't be decoded") from error
     check_sizes(len(message.group_by), len(message.measures))
-    if any(each.function not in tuple(Function) for each in message.measures):
+    if any(int(each.function) not in list(map(int, Function)) for each in message.measures):
         raise invalid_aggregate("a measure has no function, or one that this node does not know")
     measures = [Measure(Function(each.function), Field.parse(each.field)) for each in message.measures]
     return Aggregation(tuple(map(Field.parse, message.group_by)), tuple(measures), message.skip_invalid)

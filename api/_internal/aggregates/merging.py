@@ -66,7 +66,7 @@ def _combined(function: Function, known: Any, value: Any) -> Any:
 class Merged:
     """The parts that have arrived so far. `size` is the JSON of their groups, with `frame_bytes` for each."""
 
-    def __init__(self, aggregation: Aggregation, groups_max: int = GROUPS_MAX, frame_bytes: int = 0) -> None:
+    def __init__(self, *, aggregation: Aggregation, groups_max: int, frame_bytes: int) -> None:
         self.aggregation = aggregation
         self.skipped = 0
         self.size = 0
@@ -85,7 +85,9 @@ class Merged:
                 except (ValueError, ArithmeticError) as error:
                     raise Incomplete(Reason.INCOMPLETE, f"a part of the aggregate can't be read: {error}") from error
                 if len(self._groups) > self._groups_max:
-                    message = f"the aggregate has more than {self._groups_max} groups"
+                    message = (
+                        f"the aggregate has more than {self._groups_max} groups: narrow the filter, or group by less"
+                    )
                     raise InvalidRequest(Reason.TOO_MANY_GROUPS, message, {"limit": str(self._groups_max)})
                 yield VALUE_WORK + VALUE_WORK * len(group.values) + 64 * group.ByteSize()
 

@@ -63,7 +63,7 @@ class Report:
     def __init__(self, named: NamedAggregation, groups_max: int) -> None:
         self.named = named
         frame_bytes = GROUP_FRAME_BYTES + sum(2 * (len(each.name) + NAME_FRAME_BYTES) for each in named.outputs)
-        self.merged = Merged(named.aggregation, groups_max, frame_bytes)
+        self.merged = Merged(aggregation=named.aggregation, groups_max=groups_max, frame_bytes=frame_bytes)
         self.group_by = [each.name for each in named.group_by]
         self.examined = 0
 

@@ -7,7 +7,6 @@ from typing import Any, TypeAlias
 from uuid import UUID
 
 from ...errors import InvalidRequest
-from ..documents.json_texts import PIECE_BYTES
 from ..filters.documents import decoded
 from ..indexes.conversions import Conversion, convert_text, day_of
 from ..indexes.time_zones import TimeZone
@@ -16,6 +15,9 @@ from .aggregations import Field, Period
 
 VALUE_BYTES_MAX = 1_024
 """The JSON of one field of a group's key, of a minimum, and of a maximum."""
+
+STORED_BYTES_MAX = 8 * VALUE_BYTES_MAX
+"""The same as a record has it, with spaces and escapes. It is read without a pause, so more is not tried (P8)."""
 
 DIGITS_MAX = 400
 """On each side of the point. That includes all floats, and keeps every sum within VALUE_BYTES_MAX."""
@@ -39,15 +41,17 @@ class Unusable(Exception):
 
 def read_value(text: bytes, field: Field) -> Ranked:
     """The value that a field has in a record, given its valid JSON. Raises Unusable."""
-    if len(text) > PIECE_BYTES:
+    if len(text) > STORED_BYTES_MAX:
         raise Unusable(TOO_LARGE)
     value = ranked(finished(decoded(text)))
     rank, content = value
     conversion = field.stored.conversion
     if conversion is None or (rank == NUMBER and conversion is Conversion.NUMBER):
         return value
+    if rank in (NUMBER, BOOL) and field.stored.is_caseless:  # as in an index
+        return value
     if rank != TEXT:
-        raise Unusable(f"is {TYPE_NAMES[rank]}, not the text of a {conversion}")
+        raise Unusable(f"is {TYPE_NAMES[rank]}, which :{conversion} does not convert")
     try:
         if field.period:
             return CONVERTED, first_day(_local_day(content, field), field.period)
@@ -169,7 +173,7 @@ def parse_result(text: str, field: Field) -> Ranked:
         raise ValueError("a value is too large")
     try:
         value = json.loads(text, parse_float=Decimal, parse_constant=Decimal)
-        if value is None or field.conversion is None:
+        if value is None or field.conversion is None or field.stored.is_caseless:
             return ranked(value)
         if field.conversion is Conversion.NUMBER:
             return ranked(Decimal(text))

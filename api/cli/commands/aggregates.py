@@ -16,6 +16,14 @@ if TYPE_CHECKING:
 app = Commands(PANEL)
 
 
+class KeyOptions(NamedTuple):
+    """The options that say which records may be read."""
+
+    prefix: KeyPrefix = None
+    hash_tag: Annotated[str | None, option("--hash-tag TAG", "Use only keys with this tag, in one partition.")] = None
+    allow_scan: Annotated[bool, option("--allow-scan", "Read all records under the prefix if no index helps.")] = False
+
+
 class MeasureOptions(NamedTuple):
     """The options that each add a column."""
 
@@ -43,9 +51,7 @@ def aggregate_records(
     options: ClientOptions,
     wanted: Annotated[str | None, argument("FILTER", "Use only the records that match this JSON filter.")] = None,
     *,
-    prefix: KeyPrefix = None,
-    hash_tag: Annotated[str | None, option("--hash-tag TAG", "Use only keys with this tag, in one partition.")] = None,
-    allow_scan: Annotated[bool, option("--allow-scan", "Read all records under the prefix if no index helps.")] = False,
+    keys: KeyOptions,
     group_by: Annotated[
         list[str] | None, option("--by FIELD", "Group by a field, or by a period such as `created:month`. Repeatable.")
     ] = None,
@@ -65,10 +71,10 @@ def aggregate_records(
         result = client.aggregate(
             columns.measures(),
             filter=wanted,
-            prefix=os.fsencode(prefix or ""),
-            hash_tag=None if hash_tag is None else os.fsencode(hash_tag),
+            prefix=os.fsencode(keys.prefix or ""),
+            hash_tag=None if keys.hash_tag is None else os.fsencode(keys.hash_tag),
             group_by=group_by or (),
-            allow_scan=allow_scan,
+            allow_scan=keys.allow_scan,
             skip_invalid=skip_invalid,
             groups_max=groups_max,
         )

@@ -20,7 +20,7 @@ from ..._internal.indexes.conversions import Conversion
 from .model_indexes import NUMBERS, ModelIndexField, kinds_of
 from .models import ModelField, ModelMismatch, alternatives, element_types, path_choices
 
-_WRITTEN = re.compile(rf"((?:[^:\\]|\\.)*)(?::({'|'.join(Period)}))?(?::zone=(.*))?", re.DOTALL)
+_WRITTEN = re.compile(rf"((?:[^:\\]|\\.)*)(?::({'|'.join(Period)})|(:caseless))?(?::zone=(.*))?", re.DOTALL)
 
 ORDERED = (str, *NUMBERS, date, UUID, Enum)
 """The types whose stored values have the order that a program expects. The text of a timedelta, for one, has not."""
@@ -29,10 +29,10 @@ ORDERED = (str, *NUMBERS, date, UUID, Enum)
 def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, Load]:
     """The `Resolve` of a collection. Raises ModelMismatch and InvalidRequest."""
     if (found := _WRITTEN.fullmatch(written)) is None:
-        remedy = f"name only its path, and for a time perhaps one of :{', :'.join(Period)} and :zone="
+        remedy = f"name only its path, and perhaps :caseless, :zone= or one of :{', :'.join(Period)}"
         raise ModelMismatch(f"the model {model.__name__} decides how the field {written!r} is read: {remedy}", written)
-    path, period, zone = found.groups()
-    field = ModelIndexField(model=model, path=path, zone=zone or declared_zone(model, path))
+    path, period, caseless, zone = found.groups()
+    field = ModelIndexField(model=model, path=path, zone=zone or declared_zone(model, path), is_caseless=bool(caseless))
     choices = path_choices(model, path, field.names)
     kinds = [plain for each in choices[-1] for kind in kinds_of(each) for plain in literal_types(kind)]
     conversion = field.stored.conversion

@@ -134,6 +134,13 @@ def test_equal_values_are_one_group_however_they_are_written():
     assert groups == [(None, 2), (0, 2), (1, 3), ("a", 2), ({"a": 1, "b": 2}, 2), (True, 1)]
 
 
+def test_a_caseless_field_groups_texts_by_their_folded_form():
+    values = [{"note": each} for each in ("Köln", "KÖLN", "ko\u0308ln", 7)]
+    for model in (None, Order):
+        first, second = aggregate(values, {}, "note:caseless", model=model).groups
+        assert (first.key, first.count, second.count) == (7, 1, 3)
+
+
 @pytest.mark.parametrize(("zone", "name"), [("UTC", "UTC"), (BERLIN, "Europe/Berlin"), ("-03:00", "Etc/GMT+3")])
 def test_a_period_follows_the_calendar_of_its_zone(zone, name):
     """The hours include both changes of the clocks."""
