@@ -33,7 +33,9 @@ from ringhold import (
     Touch,
     decode_index_value,
 )
+from ringhold.api._internal.aggregates.results import Report
 from ringhold.api._internal.indexes.selections import require_select
+from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire import page_token
 from ringhold.api._internal.wire.status import from_operation_error
 from ringhold.api.client._core.calls import Call
@@ -48,6 +50,7 @@ from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 from ringhold.node.statemachine.steps import CANDIDATES_MAX
 from ringhold.node.statemachine.stored_names import public_name
 
+from .aggregate_checker import BY_WRITE, Summing
 from .backup_workload import Backup
 from .impatience import GIVE_UP_CHANCE, patience_s
 from .index_checker import (
@@ -237,6 +240,7 @@ class DocumentClient(WorkloadClient):
             (self._patch_some, 3 * self._has_edits, "patches"),
             (self._touch, 3, "ttls"),
             (self._delete_some, 3, "deletes_by_query"),
+            (self._aggregate, 8, "aggregates"),
             (self._scan_with_filter, 6, "filters"),
             (self._delete_with_filter, 2 * draw.has("deletes_by_query"), "filters"),
         ]
@@ -743,6 +747,26 @@ class DocumentClient(WorkloadClient):
         ledger.deletions.remove(is_match)
         if is_steady(ledger, query, began):
             self._right_meanings(query, began, lambda found: (f"{pair} is not deleted" for pair in found.certain))
+
+    async def _aggregate(self) -> None:
+        """The pauses between its pages let records, indexes and leaders change."""
+        summing = Summing.draw(self._rng, TEXTS, FILTER_WORDS)
+        request = summing.request()
+        report = Report(BY_WRITE, groups_max=2 * len(KEYS))
+        began = self._now
+        while True:
+            page = await self._outcome(b"aggregate", self._core.bulk_read(request, self._settings.timeout_s))
+            if isinstance(page, RingholdError):
+                self._check_failure(page, Incomplete)
+                return
+            finished(report.merged.add(page.parts))
+            request.page_token = page.next_page_token
+            if not request.page_token:
+                break
+            await asyncio.sleep(self._rng.uniform(0, 0.05))
+        result = finished(report.aggregate())
+        self._trace.count("aggregated", result.total.count)
+        self._report(summing, summing.problems(self._ledger, began, result))
 
     def _random_scan(self) -> FilteredScan:
         """Its filter matches no record of another workload."""

@@ -205,6 +205,7 @@ class ClientService:
             "Transact": (kv_pb2.TransactRequest, gateway.transact),
             "Scan": (kv_pb2.ScanRequest, gateway.scan),
             "Query": (queries_pb2.QueryRequest, gateway.query),
+            "Aggregate": (queries_pb2.AggregateRequest, gateway.aggregate),
             "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
             "PatchMatches": (queries_pb2.PatchMatchesRequest, gateway.patch_matches),
             "DeleteMatches": (kv_pb2.DeleteMatchesRequest, gateway.delete_matches),

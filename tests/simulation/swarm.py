@@ -21,7 +21,7 @@ from ringhold.node.gateway.transactions import claims, coordinator, resolver
 from ringhold.node.peers import links
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.statemachine import filtered_queries, parts, rehearsal
+from ringhold.node.statemachine import aggregates, filtered_queries, parts, rehearsal
 
 from . import seams
 from .patches import Replace, patched
@@ -68,6 +68,7 @@ FEATURES: Mapping[str, Feature] = {
     "rebuilds": Feature(0.5, needs=("documents",)),
     "partial_indexes": Feature(0.3, needs=("documents",), excludes=("previous_level",)),  # and caseless ones
     "many_indexes": Feature(0.08, needs=("documents",), excludes=("previous_level",)),  # and long lists
+    "aggregates": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
     "filters": Feature(0.6, needs=("documents",), excludes=("previous_level",)),
     # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
     "first_level": Feature(0.08),
@@ -164,6 +165,15 @@ LIMITS: Mapping[str, Limit] = {
             (seams.INSTANTS_STEP_ROWS_MAX, lambda _: 2),
             (seams.INSTANTS_SWEPT_ROWS_MAX, lambda _: 2),
             (seams.PAGES_PAGE_BYTES_MAX, lambda _: 600),
+        ],
+    ),
+    "aggregate_work": Limit(
+        0.7,
+        [
+            *constants("RECORDS_PER_BATCH", 1, aggregates),
+            *constants("WORK_PER_PAGE_MAX", 1, aggregates),
+            *constants("WORK_PER_SLICE", 1, aggregates),
+            *constants("KEYS_BYTES_MAX", 40, aggregates),
         ],
     ),
     "filter_work": Limit(
