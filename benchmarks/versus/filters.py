@@ -13,7 +13,8 @@ from random import Random
 from typing import NamedTuple
 
 from ..errors import BenchmarkFailed
-from ..figures import Figure, percentiles
+from ..figures import Figure, Run, percentiles, rate
+from ..mongodb import command_at
 from ..plan import Plan, Progress
 from ..report import MEGABYTE, Report
 from ..rounds import Comparison, measure_rounds
@@ -53,14 +54,16 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
     chosen = plan.systems or (*plan.engines, *(() if plan.ringhold_only else ("mongodb",)))
     if unknown := set(chosen) - set(SYSTEMS):
         raise BenchmarkFailed(f"this table has only the systems {', '.join(SYSTEMS)}, not {min(unknown)}")
-    tasks = {name: Task(name, 1, stored) for name in ROWS if plan.includes(name)}
+    tasks = {name: Task(name, 1, stored, warms_up=name != "grouped_sum") for name in ROWS if plan.includes(name)}
     with ExitStack() as stack:
         contestants = start_new_stores(replace(plan, systems=chosen), folder, stack, progress)
         for each in contestants:
             progress(f"loading {each.name}")
             with each.turn():
-                load_sales(each, stored)
+                progress(f"{each.name} has loaded {rate(load_sales(each, stored)):,.0f} records per second")
                 each.reopen()
+                if each.name == MONGODB:
+                    use_classic_engine(each)
         rows = [
             Comparison(name, ROWS[name], [ClientCase(each.name, each, task) for each in contestants])
             for name, task in tasks.items()
@@ -75,11 +78,16 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             report.figures += bystander_figures(each.name, seen) if each.name != MONGODB else ()
 
 
-def load_sales(contestant: Contestant, stored: int) -> None:
+def load_sales(contestant: Contestant, stored: int) -> Run:
     """Needs a turn."""
     with contestant.driver() as driver:
         driver.index_sales()
-    contestant.run(Task("load_sales", LOADERS, stored, end=stored))
+    return contestant.run(Task("load_sales", LOADERS, stored, end=stored))
+
+
+def use_classic_engine(mongodb: Contestant) -> None:
+    """The MongoDB of conda-forge is a debug build, whose default engine for `$group` takes ten times as long."""
+    command_at(mongodb.servers.addresses[0], "setParameter", 1, internalQueryFrameworkControl="forceClassicEngine")
 
 
 def observe(contestant: Contestant, tasks: Mapping[str, Task], stored: int, seconds: float) -> dict[str, Bystanding]:

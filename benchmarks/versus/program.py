@@ -47,6 +47,8 @@ class Task:
     end: int = 0
     has_own_clients: bool = False
     """Whether each caller has a client to itself."""
+    warms_up: bool = True
+    """A single caller whose call takes seconds need not."""
 
 
 def gets(task: Task, rng: Random) -> Calls:
@@ -243,8 +245,10 @@ def run_blocking(kind: str, access: Access, task: Task) -> None:
     calls = calls_of(task, Random())
     with closing(DRIVERS[kind][0](access)) as driver:
         operation = getattr(driver, name)
-        operation(next(calls)[0])  # connects
-        call_in_turn(operation, calls, WARM_UP_S)
+        first, _ = next(calls)  # computes the answers
+        if task.warms_up:
+            operation(first)  # connects
+            call_in_turn(operation, calls, WARM_UP_S)
         report = start_measurement()
         report(call_in_turn(operation, calls, task.seconds))
 
