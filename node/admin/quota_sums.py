@@ -93,7 +93,9 @@ class QuotaSums:
         """The tallies of the partitions that this node leads."""
         tallies = self._replication.tallies
         tallies.follow_replicas()
-        groups = [group for group in self._replication.groups.led_groups if group != SYSTEM_GROUP]
+        hosted = self._replication.groups
+        # A figure may lag, so it needs no lease. With `reads = quorum` a leader never has one.
+        groups = [group for group in hosted.group_ids if group != SYSTEM_GROUP and hosted.is_leader(group)]
         reply = QuotaTalliesReply(groups=groups)
         for prefix in tallies.prefixes:
             found = [tallies.of(group, prefix) for group in groups]

@@ -46,6 +46,7 @@ from fuzz.targets import (
     transaction_rows,
     transaction_steps,
     transaction_texts,
+    usage_calls,
     watch_streams,
     watches_and_ranges,
 )
@@ -59,6 +60,7 @@ TARGETS: Mapping[str, Check] = {
     "restore_positions": restore_positions.check,
     "aggregates": aggregates.check,
     "planned_queries": planned_queries.check,
+    "usage_calls": usage_calls.check,
     "backup_calls": backup_calls.check,
     "backup_commands": backup_commands.check,
     "chunk_references": chunk_references.check,
