@@ -171,16 +171,21 @@ def sets(flight: int, *, through: int = 0) -> Prepare:
 
 
 def with_quotas(operation: Prepare, quotas: Mapping[bytes, int]) -> Prepare:
-    """The same operation in a cluster with quotas. They stay, so such operations come last."""
+    """The same operation in a cluster with quotas. Compare such operations each in a run of its own.
+
+    All begin at the same virtual time, so that they form the same write cycles.
+    """
 
     async def prepare(cluster: InProcessCluster, count: int) -> RunOperations:
         # Nodes sum their tallies by the clock, which is no cost of an operation, and would fall into one run by chance.
         quota_sums.BUSY_INTERVAL_S = quota_sums.IDLE_INTERVAL_S = 3_600.0
         node = cluster.nodes[cluster.node_ids[0]]
+        loop = asyncio.get_running_loop()
+        begin_at = loop.time() + 2 * WINDOW_S
         for prefix, bytes_max in quotas.items():
             request = usage_pb2.ChangeQuotaRequest(prefix=prefix, bytes_max=bytes_max)
-            await node.quotas.change(request, asyncio.get_running_loop().time() + 10)
-        await asyncio.sleep(WINDOW_S)  # the replicas read the rows that they have
+            await node.quotas.change(request, begin_at)
+        await asyncio.sleep(begin_at - loop.time())  # the replicas read the rows that they have
         return await operation(cluster, count)
 
     return prepare
@@ -283,6 +288,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "batch_1": Operation(f"key of a batch of {BATCH_KEYS}, 1 in flight", 4, batches(1), per_run=BATCH_KEYS),
     "transact_1": Operation("transaction of 10 Sets, 1 in flight", 63, transactions(1)),
     "transact_32": Operation("transaction of 10 Sets, 32 in flight", 192, transactions(32)),
+    "set_no_quota_32": Operation("Set without a quota, 32 in flight", 192, with_quotas(sets(32), {})),
     "set_quota_32": Operation("Set under a quota, 32 in flight", 192, with_quotas(sets(32), {b"key-": 2**40})),
     "set_beside_full_32": Operation(
         "the same, while another quota is used up", 192, with_quotas(sets(32), {b"key-": 2**40, b"other/": 0})

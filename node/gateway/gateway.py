@@ -168,10 +168,7 @@ class Gateway:
             engine=host.engine,
             topology=host.topology,
         )
-        pages = UsagePages(groups=groups, replica_set=host.replica_set, local_queries=self.local_queries)
-        self.usage = UsageCounts(
-            router=router, pages=pages, topology=host.topology, limits=limits, supervisor=supervisor
-        )
+        self.usage = usage_counts(host, router, self.local_queries)
         self.routes = RouteCounts()
         self._lookups = UniqueLookups(coverage=self._coverage, local_claims=self.local_claims, routes=self.routes)
         self._query_planner = QueryPlanner(self._coverage)
@@ -407,6 +404,13 @@ class Gateway:
         plan = plan_transaction(command, keys, lists, topology.partitions)
         outcome, log_time_ms = await self.coordinator.transact(plan, deadline)
         return outcome, header_of(partition, topology, log_time_ms)
+
+
+def usage_counts(host: GatewayHost, router: Router, local_queries: LocalQueries) -> UsageCounts:
+    pages = UsagePages(groups=host.groups, replica_set=host.replica_set, local_queries=local_queries)
+    return UsageCounts(
+        router=router, pages=pages, topology=host.topology, limits=host.limits, supervisor=host.supervisor
+    )
 
 
 def resolve_response(outcome: Outcome, header: kv_pb2.Header, user: Permissions | None) -> kv_pb2.ResolveResponse:

@@ -1,6 +1,6 @@
 """One count of a tree: it asks the leaders for pages, always of the partitions that are furthest behind."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from heapq import heappop, heappush
 from typing import NamedTuple
 
@@ -45,7 +45,7 @@ class Count:
         self.records = 0
         self._router = router
         self._pages = pages
-        self._levels = Levels(spec.root, spec.separators, spec.depth)
+        self._levels = Levels(root=spec.root, separators=spec.separators, depth=spec.depth)
         self._round: Round | None = None
 
     @property
@@ -53,15 +53,18 @@ class Count:
         """The groups that hold the count up, because an attempt has failed."""
         return () if self._round is None else sorted(self._round.failed)
 
-    async def run(self) -> PrefixUsage:
-        """It waits for a partition without a leader until it is cancelled. Raises DataLoss and Unsupported."""
+    async def run(self, is_wanted: Callable[[], bool]) -> PrefixUsage | None:
+        """None if it is no longer wanted. Until then it waits for a missing partition. Raises DataLoss, Unsupported."""
         tree = PrefixTree(self._levels, self.spec.limit)
         for scope in self.spec.scopes:
             positions = [(scope, group) for group in self.spec.groups]  # sorted, and so a heap
             while positions:
                 wanted = GROUPS_PER_REQUEST_MAX if tree.open_bytes < OPEN_BYTES_MAX else 1
                 behind = [heappop(positions) for _ in range(min(wanted, len(positions)))]
-                for page in await self._next_pages(scope, {group: start for start, group in behind}):
+                pages = await self._next_pages(scope, {group: start for start, group in behind}, is_wanted)
+                if pages is None:
+                    return None
+                for page in pages:
                     await next_slice()
                     self._add(page, tree)
                     if page.next_key:
@@ -73,7 +76,9 @@ class Count:
         tree.root.fill(root := PrefixUsage())
         return root
 
-    async def _next_pages(self, scope: bytes, starts: Mapping[int, bytes]) -> Sequence[UsagePage]:
+    async def _next_pages(
+        self, scope: bytes, starts: Mapping[int, bytes], is_wanted: Callable[[], bool]
+    ) -> Sequence[UsagePage] | None:
         spec = self.spec
         template = UsageRequest(
             root=spec.root,
@@ -85,6 +90,8 @@ class Count:
         self._round = Round(router=self._router, pages=self._pages, template=template, starts=starts)
         missing = list(starts)
         while missing:
+            if not is_wanted():
+                return None
             until = self._router.clock.now() + ROUND_S_MAX
             missing = await ask_leaders(self._round, missing, deadline=until + ROUND_S_MAX, retry_until=until)
         return self._round.answers

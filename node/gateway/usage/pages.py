@@ -93,6 +93,6 @@ def levels_in(request: UsageRequest) -> Levels:
     if not request.scope.startswith(request.root):
         raise RingholdError("UNKNOWN_REQUEST", "the count has keys outside of its tree")
     try:
-        return Levels(request.root, request.separators, request.depth)
+        return Levels(root=request.root, separators=request.separators, depth=request.depth)
     except InvalidRequest as error:
         raise RingholdError("UNKNOWN_REQUEST", error.message) from error

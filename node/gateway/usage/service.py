@@ -34,7 +34,7 @@ REPLACEABLE_AFTER_S = 1.0
 
 @dataclass(eq=False)
 class SharedCount:
-    """A count, and the requests that want it. `user` has begun it. `outcome` is None until `ended` is set."""
+    """A count, and the requests that want it. `user` has begun it. `outcome` stays None if it is given up."""
 
     count: Count
     count_id: bytes
@@ -44,7 +44,6 @@ class SharedCount:
     waiting: int = 0
     outcome: PrefixUsage | RingholdError | None = None
     ended: asyncio.Event = field(default_factory=asyncio.Event)
-    counting: asyncio.Task[PrefixUsage] | None = None
 
     def unawaited_s(self, now: float) -> float:
         return 0.0 if self.waiting else now - self.awaited_at
@@ -139,16 +138,13 @@ class UsageCounts:
         self._end(oldest, None)
 
     async def _run(self, shared: SharedCount) -> None:
-        counting = shared.counting = asyncio.get_running_loop().create_task(shared.count.run())
+        def is_wanted() -> bool:
+            return not shared.ended.is_set() and shared.unawaited_s(self._clock.now()) < UNAWAITED_S_MAX
+
         try:
-            while not counting.done() and shared.unawaited_s(self._clock.now()) < UNAWAITED_S_MAX:
-                await asyncio.wait([counting], timeout=UNAWAITED_S_MAX / 10)
-            is_complete = counting.done() and not counting.cancelled()
-            self._end(shared, counting.result() if is_complete else None)
+            self._end(shared, await shared.count.run(is_wanted))
         except RingholdError as error:
             self._end(shared, error)
-        finally:
-            counting.cancel()
 
     def _end(self, shared: SharedCount, outcome: PrefixUsage | RingholdError | None) -> None:
         if shared.ended.is_set():
@@ -156,8 +152,6 @@ class UsageCounts:
         self._running.remove(shared)
         shared.outcome = outcome
         shared.ended.set()
-        if shared.counting is not None:
-            shared.counting.cancel()
         if isinstance(outcome, PrefixUsage):
             self._kept = [*self._kept, shared][-KEPT_MAX:]
 

@@ -33,14 +33,14 @@ AFTER_ALL = b"\xff" * (PREFIX_BYTES_MAX + 1)
 class Levels:
     """Cuts keys into the prefixes of a tree. Raises InvalidRequest.
 
-    >>> levels = Levels(b"shop/", b"/:", depth=2)
+    >>> levels = Levels(root=b"shop/", separators=b"/:", depth=2)
     >>> [levels.deepest(key) for key in (b"shop/cart:7:items:1", b"shop/cart:7", b"shop/name")]
     [b'shop/cart:7:', b'shop/cart:', b'shop/']
     >>> levels.parent(b"shop/cart:7:"), levels.parent(b"shop/cart:")
     (b'shop/cart:', b'shop/')
     """
 
-    def __init__(self, root: bytes, separators: bytes, depth: int) -> None:
+    def __init__(self, *, root: bytes, separators: bytes, depth: int) -> None:
         check_shape(separators, depth)
         self.root = root
         self._separators = separators

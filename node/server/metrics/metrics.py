@@ -347,8 +347,8 @@ class NodeCollector:
 def prefix_label(prefix: bytes) -> str:
     r"""A text that no other prefix has.
 
-    >>> print(prefix_label("Köln/".encode()), prefix_label(b"\xff"), prefix_label(rb"\xff"))
-    Köln/ \xff \\xff
+    >>> prefix_label("Köln/".encode()), prefix_label(b"\xff"), prefix_label(rb"\xff")
+    ('Köln/', '\\xff', '\\\\xff')
     """
     return prefix.replace(b"\\", b"\\\\").decode(errors="backslashreplace")
 
