@@ -22,7 +22,7 @@ from ringhold.api._internal.access_rules import AccessRules, Grant, Right, Role,
 from ringhold.api._internal.wire.commands import REQUEST_ID_BYTES
 from ringhold.api.client._core.access import credentials, new_token, token_operation
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ringhold.api.proto.ringhold.v1 import kv_pb2, usage_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.admin import quota_sums
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.statemachine.operations import Command, encode_set
@@ -30,6 +30,7 @@ from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
+from ringhold.ring.topology import Quota
 
 from .bodies import VALUE, batch_request, get_request, indexed_batch, key_of, page_request, set_request
 from .callgrind import mark
@@ -58,6 +59,9 @@ RUNS = 4
 """An operation runs 4 * `count` times in all: `count` to warm up, then `count`, then twice `count`."""
 
 GROUP = 1
+
+AMPLE_QUOTA = Quota(b"key-", 2**40)
+"""It covers all keys of the benchmarks."""
 
 RunOperations: TypeAlias = Callable[[int], Awaitable[None]]
 """Runs the operation the given number of times."""
@@ -170,22 +174,18 @@ def sets(flight: int, *, through: int = 0) -> Prepare:
     return prepare
 
 
-def with_quotas(operation: Prepare, quotas: Mapping[bytes, int]) -> Prepare:
-    """The same operation in a cluster with quotas. Compare such operations each in a run of its own.
+def with_quotas(operation: Prepare, *quotas: Quota) -> Prepare:
+    """The same operation on nodes that keep quotas. Compare such operations each in a run of its own.
 
-    All begin at the same virtual time, so that they form the same write cycles.
+    The nodes get the quotas without a commit, which would shift their timers, and so change which Sets share a write.
     """
 
     async def prepare(cluster: InProcessCluster, count: int) -> RunOperations:
         # Nodes sum their tallies by the clock, which is no cost of an operation, and would fall into one run by chance.
         quota_sums.BUSY_INTERVAL_S = quota_sums.IDLE_INTERVAL_S = 3_600.0
-        node = cluster.nodes[cluster.node_ids[0]]
-        loop = asyncio.get_running_loop()
-        begin_at = loop.time() + 2 * WINDOW_S
-        for prefix, bytes_max in quotas.items():
-            request = usage_pb2.ChangeQuotaRequest(prefix=prefix, bytes_max=bytes_max)
-            await node.quotas.change(request, begin_at)
-        await asyncio.sleep(begin_at - loop.time())  # the replicas read the rows that they have
+        for node in cluster.nodes.values():
+            node.quota_sums.adopt(replace(cluster.topology, quotas=quotas))
+        await asyncio.sleep(WINDOW_S)  # the replicas read the rows that they have
         return await operation(cluster, count)
 
     return prepare
@@ -288,10 +288,10 @@ OPERATIONS: Mapping[str, Operation] = {
     "batch_1": Operation(f"key of a batch of {BATCH_KEYS}, 1 in flight", 4, batches(1), per_run=BATCH_KEYS),
     "transact_1": Operation("transaction of 10 Sets, 1 in flight", 63, transactions(1)),
     "transact_32": Operation("transaction of 10 Sets, 32 in flight", 192, transactions(32)),
-    "set_no_quota_32": Operation("Set without a quota, 32 in flight", 192, with_quotas(sets(32), {})),
-    "set_quota_32": Operation("Set under a quota, 32 in flight", 192, with_quotas(sets(32), {b"key-": 2**40})),
+    "set_no_quota_32": Operation("Set without a quota, 32 in flight", 192, with_quotas(sets(32))),
+    "set_quota_32": Operation("Set under a quota, 32 in flight", 192, with_quotas(sets(32), AMPLE_QUOTA)),
     "set_beside_full_32": Operation(
-        "the same, while another quota is used up", 192, with_quotas(sets(32), {b"key-": 2**40, b"other/": 0})
+        "the same, while another quota is used up", 192, with_quotas(sets(32), AMPLE_QUOTA, Quota(b"other/", 0))
     ),
 }
 
