@@ -20,6 +20,7 @@ from .queries import (
     NO_TTL,
     PAIRS_PER_SLICE,
     ROWS_PER_READ,
+    ROWS_PER_SLICE,
     SCANS_PER_SLICE,
     TESTED_BYTES_PER_PAGE_MAX,
     GroupPair,
@@ -74,15 +75,17 @@ class Examination:
         needed = (self._spec.limit - found) * (self.examined + 1) // (found + 1)
         return max(1, min(needed, self._spec.examined_max - self.examined))
 
-    def read(self, pairs: Sequence[GroupPair], start: int) -> list[Candidate]:
-        """The next few pairs with their rows. Large rows come one by one, because they stay in memory in a pause."""
-        some = pairs[start : start + self._rows_per_read]
+    def read(self, pairs: Sequence[GroupPair]) -> list[Candidate]:
+        """The first pairs with their rows. Large rows come one by one, because they stay in memory in a pause."""
         is_index = bool(self._spec.index)
-        rows = self._view.get_many(
-            [row_key(group, pair.partition(END)[2] if is_index else pair) for pair, group in some]
-        )
-        self._rows_per_read = ROWS_PER_READ if sum(map(len, filter(None, rows))) < BYTES_PER_SLICE else 1
-        return [(pair, group, row) for (pair, group), row in zip(some, rows, strict=True)]
+        keys = [row_key(group, pair.partition(END)[2] if is_index else pair) for pair, group in pairs]
+        rows: list[bytes | None] = []
+        size = 0
+        while len(rows) < len(keys) and size < BYTES_PER_SLICE:
+            rows += (some := self._view.get_many(keys[len(rows) : len(rows) + self._rows_per_read]))
+            size += (added := sum(map(len, filter(None, some))))
+            self._rows_per_read = ROWS_PER_READ if added < BYTES_PER_SLICE else 1
+        return [(pair, group, row) for (pair, group), row in zip(pairs, rows, strict=False)]
 
     def test(self, candidates: Sequence[Candidate]) -> Generator[None, None, tuple[int, list[Match]]]:
         """Return how many were tested, and the matches among them. Raises RowsDamaged.
@@ -91,6 +94,7 @@ class Examination:
         """
         spec, times, work = self._spec, self._times, self.work
         read_at_once, test_document = self._filter.reader.read_at_once, self._filter.test
+        scanned_tag = b"" if spec.index else spec.hash_tag  # an index query has skipped the other keys
         matches: list[Match] = []
         tested = 0
         for pair, group, stored in candidates:
@@ -100,7 +104,7 @@ class Examination:
             work += len(row) + RECORD_WORK
             if group in times:
                 row = times[group].as_read(pair.partition(END)[2] if spec.index else pair, row)
-            if row is not None and (not (spec.where or spec.hash_tag) or self._is_selected(pair, group, row)):
+            if row is not None and (not scanned_tag or has_hash_tag(pair, scanned_tag)):
                 value = value_in_row(row)
                 document = read_at_once(value)
                 steps = self._filter.matches_sliced(value) if document is None else test_document(document)
@@ -111,7 +115,8 @@ class Examination:
                             self._pause_at = work + WORK_PER_SLICE
                             yield
                 except StopIteration as end:
-                    if end.value:
+                    # The entries come last: the condition for `once` is slower than a filter, and nearly always holds.
+                    if end.value and (not spec.where or self._has_entries(pair, group, row)):
                         matches.append((pair, row if spec.with_records else b""))
             if work >= self._pause_at:
                 self._pause_at = work + WORK_PER_SLICE
@@ -122,11 +127,9 @@ class Examination:
         self.examined += tested
         return tested, matches
 
-    def _is_selected(self, pair: bytes, group: int, row: bytes) -> bool:
+    def _has_entries(self, pair: bytes, group: int, row: bytes) -> bool:
         spec = self._spec
-        if spec.hash_tag and not spec.index and not has_hash_tag(pair, spec.hash_tag):
-            return False
-        if spec.where and not meets(group, row, spec.where):
+        if not meets(group, row, spec.where):
             return False
         return not spec.once or is_first_entry(bytes(PREFIX_BYTES) + escape(spec.index.encode()) + pair, row, spec)
 
@@ -139,7 +142,7 @@ class Examination:
         live: list[bytes] = []
         start = 0
         while start < len(pairs) and (not start or self.has_work_left()):
-            tested, matches = yield from self.test(self.read(pairs, start))
+            tested, matches = yield from self.test(self.read(pairs[start : start + ROWS_PER_SLICE]))
             start += tested
             live += [keys[0][:skip] + pair for pair, _ in matches]
         return keys[:start], live, self.work - work_before
@@ -187,7 +190,8 @@ def _index_matches(
             skipped += keys_read - len(pairs)
         start = 0
         while start < len(pairs):
-            tested, matches = yield from examination.test(examination.read(pairs, start))
+            some = pairs[start : start + min(ROWS_PER_SLICE, examination.expected(len(found)))]
+            tested, matches = yield from examination.test(examination.read(some))
             start += tested
             found += matches
             size += response_bytes(matches)
