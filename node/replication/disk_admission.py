@@ -22,6 +22,7 @@ from ..statemachine.operations import (
     CHECK,
     DELETE_RANGE,
     READ,
+    REFUSE,
     Operation,
     ParsedCommand,
     is_read_only,
@@ -31,6 +32,7 @@ from ..statemachine.operations import (
     split_transaction,
 )
 from ..statemachine.patches import OtherBase
+from ..statemachine.rehearsal import is_refused_delete
 from ..storage.checksums import verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import Bounds, row_key, row_ranges
@@ -124,7 +126,8 @@ def grows_data(command: ParsedCommand) -> bool:
     if command.index_command is not None:
         return any(record.entries for record in command.index_command.step.records)
     claims = () if command.step is None else command.step.prepare.claims
-    return needs_space(command.operations) or any(claim.keys for claim in claims)
+    operations = [each for each in command.operations if not is_refused_delete(each)]
+    return needs_space(operations) or any(claim.keys for claim in claims)
 
 
 def must_fit_above_reserve(encoded: bytes) -> bool:
@@ -190,13 +193,13 @@ def freed_sizes(operations: Sequence[Operation], read: Callable[[bytes], bytes])
     deleted: set[bytes] = set()
     read_bytes = 0
     for kind, key, rest in operations:
-        if key in deleted or not (row := read(key)):
+        if kind == REFUSE or key in deleted or not (row := read(key)):
             continue
         if (read_bytes := read_bytes + len(row)) > NAMED_BYTES_MAX:
             return
         try:
             plain = to_plain_operation(kind, rest, row)
-        except Refused:
+        except (Refused, OtherBase):  # a filter may have been tested on the result of a pending command
             continue
         if plain is not None:
             deleted.add(key)

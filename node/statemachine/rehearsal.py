@@ -22,9 +22,11 @@ from .encoding import (
     NOT_INDEXABLE,
     NOT_PATCHABLE,
     OVER_QUOTA,
+    PATCHES_TOO_LARGE,
     ROW,
     ROW_HEAD_BYTES,
     encode_derived,
+    encode_refusal,
     split_indexes,
     value_of,
     with_derived,
@@ -73,6 +75,7 @@ FILTER_WORK_MAX = 8 * MIB
 """A command tests no further record with a filter after this work, because the patches of its group wait for it."""
 
 TOO_MUCH_MESSAGE = b"the patches of one request in one partition are too much work together: patch fewer at a time"
+TOO_MUCH_TO_DELETE = b"the records of one command are too much work for its filter"
 
 
 class ReadTooMuch(Exception):
@@ -218,7 +221,7 @@ class PatchingRehearsal(Rehearsal):
         except ReadTooMuch:
             patches = [position for position, (kind, _, _) in enumerate(operations) if kind in PATCH_KINDS]
             self.changes.clear()
-            return [(position, TOO_MUCH, TOO_MUCH_MESSAGE) for position in patches]
+            return [too_much(position, operations[position]) for position in patches]
         return self._additions
 
     def _step(self, position: int, operation: Operation) -> Sliced[bool]:
@@ -235,7 +238,7 @@ class PatchingRehearsal(Rehearsal):
                 result = self._within_quotas(operation, row, result)
                 self._additions.append((position, PATCH_RESULT, result))
                 return self._change(with_addition(operation, PATCH_RESULT, result), row)
-        self._additions.append((position, TOO_MUCH, TOO_MUCH_MESSAGE))
+        self._additions.append(too_much(position, operation))
         return False
 
     def _within_quotas(self, operation: Operation, row: bytes, result: bytes) -> bytes:
@@ -314,6 +317,16 @@ class PatchingRehearsal(Rehearsal):
                 yield work
         except StopIteration as end:
             return NO_INDEXES + (HOLDS + conditions if end.value else FAILS)
+
+
+def too_much(position: int, operation: Operation) -> Addition:
+    is_delete = operation[0] & ~CONDITIONAL == DELETE_FILTERED
+    return position, TOO_MUCH, TOO_MUCH_TO_DELETE if is_delete else TOO_MUCH_MESSAGE
+
+
+def is_refused_delete(operation: Operation) -> bool:
+    """Whether an operation with its addition was a DELETE_FILTERED, which the gateway will now send by itself."""
+    return operation[0] == REFUSE and operation[2] == encode_refusal(PATCHES_TOO_LARGE, TOO_MUCH_TO_DELETE)
 
 
 def entries_in(content: bytes) -> set[bytes]:

@@ -95,18 +95,37 @@ async def test_a_record_that_changes_all_the_time_is_deleted():
         assert {error.reason for error in await writers} == {"KEY_NOT_FOUND"}
 
 
+@pytest.mark.parametrize("is_disk_full", [False, True])
 @virtual_time
-async def test_records_that_are_too_large_for_one_command_are_deleted_one_by_one():
+async def test_records_that_are_too_large_for_one_command_are_deleted_one_by_one(is_disk_full):
     async with cluster(1) as made:
         node = made.node(0)
         for number in range(10):
             await store(node, {b"{one}%d" % number: "x" * 1_000_000}, state="paid" if number == 9 else "open")
+        node.replication.set_disk_full(is_disk_full)
         request, send = deletion(node, "range")
         request.page_token = (await send(request, soon(node))).next_page_token
         repeated = copy(request)
         assert await finish(node, request, send) == 9
         assert (await send(repeated, soon(node))).count == 9
         assert await keys_on(node) == [b"{one}9"]
+
+
+@virtual_time
+async def test_a_full_disk_takes_a_delete_whose_filter_was_tested_on_a_pending_patch():
+    async with cluster(1) as made:
+        node = made.node(0)
+        await store(node, {b"k": 0}, state="open")
+        request, send = deletion(node, "range")
+        request.page_token = (await send(request, soon(node))).next_page_token
+
+        async def delete_on_full_disk():
+            node.replication.set_disk_full(True)
+            return await finish(node, request, send)
+
+        patching = node.gateway.mutate(kv_pb2.PatchRequest(key=b"k", add={"a": "1"}), soon(node))
+        patched, count = await asyncio.gather(patching, delete_on_full_disk())
+        assert (patched.version, count) == (2, 1)
 
 
 @virtual_time
