@@ -62,6 +62,7 @@ EXTRAS_mutants := rocksdb,parquet,xlsx,celery
 GROUPS_mutants := --group mutants
 EXTRAS_fuzz := rocksdb,parquet,xlsx,celery
 GROUPS_fuzz := --group fuzz
+GROUPS_mongodb-client := --group test --group bench
 GROUPS_docs := --group docs
 GROUPS_browser := --group browser
 EXTRAS_integrations := django,celery,langgraph,key-value,limits
@@ -161,8 +162,8 @@ test-properties: installed ## The properties with more examples, which are new i
 
 # What CI runs, then the stages that need other programs or versions, then larger doses of faults and random input.
 ALL_STAGES := test-tools test test-long test-exhaustive \
-	chart-test languages-test console-test backup-test integrations-test monitoring-test kubernetes-test image-test \
-	test-other-python test-lowest test-newest \
+	chart-test languages-test console-test backup-test mongodb-test integrations-test monitoring-test \
+	kubernetes-test image-test test-other-python test-lowest test-newest \
 	test-properties sim sim-links sim-crashes sim-transactions \
 	upgrade-crashes power durability chaos openapi-check fuzz
 
@@ -280,12 +281,21 @@ backup-test: installed ## Backups with a real S3 server (MinIO; needs micromamba
 # Debian has an old etcd and no MongoDB, and conda-forge an old etcd. Programs below .venv/ come first on the PATH.
 WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/mongodb/programs:$$PATH"
 
-.PHONY: bench-tools
-bench-tools: ## Install MongoDB (needs micromamba) and etcd (needs Go) below .venv/, for the benchmarks.
+.PHONY: mongodb-tools
+mongodb-tools: ## Install MongoDB below .venv/ (needs micromamba).
 	@if [ -x .venv/mongodb/programs/mongod ]; then :; elif command -v micromamba >/dev/null; then \
 		micromamba create -y -q -p "$(CURDIR)/.venv/mongodb" --override-channels -c conda-forge mongodb && \
 		mkdir -p .venv/mongodb/programs && ln -sf ../bin/mongod .venv/mongodb/programs/mongod; \
 	else command -v mongod >/dev/null || echo "Without MongoDB: put micromamba or your own mongod on the PATH." >&2; fi
+
+.PHONY: mongodb-test
+mongodb-test: .venv/mongodb-client/ready mongodb-tools ## 10,000 generated filters, orders, sums and list changes, compared with MongoDB.
+	$(call reinstall,mongodb-client)
+	$(WITH_BENCH_TOOLS) RINGHOLD_TEST_INSTALLED=1 .venv/mongodb-client/bin/pytest --confcutdir=tests --timeout=900 \
+		tests/mongodb/checks.py
+
+.PHONY: bench-tools
+bench-tools: mongodb-tools ## Install MongoDB and etcd (needs Go) below .venv/, for the benchmarks.
 	@if .venv/etcd/bin/etcd --version 2>/dev/null | grep -x "etcd Version: $(ETCD_VERSION)" >/dev/null; then :; \
 	elif rm -rf .venv/etcd && mkdir -p .venv/etcd && command -v go >/dev/null && (cd .venv/etcd && go mod init etcd && \
 		go get go.etcd.io/etcd/server/v3@v$(ETCD_VERSION) && go build -o bin/etcd go.etcd.io/etcd/server/v3); then :; \
