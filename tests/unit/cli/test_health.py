@@ -127,7 +127,11 @@ def test_cluster_get(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """`cluster get` shows the configured and the effective value of each setting."""
     fall_ill(cluster, cluster_pb2.CLUSTER_HEALTH_DEGRADED)
     assert ringhold("cluster", "get", "-o", "plain") == CommandResult(0, b"rf\t3\t2\n", "")
-    assert json.loads(ringhold("cluster", "get", "-o", "json").out) == {"rf": {"configured": 3, "effective": 2}}
+    assert json.loads(ringhold("cluster", "get", "-o", "json").out) == {
+        "rf": {"configured": 3, "effective": 2},
+        "heal_after_s": {"configured": 0, "effective": 0},
+    }
+    assert ringhold("cluster", "get", "heal_after_s", "-o", "plain") == CommandResult(0, b"heal_after_s\t0\t0\n", "")
     rows = [line.split() for line in ringhold("cluster", "get").out.decode().splitlines()]
     assert ["rf", "3", "2", "replicas", "of", "each", "partition"] in rows
 
