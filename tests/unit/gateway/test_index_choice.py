@@ -156,3 +156,25 @@ def test_an_operand_that_is_longer_than_any_entry_keeps_its_meaning():
     for operator, is_found in {"$eq": False, "$lt": True, "$lte": True, "$gt": False, "$gte": False}.items():
         ranges = access("a", {"a": {operator: "a" * 2_000}}).ranges()
         assert any(start <= longest < end for start, end in ranges) == is_found
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        b" \t\r\n" * 2_000 + b'{"a":"m"}',
+        b'\xef\xbb\xbf {"a":"m"}',
+        b'{"a":"b","a":"m"}',
+        b'{"a":"b","z":NaN,"a":"m"}',
+        b'{"\\u0061":"\\u006d"}',
+        b'{"\\u0061":"m","z":"\\ud83d"}',
+        b'{"a":"m\\ud83d"}',
+        b'{"a":["b","m"],"z":"%b"}' % (b"z" * 200_000),
+    ],
+    ids=range(8),
+)
+def test_a_filter_and_an_index_read_unusual_json_alike(value):
+    wanted = {"a": {"$gte": "m"}}
+    assert parse_filter(filter_text(wanted)).matches(value)
+    found = access("a", wanted)
+    ((start, end),) = found.ranges()
+    assert any(start <= make_pair(each, b"k") < end for each in entries_of(Deriver([found.definition]), b"k", value))
