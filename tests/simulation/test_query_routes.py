@@ -128,7 +128,7 @@ async def test_a_claim_gives_the_response_of_all_partitions(monkeypatch):
             routed = await outcome_of(gateway, request, user)
             is_by_claim = gateway.gateway.routes.pages["claim"] > before
             with pytest.MonkeyPatch.context() as patch:
-                patch.setattr(UniqueLookups, "_look_up", never)
+                patch.setattr(UniqueLookups, "look_up", never)
                 assert routed == await outcome_of(gateway, request, user), (query, options, user)
             assert is_by_claim == (query in LOOKUPS and not isinstance(routed, tuple)), (query, options, user)
             found += is_by_claim and len(routed.matches)
