@@ -8,6 +8,7 @@ import json
 import random
 from collections import Counter
 from collections.abc import Iterator
+from math import inf
 from typing import NamedTuple
 
 from model import filters
@@ -16,9 +17,10 @@ from ringhold import Aggregate
 from ringhold.api._internal.aggregates.notation import NamedAggregation
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
 
-from .index_ledger import KEYS, Ledger
+from .index_ledger import GROUPS, KEYS, Ledger
 from .index_model import object_in
 
+PATHS = {"city", "address.zip", "tags", "items.sku"}
 BY_WRITE = NamedAggregation.parse({"patches": {"$sum": "n"}}, "write", skip_invalid=False)
 
 
@@ -28,9 +30,10 @@ class Summing(NamedTuple):
     filter: str
 
     @classmethod
-    def draw(cls, rng: random.Random, texts: tuple[str, ...], words: filters.Vocabulary) -> "Summing":
+    def draw(cls, rng: random.Random, ledger: Ledger, texts: tuple[str, ...], words: filters.Vocabulary) -> "Summing":
         """Most filters can be served by an index, in which a record may have several of the selected entries."""
-        path = rng.choice(("city", "address.zip", "tags", "items.sku"))
+        declared = [each.definition for each in ledger.catalog_at(GROUPS[0], inf).values() if each.definition]
+        path = rng.choice(sorted({each.fields[0] for each in declared} & PATHS) or sorted(PATHS))
         indexed = {path: rng.choice((rng.choice(texts), {"$in": rng.sample(texts, 3)}, {"$gte": rng.choice(texts)}))}
         wanted = indexed if rng.random() < 0.7 else filters.draw_filter(rng, words)
         written = json.dumps({"$and": [wanted, {"write": {"$prefix": "#"}}]})

@@ -750,7 +750,7 @@ class DocumentClient(WorkloadClient):
 
     async def _aggregate(self) -> None:
         """The pauses between its pages let records, indexes and leaders change."""
-        summing = Summing.draw(self._rng, TEXTS, FILTER_WORDS)
+        summing = Summing.draw(self._rng, self._ledger, TEXTS, FILTER_WORDS)
         request = summing.request()
         report = Report(BY_WRITE, groups_max=2 * len(KEYS))
         began = self._now
