@@ -31,7 +31,7 @@ from ..storage.keyspace import (
 from .encoding import EXPIRING_ROW, NUMBER_BYTES, ROW_HEAD_BYTES, SIZE_BYTES
 from .queries import PAIRS_PER_SLICE, ROWS_PER_READ, GroupCount, QuerySpec, ReadTimes, RowsDamaged
 
-RECORDS_PER_BATCH = 128
+RECORDS_PER_BATCH = 256
 BYTES_PER_BATCH = 64 * KIB
 
 WORK_PER_SLICE = 48 * KIB
