@@ -28,7 +28,7 @@ from .._internal.arguments import (
     to_ttl_ms,
     wrong_type,
 )
-from .._internal.documents.json_values import encode_json
+from .._internal.documents.json_values import digits_of, encode_json
 from .._internal.indexes.index_values import (
     INDEX_VALUE,
     INDEX_VALUE_TYPES,
@@ -399,13 +399,6 @@ def check_patch_ttl(ttl: Duration | None, keep_ttl: bool) -> None:
     if check_bool("keep_ttl", keep_ttl) and ttl is not None:
         message = "the ttl of a patch is for the record that upsert creates; to replace a TTL, add keep_ttl=False"
         raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
-
-
-def digits_of(name: str, number: object) -> str:
-    """A float stands for its shortest digits, as in JSON."""
-    if isinstance(number, bool) or not isinstance(number, int | float | Decimal):
-        raise wrong_type(name, "an int, a float or a Decimal", number)
-    return str(Decimal(float.__repr__(number) if isinstance(number, float) else number))
 
 
 def fill_condition(

@@ -126,7 +126,7 @@ async def test_a_token_whose_outcomes_may_be_gone_is_refused(pauses_s):
         await finish(node, request)
         with pytest.raises(InvalidRequest, match="five minutes") as caught:  # noqa: PT012 - in either of the calls
             for pause_s in pauses_s:
-                await asyncio.sleep(pause_s)
+                await node._clock.sleep(pause_s)
                 await advance(node, old)
         assert (caught.value.reason, await fields(node)) == ("REQUEST_EXPIRED", [1] * len(KEYS))
 
@@ -139,8 +139,9 @@ async def test_a_page_whose_gateway_dies_is_completed_by_another():
         revisions = lambda: sum(node.groups.state_machine(it).state.revision for it in node.groups.group_ids if it)  # noqa: E731
         before = revisions()
         dying = asyncio.ensure_future(advance(made.node(1), copy(request)))
-        while revisions() == before:  # noqa: ASYNC110 - virtual time
-            await asyncio.sleep(0.0001)
+        while revisions() == before:
+            await node._clock.sleep(0.0001)
+        assert not dying.done()
         dying.cancel()
         made.machines[1].crash(0.0, silently=True)
         assert await finish(node, request) == (len(KEYS), {})

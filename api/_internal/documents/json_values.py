@@ -2,6 +2,7 @@
 
 import json
 from datetime import date, time
+from decimal import Decimal
 from typing import Any
 
 import msgspec
@@ -29,3 +30,10 @@ def dumped_model(value: Any) -> Any:
     if isinstance(value, type) or not hasattr(value, "model_dump"):
         raise TypeError(f"an object of type {type(value).__name__} can't be encoded: convert it, or use a Codec")
     return value.model_dump(mode="json", by_alias=True)
+
+
+def digits_of(name: str, number: object) -> str:
+    """A float stands for its shortest digits, as in JSON."""
+    if isinstance(number, bool) or not isinstance(number, int | float | Decimal):
+        raise wrong_type(name, "an int, a float or a Decimal", number)
+    return str(Decimal(float.__repr__(number) if isinstance(number, float) else number))

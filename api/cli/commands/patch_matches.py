@@ -31,6 +31,14 @@ class Selected(NamedTuple):
         return {"prefix": os.fsencode(self.prefix or ""), "hash_tag": hash_tag, "allow_scan": self.allow_scan}
 
 
+class Guards(NamedTuple):
+    """The options that guard against a mistake, or against patching twice."""
+
+    dry_run: Annotated[bool, option("--dry-run", "Only count the selected records.")] = False
+    yes: Annotated[bool, option("--yes -y", "Patch the selected records without asking.")] = False
+    resume: Annotated[str | None, option("--resume TOKEN", "Continue the same command after it has stopped.")] = None
+
+
 @app.subcommand(
     "patch-matches",
     """ringhold patch-matches '{"status": "open"}' '{"status": "late"}' --prefix order/ --add reminders=1""",
@@ -46,15 +54,14 @@ def patch_matches(
     *,
     selected: Selected,
     edits: EditFlags,
-    dry_run: Annotated[bool, option("--dry-run", "Only count the selected records.")] = False,
-    yes: Annotated[bool, option("--yes -y", "Patch the selected records without asking.")] = False,
-    resume: Annotated[str | None, option("--resume TOKEN", "Continue the same command after it has stopped.")] = None,
+    guards: Guards,
 ) -> None:
     """Patch each record that matches a filter, once.
 
     They are counted first, and patched if you confirm it. See `patch` for the changes. A record that refuses the patch
     is named on stderr, and the exit code is then 1.
     """
+    dry_run, yes, resume = guards
     merge = merge_of(fields, edits)
     given = {**selected.arguments(), **edits.arguments()}
     with options.connect() as client:

@@ -31,7 +31,7 @@ from ...errors import (
 )
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
-from .._core.edit_arguments import PreparedPatch, fill_new_ttl
+from .._core.edit_arguments import fill_new_ttl
 from .._core.hints import warn_program
 from .._core.match_patches import check_filter, request_without_edits
 from .._core.model_checks import RecordProblem
@@ -46,7 +46,7 @@ from .._core.model_options import (
     check_on_mismatch,
     check_options,
 )
-from .._core.model_patches import ModelPatch
+from .._core.model_patches import ModelPatch, PreparedPatch
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model

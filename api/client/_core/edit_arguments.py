@@ -9,10 +9,9 @@ from typing import Any
 
 from ..._internal.arguments import Duration, check_bool, check_str, to_bytes, to_ttl_ms, wrong_type
 from ..._internal.documents.edits import EditKind
-from ..._internal.documents.json_values import encode_json
+from ..._internal.documents.json_values import digits_of, encode_json
 from ..._internal.filters.parsing import filter_text
 from ...proto.ringhold.v1 import kv_pb2
-from ..operations import Patch, digits_of
 
 EXAMPLES = {
     EditKind.ADD: '{"total": 5}',
@@ -32,17 +31,6 @@ class JsonText:
     """An operand, or a value in its list, as the command line has got it: no number passes a float."""
 
     text: bytes
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class PreparedPatch(Patch):
-    """A patch whose edits a collection has written, in place of all other changes."""
-
-    edits: kv_pb2.Edits
-
-    def _fill(self, request: kv_pb2.PatchRequest) -> None:
-        request.key = to_bytes("key", self.key)
-        request.edits.CopyFrom(self.edits)
 
 
 def given_edits(arguments: Mapping[str, Any]) -> Iterator[tuple[EditKind, str, Any]]:

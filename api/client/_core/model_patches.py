@@ -6,16 +6,17 @@ The cluster does the same in one step for the shapes that plain_models.py lists.
 import decimal
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Any, TypeAlias
 
 import msgspec
 
-from ..._internal.arguments import check_str, wrong_type
+from ..._internal.arguments import check_str, to_bytes, wrong_type
 from ..._internal.documents.edits import EditKind, check_edits, edits_in
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
+from ..operations import Patch
 from .edit_arguments import add_edit, given_edits
 from .model_edits import ModelEdit, amount_for_cluster, default_of
 from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, key_text, members
@@ -37,6 +38,17 @@ UNCHANGED = object()
 
 SUM_DIGITS_MAX = 1_000
 """The exact sum of any two floats has fewer."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PreparedPatch(Patch):
+    """A patch whose edits a collection has written, in place of all other changes."""
+
+    edits: kv_pb2.Edits
+
+    def _fill(self, request: kv_pb2.PatchRequest) -> None:
+        request.key = to_bytes("key", self.key)
+        request.edits.CopyFrom(self.edits)
 
 
 class ModelPatch:
