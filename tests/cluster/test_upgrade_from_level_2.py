@@ -2,6 +2,8 @@
 
 import json
 from contextlib import ExitStack, closing
+from dataclasses import make_dataclass
+from decimal import Decimal
 
 import pytest
 from chaos import porcupine
@@ -21,6 +23,7 @@ from ringhold import (
     Patch,
     RingholdError,
     Set,
+    Unsupported,
 )
 from ringhold.node.storage.opening import open_engine
 
@@ -192,3 +195,24 @@ def test_what_the_earlier_release_has_left_is_usable_and_its_duplicate_is_report
         assert [match.key for match in client.find("by_email")] == [b"user/ann"]
         with pytest.raises(DuplicateValue):
             client.set("user/other", '{"email": "ann"}')
+
+
+def test_an_old_node_refuses_edits_and_changes_nothing(tmp_path):
+    """In every place of a patch. A collection edits the loaded record instead."""
+    wallet = make_dataclass("Wallet", [("balance", Decimal), ("tags", list[str])])
+    edits = {"add": {"balance": 1}, "append": {"tags": ["a"]}}
+    with running_nodes(old_nodes(tmp_path, 1)) as (node,), Client([node.grpc]) as client:
+        wallets = client.collection(wallet, prefix="w/")
+        version = wallets.set("1", wallet(Decimal("0.10"), []))
+        for call in (
+            lambda: client.patch("w/1", {"other": 1}, **edits),
+            lambda: client.patch("w/1", {"other": 1}, ttl=5, keep_ttl=False),
+            lambda: client.transact().then(Patch("w/1", {"other": 1}, **edits)).commit(),
+            lambda: client.patch_matches({}, {"other": 1}, allow_scan=True),
+        ):
+            with pytest.raises(Unsupported, match="upgrade"):
+                call()
+        assert isinstance(client.batch([Patch("w/1", {"other": 1}, **edits)])[0], Unsupported)
+        assert client.get("w/1").version == version
+        wallets.patch("1", **edits)
+        assert wallets.get("1").value == wallet(Decimal("1.10"), ["a"])

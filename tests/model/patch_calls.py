@@ -30,7 +30,7 @@ class PatchMatches(QuietQuery):
     def draw(cls, palette: Palette) -> Self:
         dice = palette.dice
         wanted = json.dumps(dice.choice(BY_INDEXES) if dice.chance(0.7) else filters.draw_filter(dice))
-        edit = dice.choice(MOVING if dice.chance(0.5) else EDITS)
+        edit = dice.choice(EDITS if palette.has_any_edits and dice.chance(0.5) else MOVING)
         return cls(wanted, edit, dice.maybe(0.6, PREFIXES) or b"", dice.chance(0.1))
 
     async def send(self, session: Session) -> Any:

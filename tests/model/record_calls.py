@@ -189,7 +189,7 @@ class Patch(Mutation):
         patch = cls(*arguments, condition=palette.condition("absent", "present"))
         if dice.chance(0.15):
             patch = replace(patch, ttl=palette.ttl(), keep_ttl=False)
-        if dice.chance(0.4):
+        if palette.has_any_edits and dice.chance(0.4):
             patch = replace(patch, merge=patch.merge if dice.chance(0.3) else None, add=(), edits=(dice.choice(EDITS),))
         return patch
 

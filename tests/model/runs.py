@@ -56,7 +56,7 @@ Step: TypeAlias = tuple[Start, ...]
 
 def draw_steps(world: World) -> list[Step]:
     dice = Dice(f"steps {world.seed}")
-    palette = Palette.draw(dice)
+    palette = replace(Palette.draw(dice), has_any_edits=not world.has_small_patch_budget)
     query_chance, overlap_chance = dice.choice((0.05, 0.2, 0.5)), dice.choice((0, 0.2, 0.7))
     cancel_chance = dice.choice((0, 0.05, 0.3))
     call_s = (0.006 if world.nodes == 1 else 0.03) * (SLOW_DISKS_FACTOR if world.has_slow_disks else 1)

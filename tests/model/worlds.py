@@ -137,6 +137,8 @@ class Palette:
     text_chance: float
     ttl_chance: float
     condition_chance: float
+    has_any_edits: bool = True
+    """False if a single edit may exceed the budget of patches, whose work the model does not count."""
     weights: dict[type, float] = field(default_factory=dict)
     requests: list[tuple[bytes, Any]] = field(default_factory=list)
     """The writes that were drawn with a request id."""
