@@ -39,7 +39,6 @@ from .._internal.indexes.index_values import (
 from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
 from ..errors import InvalidRequest, Reason
 from ..proto.ringhold.v1 import kv_pb2
-from .results import PatchProgress
 
 Indexes: TypeAlias = Mapping[str, IndexValue | Iterable[IndexValue]]
 
@@ -548,6 +547,18 @@ class PatchOptions(IncrementOptions, EditOptions, total=False):
 
     upsert: bool
     keep_ttl: bool
+
+
+@dataclass(frozen=True, slots=True)
+class PatchProgress:
+    """The numbers of records that a call of `patch_matches` has `patched`, and that have `refused` the patch.
+
+    `resume_token` continues after them, also in another process, within five minutes. It is None at the end.
+    """
+
+    patched: int
+    refused: int
+    resume_token: str | None
 
 
 class ResumableOptions(EditOptions, total=False):

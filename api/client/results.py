@@ -596,15 +596,3 @@ class Explanation:
     value_bytes: int
     indexes: Mapping[str, list[bytes]]
     topology_epoch: int
-
-
-@dataclass(frozen=True, slots=True)
-class PatchProgress:
-    """The numbers of records that a call of `patch_matches` has `patched`, and that have `refused` the patch.
-
-    `resume_token` continues after them, also in another process, within five minutes. It is None at the end.
-    """
-
-    patched: int
-    refused: int
-    resume_token: str | None

@@ -7,8 +7,7 @@ from ..._internal.arguments import check_bool, check_str, to_bytes, wrong_type
 from ..._internal.documents.json_forms import resumed_token, token_text
 from ...errors import PartlyPatched, Reason, RingholdError, format_key
 from ...proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
-from ..operations import EditOptions, PatchMatchesOptions, check_edit_names, check_patch_ttl
-from ..results import PatchProgress
+from ..operations import EditOptions, PatchMatchesOptions, PatchProgress, check_edit_names, check_patch_ttl
 from .query_pages import criteria_of
 
 NAMED_KEYS_MAX = 100
