@@ -183,9 +183,10 @@ def with_quotas(operation: Prepare, *quotas: Quota) -> Prepare:
     async def prepare(cluster: InProcessCluster, count: int) -> RunOperations:
         # Nodes sum their tallies by the clock, which is no cost of an operation, and would fall into one run by chance.
         quota_sums.BUSY_INTERVAL_S = quota_sums.IDLE_INTERVAL_S = 3_600.0
-        for node in cluster.nodes.values():
-            node.quota_sums.adopt(replace(cluster.topology, quotas=quotas))
-        await asyncio.sleep(WINDOW_S)  # the replicas read the rows that they have
+        for adopted in (quotas or (AMPLE_QUOTA,), quotas):  # so the nodes without any have sent the same frames
+            for node in cluster.nodes.values():
+                node.quota_sums.adopt(replace(cluster.topology, quotas=adopted))
+            await asyncio.sleep(WINDOW_S)
         return await operation(cluster, count)
 
     return prepare

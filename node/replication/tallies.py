@@ -12,8 +12,10 @@ from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP
 from ..runtime.event_loop import next_slice
 from ..statemachine.contract import StateMachine
-from ..statemachine.sizes import stored_size
+from ..statemachine.encoding import NO_INDEXES
+from ..statemachine.sizes import ENTRIES_SIZE, stored_size
 from ..statemachine.staged import StagedBatch
+from ..storage.checksums import HEADER_BYTES
 from ..storage.engine import Reader
 from ..storage.keyspace import PREFIX_BYTES, Kind, keys_with_prefix, row_key, row_ranges
 
@@ -21,6 +23,8 @@ ROWS_PER_SLICE = 512
 BYTES_PER_SLICE = 256 * KIB
 
 _ROW = int(Kind.ROW)
+_KIND = HEADER_BYTES
+"""Where a stored row says whether it ends with an expiry."""
 
 
 @dataclass(slots=True)
@@ -89,18 +93,29 @@ class Tallies:
         """Count a batch of applied entries. It must be written before the next await, or `run` would miss rows."""
         if not self._tallies:
             return
-        find = self._tallies.get
+        # Every replica runs this for every write, so the usual case calls no function.
+        tallies = self._tallies
         lengths = self._lengths
+        loaded = staged.loaded
         for stored_key, new in staged.changes.items():
             if stored_key[0] != _ROW:
                 continue
-            key_bytes = len(stored_key) - PREFIX_BYTES
             for length in lengths:
-                tally = find(stored_key[:length])
-                # A shorter key would find its own tally again with each further length.
-                if tally is not None and stored_key < tally.position and length - PREFIX_BYTES <= key_bytes:
-                    old = staged.before(stored_key)
-                    tally.used_bytes += stored_size(key_bytes, new) - stored_size(key_bytes, old)
+                start = stored_key[:length]
+                if start in tallies and stored_key < (tally := tallies[start]).position:
+                    old = loaded[stored_key] if stored_key in loaded else self._engine.get(stored_key)
+                    if (
+                        old
+                        and new
+                        and old[ENTRIES_SIZE] == NO_INDEXES == new[ENTRIES_SIZE]
+                        and old[_KIND] == new[_KIND]
+                    ):
+                        tally.used_bytes += len(new) - len(old)
+                    else:
+                        key_bytes = len(stored_key) - PREFIX_BYTES
+                        tally.used_bytes += stored_size(key_bytes, new) - stored_size(key_bytes, old)
+                if start == stored_key:  # each further length would find the same tally again
+                    break
 
     async def run(self) -> None:
         """Read the rows of new tallies, until cancelled. They take turns, so a large prefix delays no small one."""

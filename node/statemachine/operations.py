@@ -117,6 +117,7 @@ PATCH_KINDS = frozenset(
 _COMMAND_HEAD = Struct(">BQI")
 _HEAD_BYTES = _COMMAND_HEAD.size
 _OPERATION_HEAD = Struct(">BII")
+KEY_AT = _OPERATION_HEAD.size
 _ADDITION_HEAD = Struct(">IBI")
 _CONDITION = Struct(">BQ")
 RESTORED_HEAD = Struct(">?QQ")

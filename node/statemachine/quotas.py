@@ -14,6 +14,7 @@ from .encoding import ROW_HEAD_BYTES
 from .evaluation import Refused, to_plain_operation
 from .operations import (
     FULL_QUOTA,
+    KEY_AT,
     PATCH_KINDS,
     REFUSE,
     SET,
@@ -21,7 +22,6 @@ from .operations import (
     Command,
     Operation,
     ParsedCommand,
-    key_of,
     needs_space,
     parse_operations,
     with_addition,
@@ -39,12 +39,11 @@ class FullQuotas:
 
     def concern(self, command: Command | ParsedCommand) -> bool:
         """Whether a command may make a record larger under one of the prefixes."""
-        if isinstance(command, ParsedCommand):
-            operations = command.operations
-        elif command.operation_count == 1 and command.step is None and command.operations.startswith(_SET):
-            return key_of(command.operations).startswith(self._prefixes)  # as below, but faster
-        else:
-            operations = parse_operations(command.operations)
+        operations = command.operations
+        if isinstance(operations, bytes):
+            if operations and operations[0] == SET and command.operation_count == 1:  # as below, but faster
+                return operations.startswith(self._prefixes, KEY_AT)
+            operations = parse_operations(operations)
         for operation in operations:  # noqa: SIM110 - `any` would cost each Set a generator
             if operation[1].startswith(self._prefixes) and needs_space([operation]):
                 return True
@@ -87,9 +86,6 @@ class FullQuotas:
             return b""
         quota = next(each for each in self.quotas if key.startswith(each.prefix))
         return f"{quota.bytes_max} {quota.prefix.hex()}".encode()
-
-
-_SET = bytes([SET])
 
 
 def quota_error(refusal: str, log_time_ms: int) -> RingholdError:

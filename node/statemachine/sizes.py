@@ -8,6 +8,11 @@ from .encoding import DERIVED, EXPIRING_ROW, NO_INDEXES, NUMBER_BYTES, ROW_HEAD_
 CONTENT_AT = HEADER_BYTES + ROW_HEAD_BYTES
 """Where the content begins in a stored row."""
 
+ENTRIES_AT = CONTENT_AT + SIZE_BYTES
+
+ENTRIES_SIZE = slice(CONTENT_AT, ENTRIES_AT)
+"""Where a stored row has the size of its index entries."""
+
 _read_size = Struct(">I").unpack_from
 _EXPIRING = EXPIRING_ROW[0]
 
@@ -37,6 +42,6 @@ def stored_size(key_bytes: int, stored: bytes | None) -> int:
     if stored is None or len(stored) < CONTENT_AT:
         return 0
     end = len(stored) - NUMBER_BYTES if stored[HEADER_BYTES] == _EXPIRING else len(stored)
-    if stored.startswith(NO_INDEXES, CONTENT_AT):  # as below, but faster
-        return key_bytes + end - CONTENT_AT - SIZE_BYTES
+    if stored[ENTRIES_SIZE] == NO_INDEXES:  # as below, but faster
+        return key_bytes + end - ENTRIES_AT
     return sum(sizes_of(key_bytes, stored[CONTENT_AT:end]))

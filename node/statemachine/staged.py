@@ -1,6 +1,6 @@
 """A write batch that can be read while it is being filled, so that entries of one batch see each other's changes."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from math import inf
 
 from ..storage.cache import CACHED_ROW_BYTES_MAX
@@ -72,9 +72,10 @@ class StagedBatch:
             self.bytes_read += len(value)
         return value
 
-    def before(self, key: bytes) -> bytes | None:
-        """Return the value under `key` without the changes of the batch."""
-        return self._cache[key] if key in self._cache else self._reader.get(key)
+    @property
+    def loaded(self) -> Mapping[bytes, bytes | None]:
+        """Some of the values as they are without the changes of the batch."""
+        return self._cache
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return [self.get(key) for key in keys]

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 from simulation.test_index_builds import soon
+from simulation.test_patch_matches import adding, fields, finish
 from simulation.test_unique_builds import built
 from simulation.test_usage import du, store
 from support.simulated_cluster import cluster, put, remove, value_of
@@ -101,6 +102,17 @@ async def test_deletes_writes_that_do_not_grow_and_other_prefixes_go_on_also_in_
         for key in (b"q/new", b"q/{t}new"):  # only the branch that is taken can be refused
             request = kv_pb2.TransactRequest(then=[setting(b"free/{t}", b"w")], otherwise=[setting(key, b"v")])
             assert (await node.gateway.transact(request, soon(node))).succeeded
+
+
+@virtual_time
+async def test_a_patch_by_query_leaves_the_records_that_would_grow():
+    records = {b"q/grows": b'{"n":9}', b"q/stays": b'{"n":1}', b"q/other": b'{"n":-9}', b"free": b'{"n":9}'}
+    async with cluster() as made:
+        node = made.node(0)
+        await store(node, records)
+        await limit(node, b"q/", 0)
+        assert await finish(node, adding('{"n": {"$gt": 0}}', allow_scan=True)) == (2, {b"q/grows": "QUOTA_EXCEEDED"})
+        assert await fields(node, keys=records) == [9, 2, -9, 10]
 
 
 @virtual_time
@@ -205,9 +217,9 @@ async def test_invalid_quotas_are_refused_and_earlier_releases_never_see_one(mon
     monkeypatch.setattr(topology, "QUOTAS_MAX", 1)
     async with cluster(1) as made:
         node = made.node(0)
-        for fields in ({}, {"remove": False}, {"bytes_max": 2**60}, {"prefix": bytes(257), "bytes_max": 1}):
+        for given in ({}, {"remove": False}, {"bytes_max": 2**60}, {"prefix": bytes(257), "bytes_max": 1}):
             with pytest.raises(InvalidRequest):
-                await node.quotas.change(ChangeQuotaRequest(**fields), soon(node))
+                await node.quotas.change(ChangeQuotaRequest(**given), soon(node))
         plain = node.topology_store.topology
         await limit(node, b"\xff", 1)
         with pytest.raises(ChangeRefused, match="at most 1 quotas"):
