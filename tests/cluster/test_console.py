@@ -144,6 +144,11 @@ def test_the_overview_counts_transactions(served: Served) -> None:
     assert "Prepared parts 0 Oldest \N{EN DASH} Waiting commands 0" in served.browser().get("").text
 
 
+def test_the_overview_says_when_the_cluster_heals(served: Served) -> None:
+    """A new cluster does."""
+    assert "Healing after 10m" in served.browser().get("").text
+
+
 def test_markup_and_controls_stay_text(served: Served) -> None:
     """In keys, values, index entries, descriptions and every field that a page repeats."""
     browser, hostile = served.browser(), f"{MARKUP}\u202e"
@@ -292,7 +297,7 @@ def test_a_filter_has_a_plan_and_pages_in_both_directions(served: Served) -> Non
     served.client.batch([Set(f"f/{number:03}", f'{{"n": {large + number}}}') for number in range(120)])
     asked = {"filter": f'{{"n": {{"$gt": {large + 9}}}}}', "prefix": "f/"}
     refused = browser.get("filter", **asked)
-    assert "in the order of keys" in browser.ask("GET", links_of(refused)["Scan this time"]).text
+    assert "the keys, by a scan" in browser.ask("GET", links_of(refused)["Scan this time"]).text
     form = browser.ask("GET", links_of(refused)["Declare the index…"]).form
     assert browser.post("indexes", name="by_n", prefix=form["prefix"], fields=form["fields"]).status == 303
     wait_until(lambda: browser.get("filter", **asked).status == 200, "the index is built")
@@ -332,6 +337,15 @@ def test_an_outdated_plan_is_shown_again(served: Served) -> None:
     again = browser.post("plan", **form)
     assert "has changed since the plan" in again.text
     assert browser.post("plan", **again.form).status == 303
+
+
+def test_a_filter_skips_the_pages_without_a_match(served: Served) -> None:
+    """A scan ends its page after some MiB, and the reader should not have to click through those."""
+    for number in range(40):
+        served.client.set(f"rare/{number:02}", f'{{"n": {number}, "pad": "{"x" * (MIB - 100)}"}}')
+    shown = served.browser().get("filter", prefix="rare/", filter='{"n": 39}', allow_scan="on").text
+    served.client.delete_range(prefix="rare/")
+    assert re.findall(r"rare/(\d+)", shown) == ["39"]
 
 
 @pytest.mark.parametrize(

@@ -328,6 +328,7 @@ def test_nodes_die_while_one_looks(page: Page, shop: Shop) -> None:
     serving, other = shop.nodes[0], shop.nodes[2]
     other.kill()
     expect(page.locator("#health")).to_contain_text(re.compile("does not answer: node-3.*Start the node", re.DOTALL))
+    expect(page.locator("#health")).to_contain_text("after 10m")
     check_looks(page)
     other.start()
     expect(page.locator("#health-title")).to_have_text("Healthy")
@@ -345,3 +346,19 @@ def test_nodes_die_while_one_looks(page: Page, shop: Shop) -> None:
     expect(page.locator("#connection")).to_be_hidden()
     expect(page.locator("#health-title")).to_have_text("Healthy")
     expect(watch.locator("#watch tbody .key")).to_have_text(["meanwhile:down", "meanwhile:before"])
+
+
+def test_signing_out_says_how_far_it_has_reached(page: Page, shop: Shop) -> None:
+    """With a dead node, on a page that renews itself meanwhile. Then without a majority."""
+    for killed, message in ((shop.nodes[2], "Some nodes have not confirmed"), (shop.nodes[1], "could not end")):
+        page.goto(shop.url(""))
+        if not page.context.cookies():
+            sign_in(page, shop.tokens["root"])
+        killed.kill()
+        page.get_by_role("button", name="Sign out").click()
+        expect(page.get_by_role("status")).to_contain_text(message)
+        assert page.context.cookies() == []
+    check_looks(page)
+    for node in shop.nodes[1:]:
+        node.start()
+    shop.wait_until_healthy()

@@ -75,8 +75,8 @@ def main(folder: Path, names: Collection[str]) -> None:
                 if name == "watch":
                     page.locator("#watch tbody tr").nth(8).wait_for()
                 take(page, folder, name)
-        if "characters" in names:
-            with Image.open(folder / "characters.png") as picture:
+        if "records" in names:
+            with Image.open(folder / "records.png") as picture:
                 small = picture.quantize(README_COLOURS, Image.Quantize.FASTOCTREE)
                 small.save(folder / "readme.png", optimize=True)
         if "trouble" in names:

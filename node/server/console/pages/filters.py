@@ -4,7 +4,7 @@ import json
 from typing import Final
 
 from .....api._internal.documents.json_forms import parse_token, token_text
-from .....api.errors import Reason
+from .....api.errors import Reason, error_for
 from .....api.proto.ringhold.v1 import queries_pb2
 from ..texts import key_text
 from ..visit import PageRoute, RenderedPage, Visit, page
@@ -80,8 +80,10 @@ async def find(visit: Visit) -> RenderedPage:
     with visit.showing_errors():
         return await matches(visit)
     assert visit.error is not None
-    is_index_needed = visit.error.reason == Reason.INDEX_NEEDED
-    needed_fields = json.loads(visit.error.details.get("fields", "[]")) if is_index_needed else ()
+    needed_fields = []
+    if visit.error.reason == Reason.INDEX_NEEDED:
+        needed_fields = json.loads(visit.error.details.get("fields", "[]"))
+        visit.error = error_for(Reason.INDEX_NEEDED, visit.error.message.replace("give allow_scan", "allow a scan"))
     return page("filter", answer=None, asked=asked_of(visit), needed_fields=", ".join(needed_fields))
 
 

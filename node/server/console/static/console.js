@@ -9,6 +9,7 @@ const notice = document.getElementById("connection");
 const pause = document.getElementById("pause");
 const isRetried = "retried" in document.body.dataset;
 let answeredAt = new Date();
+let isLeaving = false;
 
 export const isPaused = () => pause.classList.contains("paused");
 
@@ -67,6 +68,7 @@ async function refresh() {
   } catch {
     return showProblem("The node that serves this page does not answer.");
   }
+  if (isLeaving) return; // signing out makes this answer a 401, and following that would cancel the form
   if (!isPage) return response.status >= 500 ? showProblem("The node that serves this page is not ready.") : showRecovery();
   const page = new DOMParser().parseFromString(text, "text/html");
   const fresh = page.getElementById("live");
@@ -86,6 +88,8 @@ async function keepRefreshing() {
     setTimeout(keepRefreshing, INTERVAL_MS);
   }
 }
+
+document.addEventListener("submit", (event) => (isLeaving = event.target.matches("#sign-out")));
 
 if (live) offerPause();
 setTimeout(keepRefreshing, INTERVAL_MS);

@@ -26,7 +26,8 @@ async function load(tree) {
   }
   const box = tree.querySelector(".scroll");
   const current = tree.querySelector(".current");
-  if (current) box.scrollTop = current.offsetTop - box.clientHeight / 3;
+  const isBelow = current && current.offsetTop + 3 * current.offsetHeight > box.clientHeight;
+  if (isBelow) box.scrollTop = current.offsetTop - box.clientHeight / 3;
 }
 
 const tree = document.getElementById("tree");
