@@ -6,6 +6,7 @@ import subprocess
 import sys
 from importlib.resources import files
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import quote_plus
 
 import pytest
@@ -27,11 +28,13 @@ from ringhold.api._internal.access_rules import (
 from ringhold.api._internal.slicing import finished
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
+from ringhold.node.gateway.usage.service import unfinished_error
 from ringhold.node.server.console.forms import SLICE_BYTES, decode_form
 from ringhold.node.server.console.front import ConsoleFront
 from ringhold.node.server.console.pages.activity import stage_spans
 from ringhold.node.server.console.pages.cluster import ADVICE, shown_cluster
-from ringhold.node.server.console.rendering import static_files
+from ringhold.node.server.console.pages.prefixes import prefix_tree
+from ringhold.node.server.console.rendering import Templates, static_files
 from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
 from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, session_in
 from ringhold.node.server.console.texts import editable_value, edited_value, key_text, typed_key, typed_value
@@ -158,3 +161,14 @@ async def test_without_users_it_checks_names_and_certificates_and_edits_at_level
 def test_negative_stages_of_a_faulty_node_are_left_out():
     """They could make the sum of all stages zero."""
     assert stage_spans(cluster_pb2.RequestStages(queue_s=1.0, sync_s=-1.0)) == [("queue", 1.0, 0.0, 100.0)]
+
+
+async def test_a_count_that_takes_long_leaves_the_tree_pending() -> None:
+    """Asking again accepts an older count, so that the node need not begin another one."""
+
+    async def run(_request: object) -> None:
+        raise unfinished_error(SimpleNamespace(missing=(), records=12_345))
+
+    visit = SimpleNamespace(key=lambda _: b"a/b/", text=lambda _: "", run=run)
+    body = (await Templates().render("prefixes", {"visit": visit, "tree": await prefix_tree(visit)})).decode()
+    assert all(part in body for part in ("data-pending=", 'data-age="120"', "12,345 records so far", "age=150"))
