@@ -30,7 +30,7 @@ from ringhold import (
     ModelMismatch,
 )
 
-EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "shop" / "app.py"
+EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "web" / "app.py"
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 INDEXES = (Index("newest", "user_id", "created"), Index("rest", "state", "price", "home.zip_code", "days"))
 
