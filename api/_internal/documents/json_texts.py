@@ -88,8 +88,9 @@ def members_of(text: bytes | msgspec.Raw) -> Sliced[dict[str, msgspec.Raw]]:
 
     It pauses only if they may be many: a MiB has room for 150,000, which take ten times as long as other JSON.
     """
-    if len(text) <= PIECE_BYTES or (text := bytes(text)).count(b":") <= MEMBERS_AT_ONCE_MAX:
-        return _decode_members(text)
+    if len(text) <= PIECE_BYTES or bytes(text).count(b":") <= MEMBERS_AT_ONCE_MAX:
+        return _decode_members(text)  # not of a copy, which its members would keep in memory at each level
+    text = bytes(text)
     members: dict[str, msgspec.Raw] = {}
     opening, start = b"", 0
     for comma in _outer_commas(text):
@@ -103,6 +104,16 @@ def members_of(text: bytes | msgspec.Raw) -> Sliced[dict[str, msgspec.Raw]]:
     return members
 
 
+def array_cuts(text: bytes | msgspec.Raw) -> Sliced[list[int]]:
+    """Positions of commas between the elements of a valid array, about one in each piece; none if it has few."""
+    cuts: list[int] = []
+    if bytes(text).count(b",") > MEMBERS_AT_ONCE_MAX:
+        for comma in _outer_commas(bytes(text)):
+            cuts += [] if comma is None else [comma]
+            yield PIECE_BYTES
+    return cuts
+
+
 def _some_members(text: bytes) -> dict[str, msgspec.Raw]:
     """The whole object is valid if each of its pieces is, and has a member."""
     members = _decode_members(text)
@@ -112,7 +123,7 @@ def _some_members(text: bytes) -> dict[str, msgspec.Raw]:
 
 
 def _outer_commas(text: bytes) -> Iterator[int | None]:
-    """For each piece of an object, the position of its first comma between two members; None if it has none."""
+    """For each piece of an object or array, the position of its first comma between two members; None without one."""
     depth = start = 0
     for piece in _pieces(text.replace(b"\\\\", b"__").replace(b'\\"', b"__")):
         unmatched = _brackets(piece)

@@ -7,6 +7,7 @@ import json
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from enum import Enum
+from itertools import pairwise
 from typing import Any, TypeAlias, TypedDict
 
 import msgspec
@@ -16,6 +17,7 @@ from ..documents.json_texts import (
     DEPTH_MAX,
     PIECE_BYTES,
     BrokenJson,
+    array_cuts,
     begins_like_object,
     is_strict,
     is_too_deep,
@@ -30,6 +32,9 @@ Document: TypeAlias = dict[str, Any]
 
 DECODED_VALUE_WORK = 128
 """An element or member that is decoded by itself counts as so many more bytes of work."""
+
+ARRAY_WORK_FACTOR = 4
+"""Building the elements of an array counts as parsing their text so many times."""
 
 
 class NoValue(Enum):
@@ -83,24 +88,38 @@ class FieldReader:
         document = {}
         for name in self._names:
             if name in members:
-                document[name] = yield from decoded(bytes(members[name]), is_masked=is_masked)
+                document[name] = yield from decoded(members[name], is_masked=is_masked)
         return document
 
 
-def decoded(text: bytes, *, is_masked: bool = False) -> Sliced[Any]:
+def decoded(text: bytes | Raw, *, is_masked: bool = False) -> Sliced[Any]:
     """The value of valid JSON that is not too deep, and has no space before it. A large one is decoded in pieces."""
     yield len(text) + DECODED_VALUE_WORK
-    if len(text) <= PIECE_BYTES or text[0] not in (_ARRAY, _OBJECT):
-        return _decoded_piece(unmasked(text) if is_masked else text)
-    if text[0] == _ARRAY:
-        elements: list[Any] = _decode_elements(text)
-        for position, element in enumerate(elements):
-            elements[position] = yield from decoded(bytes(element), is_masked=is_masked)
-        return elements
+    if len(text) <= PIECE_BYTES or memoryview(text)[0] not in (_ARRAY, _OBJECT):
+        return _decoded_piece(unmasked(bytes(text)) if is_masked else bytes(text))
+    if memoryview(text)[0] == _ARRAY:
+        return (yield from _decoded_array(text, is_masked=is_masked))
     members: Document = yield from members_of(text)
     for name, member in members.items():
-        members[name] = yield from decoded(bytes(member), is_masked=is_masked)
+        members[name] = yield from decoded(member, is_masked=is_masked)
     return members
+
+
+def _decoded_array(text: bytes | Raw, *, is_masked: bool) -> Sliced[list[Any]]:
+    """A MiB has room for 500,000 elements. As a list of their texts, they would take 30 MiB and 30 ms at once."""
+    cuts = yield from array_cuts(text)
+    elements: list[Any] = []
+    for before, after in pairwise([0, *cuts, None]):
+        part = text
+        if cuts:
+            part = b"[%b%b" % (memoryview(text)[before + 1 : after], b"" if after is None else b"]")
+        if len(part) <= 3 * PIECE_BYTES:
+            elements += _decoded_piece(unmasked(bytes(part)) if is_masked else bytes(part))
+            yield len(part) * ARRAY_WORK_FACTOR
+        else:  # an element may be large
+            for element in _decode_elements(part):
+                elements.append((yield from decoded(element, is_masked=is_masked)))
+    return elements
 
 
 def _decoded_piece(text: bytes) -> Any:

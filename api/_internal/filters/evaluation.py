@@ -33,6 +33,9 @@ COMPARISON_WORK = 64
 CONVERSION_WORK = 512
 """Work is counted in bytes that are parsed. A comparison, and the conversion of a text, count as so many."""
 _CHARACTER_WORK = 3 * FOLDING_WORK_FACTOR
+_LONG_INTEGER_BITS = 256
+_LONG_INTEGER_WORK = 1_024
+"""For each so many bits. Python converts an integer to compare it with a Decimal: 4,000 digits take 0.3 ms."""
 
 
 def compiled(condition: Condition) -> Test:
@@ -95,10 +98,10 @@ def _fails(test: Test, document: Any) -> Sliced[bool]:
 
 def _any_value(path: Path, test: ValueTest, work: int, document: Any) -> Sliced[bool]:
     if len(path) == 1 and type(value := document.get(path[0], MISSING)) is not list:  # as below, in half the time
-        yield work
+        yield work + _integer_work(value) if type(value) is int else work
         return test(value)
     for value in values_at(document, path):
-        yield work
+        yield work + _integer_work(value) if type(value) is int else work
         if value is not SKIPPED and test(value):
             return True
     return False
@@ -108,10 +111,15 @@ def _any_folded(path: Path, test: ValueTest, work: int, document: Any) -> Sliced
     """As `_any_value`. Unlike other conversions, folding can take a thousand times as long for one text as another."""
     for value in values_at(document, path):
         is_slow = type(value) is str and not value.isascii()
-        yield work + (_CHARACTER_WORK * min(len(value), CASELESS_CHARACTERS_MAX) if is_slow else 0)
+        folding = _CHARACTER_WORK * min(len(value), CASELESS_CHARACTERS_MAX) if is_slow else 0
+        yield work + (_integer_work(value) if type(value) is int else folding)
         if value is not SKIPPED and test(value):
             return True
     return False
+
+
+def _integer_work(value: int) -> int:
+    return value.bit_length() // _LONG_INTEGER_BITS * _LONG_INTEGER_WORK
 
 
 def _any_element(path: Path, test: Test, document: Any) -> Sliced[bool]:

@@ -176,6 +176,8 @@ def _integer(text: str) -> Decimal | int:
 def _number(text: str) -> Decimal:
     number = _checked(convert_text, text, Conversion.NUMBER)
     assert isinstance(number, Decimal)
+    # Other nodes, and the catalog, get the canonical text. It can be longer: 12e99999 is 1.2E+100000 there.
+    _checked(convert_text, str(number), Conversion.NUMBER)
     return number
 
 

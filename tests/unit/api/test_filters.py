@@ -1,6 +1,7 @@
 """The notation of filters. tests/mongodb compares its meaning with MongoDB's."""
 
 import json
+import tracemalloc
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
@@ -8,6 +9,7 @@ from uuid import UUID
 
 import pytest
 
+from ringhold.api._internal.filters.documents import FieldReader
 from ringhold.api._internal.filters.parsing import (
     CONDITIONS_MAX,
     FILTER_BYTES_MAX,
@@ -15,6 +17,7 @@ from ringhold.api._internal.filters.parsing import (
     filter_text,
     parse_filter,
 )
+from ringhold.api._internal.slicing import finished
 from ringhold.api.errors import InvalidRequest, Reason
 
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"
@@ -103,10 +106,11 @@ def test_unusual_json_is_read(value):
 @pytest.mark.parametrize("beside", [None, float("nan")])
 def test_a_long_array_is_tested_in_small_steps(beside):
     """No step between two pauses decodes or compares the whole array (P8)."""
-    value = json.dumps({"a": {"b": [{"c": each + 0.5} for each in range(5_000)]}, "z": beside}).encode()
-    steps = parse_filter('{"a.b.c": 4999.5}').matches_sliced(value)
-    assert len(list(steps)) > 10_000
-    assert matches({"a.b.c": 4999.5}, value)
+    value = json.dumps({"a": {"b": [{"c": each + 0.5} for each in range(40_000)]}, "z": beside}).encode()
+    steps = list(parse_filter('{"a.b.c": 39999.5}').matches_sliced(value))
+    assert len(steps) > 40_000
+    assert max(steps) < 2 * len(value)  # to build the whole array counts four times its size
+    assert matches({"a.b.c": 39999.5}, value)
 
 
 @pytest.mark.parametrize(
@@ -140,6 +144,9 @@ def test_a_long_array_is_tested_in_small_steps(beside):
         ('{"a": {"$date": "2026-01-31", "$zone": "Europe/Berlin"}}', "a zone is UTC"),
         ('{"a": "\\ud800"}', "surrogate"),
         ('{"a": 1e999999}', "not a number"),
+        ('{"a": 12e99999}', "not a number"),  # its canonical text could not be read again
+        ('{"a": 0.01e-99999}', "not a number"),
+        pytest.param('{"a": ' + "1" * 1_022 + "e5}", "not a number", id="longer when canonical"),
         ('{"a..b": 1}', "is invalid"),
         ('{"a[0]": 1}', "would find nothing"),
         pytest.param('{"a":' * 65 + "1" + "}" * 65, "levels deep", id="deep"),
@@ -174,3 +181,37 @@ def test_objects_of_a_program():
             filter_text(wrong)
     with pytest.raises(InvalidRequest):
         filter_text({"a": float("nan")})
+
+
+@pytest.mark.parametrize("written", [{"$lt": 1.5}, {"$in": [1.5, {"$caseless": "x"}]}])
+def test_a_long_integer_counts_as_much_work(written):
+    """Comparing it with a Decimal takes as long as parsing 40 KiB, and a slice had 2,000 such comparisons."""
+    test = parse_filter(json.dumps({"a": written})).test
+    for field in (10**4_000, [10**4_000]):
+        assert sum(test({"a": field})) > 40_000
+
+
+@pytest.mark.parametrize("odd", [None, float("inf"), "\ud800"])
+def test_a_long_array_is_decoded_in_parts_to_the_same_elements(odd):
+    small = [1, 2.5, 'a,"]\\', [[], {"b": [1, 2]}], odd] * 3_000
+    value = json.dumps({"a": [*small, small, "x," * 60_000, *small]})
+    assert finished(FieldReader([("a",)]).read(value.encode())) == json.loads(value, parse_float=Decimal)
+
+
+@pytest.mark.parametrize(
+    "field",
+    [
+        pytest.param(b"[" + b"1," * 200_000 + b"1]", id="many elements"),
+        pytest.param(b'[{"b":' * 30 + b'"' + b"x" * 400_000 + b'"' + b"}]" * 30, id="many levels"),
+    ],
+)
+def test_decoding_a_large_field_takes_little_more_memory_than_its_value(field):
+    """Each query that pauses within a record keeps this memory."""
+    value = b'{"a":%b}' % field
+    tracemalloc.start()
+    try:
+        assert finished(FieldReader([("a",)]).read(value))
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < 8 * len(value)
