@@ -18,6 +18,7 @@ from .placement import ELIGIBLE_STATES, place, place_system_voters
 from .topology import (
     REPLICATION_FACTOR_MAX,
     SYSTEM_GROUP,
+    SYSTEM_VOTER_COUNTS,
     HealingRules,
     InvalidTopology,
     MovingGroups,
@@ -305,7 +306,8 @@ def _with_placement(
     """
     nodes = _nodes(topology, changed)
     factor = replication_factor or topology.replication_factor
-    if all(node.state is not NodeState.VACATED for node in changed):  # one dead node is no substitute for another
+    may_need_vacated = all(node.state is not NodeState.VACATED for node in changed)  # no dead node replaces another
+    if may_need_vacated:
         nodes = _with_needed_nodes(nodes, factor)
     if not any(node.state in ELIGIBLE_STATES for node in nodes):
         raise TopologyChangeRefused("no node would be left to hold replicas")
@@ -328,6 +330,13 @@ def _with_placement(
         placed = place(candidates, topology.partitions, factor, tuple(previous[SYSTEM_GROUP + 1 :]))
     except InvalidTopology as error:
         raise TopologyChangeRefused(str(error)) from error
+    spare = next((node for node in nodes if node.state is NodeState.VACATED and not node.cordoned), None)
+    if may_need_vacated and spare is not None and _lacks_replicas(placed, voters, factor):
+        # There are enough nodes, but cordoned ones take nothing new.
+        changed = [*changed, replace(spare, state=NodeState.JOINING)]
+        return _with_placement(
+            topology, changed, replication_factor=factor, keeps_holders=keeps_holders, avoided=avoided
+        )
     return replace(
         topology,
         epoch=topology.epoch + 1,
@@ -337,6 +346,11 @@ def _with_placement(
         system_voters=voters,
         moving=_moving(topology, nodes, placed, voters),
     )
+
+
+def _lacks_replicas(targets: Targets, voters: Sequence[str], factor: int) -> bool:
+    wanted_voters = max(count for count in SYSTEM_VOTER_COUNTS if count <= factor)
+    return len(voters) < wanted_voters or any(len(ids) < factor for ids in targets)
 
 
 def _with_needed_nodes(nodes: tuple[NodeRecord, ...], factor: int) -> tuple[NodeRecord, ...]:

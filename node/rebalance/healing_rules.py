@@ -156,15 +156,29 @@ def decide(evidence: Evidence) -> Decision:
     Raises TopologyChangeRefused and InvalidTopology if no valid topology has the change.
     """
     about_dead = decide_about_dead(evidence)
-    lacks_nodes = any(
-        wait.is_blocked and wait.obstacle.reason not in (WaitReason.NO_LEADER, WaitReason.UPGRADE)
-        for wait in about_dead.waits
-    )
-    about_returned = decide_about_returned(evidence, are_needed=lacks_nodes)
+    about_returned = decide_about_returned(evidence, are_needed=are_returned_needed(evidence, about_dead))
     waits = [*about_dead.waits, *about_returned.waits]
     if about_returned.reinstated or not about_dead.vacated:
         return replace(about_returned, waits=waits)
     return replace(about_dead, waits=waits)
+
+
+def are_returned_needed(evidence: Evidence, about_dead: Decision) -> bool:
+    """Whether a dead node could be vacated if those that are back had their share, and can't otherwise."""
+    topology = evidence.topology
+    stranded = count_stranded(about_dead)
+    vacated = {node.id for node in topology.nodes if node.state is NodeState.VACATED}
+    back = sorted(vacated.difference(evidence.unanswering, topology.healing.maintenance))
+    if not stranded or not back:
+        return False
+    placements = replace(evidence.placements, topology=reinstate(topology, back, evidence.unanswering))
+    return count_stranded(decide_about_dead(Evidence(placements, evidence.witnesses))) < stranded
+
+
+def count_stranded(about_dead: Decision) -> int:
+    """The dead nodes whose healing is blocked for lack of other nodes."""
+    others = (WaitReason.NO_LEADER, WaitReason.UPGRADE)
+    return sum(len(wait.nodes) for wait in about_dead.waits if wait.is_blocked and wait.obstacle.reason not in others)
 
 
 def decide_about_dead(evidence: Evidence) -> Decision:
@@ -345,7 +359,9 @@ def decide_about_returned(evidence: Evidence, *, are_needed: bool) -> Decision:
         else:
             due.append(node)
     if not due:
-        steady = {node.id for node in answering if node.id in times and evidence.alive_s(node) >= FORGET_S}
+        # Witnesses report only on the nodes that are remembered, so one that is still VACATED could never return.
+        remembered = [node for node in answering if node.id in times and node.state is not NodeState.VACATED]
+        steady = {node.id for node in remembered if evidence.alive_s(node) >= FORGET_S}
         return Decision(forget_vacating(topology, steady), waits)
     after = reinstate(topology, [node.id for node in due], evidence.unanswering)
     overfilled = {node.id for node in overfilled_nodes(evidence, after)}

@@ -225,6 +225,15 @@ def test_a_flapping_node_is_taken_back_if_another_one_can_not_be_healed_without_
     assert verdict(decision) == "reinstate a; b TOO_FEW_NODES!"
 
 
+@pytest.mark.parametrize(
+    ("dead", "expected"), [("g", "g ZONE_SILENT!; a RETURNING"), ("b", "reinstate a; b ZONE_SILENT!")]
+)
+def test_a_flapping_node_is_not_taken_back_for_a_dead_one_that_it_can_not_replace(dead: str, expected: str) -> None:
+    """Its share would be copied again and again, for as long as the other zone is down."""
+    topology = vacated("a::x b::x c::y d::y e::y f::y g::z", 5)
+    assert verdict(decide(evidence(topology, {dead: DUE}, {"a": 60}))) == expected
+
+
 def test_a_node_that_is_back_waits_for_room_and_for_the_end_of_its_maintenance() -> None:
     """It does not wait for healing to be on."""
     topology = vacated(FIVE, 1)
@@ -244,6 +253,12 @@ def test_it_is_forgotten_that_a_node_was_vacated() -> None:
     assert decide(evidence(topology, {}, {"a": FORGET_S})).after.healing.times_vacated == ()
 
 
+def test_it_is_not_forgotten_while_the_node_is_vacated() -> None:
+    """The witnesses would no longer say for how long it has run, and it would never get its share back."""
+    topology = changes.set_maintenance(vacated(FIVE, 1), ["a"], is_on=True)
+    assert decide(evidence(topology, {}, {"a": FORGET_S})).after is topology
+
+
 def test_a_return_before_any_move_restores_the_targets() -> None:
     """So nothing is copied."""
     before = cluster(FIVE)
@@ -258,6 +273,8 @@ def test_a_return_before_any_move_restores_the_targets() -> None:
         (FIVE, lambda topology: changes.admit(topology, [node_record("z")]), NodeState.VACATED),
         ("a b c d", lambda topology: changes.decommission(topology, "b"), NodeState.JOINING),
         ("a b c d", lambda topology: changes.remove(topology, "b"), NodeState.JOINING),
+        ("a b c d", lambda topology: changes.set_cordoned(topology, "b", cordoned=True), NodeState.VACATED),
+        (FIVE, lambda old: changes.decommission(changes.set_cordoned(old, "b", cordoned=True), "c"), NodeState.JOINING),
         ("a b c d", lambda topology: changes.with_replication_factor(topology, 4), NodeState.JOINING),
         ("a:1 b:2 c:3 d:4 e:4", lambda topology: changes.decommission(topology, "b"), NodeState.JOINING),
         ("a b c d", lambda topology: changes.admit(topology, [node_record("z")], ["b"]), NodeState.VACATED),
