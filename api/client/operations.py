@@ -228,7 +228,10 @@ class Patch(Conditional):
         return str in map(type, (self.add or {}).values())
 
     def _fill_edits(self, edits: kv_pb2.Edits) -> None:
-        from ._core.edit_arguments import fill_edits, fill_new_ttl  # a program without edits starts faster
+        from .._internal.documents.edit_arguments import (  # a program without edits starts faster
+            fill_edits,
+            fill_new_ttl,
+        )
 
         edits.merge = merge_text(self.merge)
         fill_edits(edits, {name: getattr(self, name) for name in EDIT_NAMES})

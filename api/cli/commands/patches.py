@@ -15,7 +15,7 @@ from ..views.records import record_view
 from .records import PANEL, Key, Ttl, WriteConditions
 
 if TYPE_CHECKING:
-    from ...client._core.edit_arguments import JsonText
+    from ..._internal.documents.edit_arguments import JsonText
 
 app = Commands(PANEL)
 
@@ -109,7 +109,7 @@ def with_edits(arguments: dict[str, Any], edits: EditFlags) -> dict[str, Any]:
 
 def paths_and_json(flag: str, words: Iterable[str]) -> Iterator[tuple[str, "JsonText"]]:
     """A path ends at the first `=`. Raises UsageError."""
-    from ...client._core.edit_arguments import JsonText  # here, because the help needs no client
+    from ..._internal.documents.edit_arguments import JsonText  # here, because the help needs no client
 
     for word in words:
         path, _, text = word.partition("=")

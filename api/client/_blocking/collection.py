@@ -21,6 +21,7 @@ from ..._internal.arguments import (
     to_ttl_ms,
     wrong_type,
 )
+from ..._internal.documents.edit_arguments import fill_new_ttl
 from ...errors import (
     ConditionNotMet,
     InvalidRequest,
@@ -31,7 +32,6 @@ from ...errors import (
 )
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
-from .._core.edit_arguments import fill_new_ttl
 from .._core.hints import warn_program
 from .._core.match_patches import check_filter, request_without_edits
 from .._core.model_checks import RecordProblem

@@ -15,11 +15,11 @@ from typing import Any, Union, get_args, get_origin
 import msgspec
 
 from ..._internal.arguments import to_bytes
+from ..._internal.documents.edit_arguments import LIST_KINDS
 from ..._internal.documents.edits import Edit, EditKind, check_edits, element_filter
 from ..._internal.documents.json_values import encode_json
 from ..._internal.filters.conditions import paths_of
 from ..._internal.filters.parsing import filter_text
-from .edit_arguments import LIST_KINDS
 from .model_objects import converted_by_msgspec, is_same, key_text, members
 from .models import (
     MODELS_CACHED_MAX,

@@ -13,11 +13,11 @@ from typing import Any, TypeAlias
 import msgspec
 
 from ..._internal.arguments import check_str, to_bytes, wrong_type
+from ..._internal.documents.edit_arguments import add_edit, given_edits
 from ..._internal.documents.edits import EditKind, check_edits, edits_in
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Patch
-from .edit_arguments import add_edit, given_edits
 from .model_edits import ModelEdit, amount_for_cluster, default_of
 from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, key_text, members
 from .model_records import LoadedRecord, parsed, set_field

@@ -7,11 +7,11 @@ from datetime import date
 from decimal import Decimal
 from typing import Any
 
-from ..._internal.arguments import Duration, check_bool, check_str, to_bytes, to_ttl_ms, wrong_type
-from ..._internal.documents.edits import EditKind
-from ..._internal.documents.json_values import digits_of, encode_json
-from ..._internal.filters.parsing import filter_text
 from ...proto.ringhold.v1 import kv_pb2
+from ..arguments import Duration, check_bool, check_str, to_bytes, to_ttl_ms, wrong_type
+from ..filters.parsing import filter_text
+from .edits import EditKind
+from .json_values import digits_of, encode_json
 
 EXAMPLES = {
     EditKind.ADD: '{"total": 5}',
