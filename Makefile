@@ -23,6 +23,8 @@ BENCH ?=
 STAGES ?=
 AXE_VERSION ?= 4.14.1
 ETCD_VERSION ?= 3.7.5
+# conda-forge builds version 8 with debug checks, which would make it an unfair opponent.
+MONGODB_VERSION ?= 7.0
 CHAOS ?=
 INTEGRATIONS ?= $(sort $(wildcard tests/integrations/check_*.py))
 DEMO_SCALE ?=
@@ -283,8 +285,9 @@ WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/mongodb/progr
 
 .PHONY: mongodb-tools
 mongodb-tools: ## Install MongoDB below .venv/ (needs micromamba).
-	@if [ -x .venv/mongodb/programs/mongod ]; then :; elif command -v micromamba >/dev/null; then \
-		micromamba create -y -q -p "$(CURDIR)/.venv/mongodb" --override-channels -c conda-forge mongodb && \
+	@if .venv/mongodb/programs/mongod --version 2>/dev/null | grep -F "db version v$(MONGODB_VERSION)." >/dev/null; then :; \
+	elif command -v micromamba >/dev/null; then rm -rf .venv/mongodb && \
+		micromamba create -y -q -p "$(CURDIR)/.venv/mongodb" --override-channels -c conda-forge mongodb=$(MONGODB_VERSION) && \
 		mkdir -p .venv/mongodb/programs && ln -sf ../bin/mongod .venv/mongodb/programs/mongod; \
 	else command -v mongod >/dev/null || echo "Without MongoDB: put micromamba or your own mongod on the PATH." >&2; fi
 

@@ -41,6 +41,8 @@ class MongoDbServers(Servers):
 
         super().wait_until_ready()
         first, *others = self.addresses
+        if command_at(first, "buildInfo")["debug"]:
+            raise BenchmarkFailed("this mongod is a debug build, which is slower than a user's: run make mongodb-tools")
         members = [{"_id": at, "host": host, "priority": int(host == first)} for at, host in enumerate(self.addresses)]
         settings = {"electionTimeoutMillis": ELECTION_TIMEOUT_MS}
         configuration = {"_id": MONGODB_OPTIONS["replicaSet"], "members": members, "settings": settings}

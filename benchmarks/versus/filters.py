@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from ..errors import BenchmarkFailed
 from ..figures import Figure, Run, percentiles, rate
-from ..mongodb import command_at
 from ..plan import Plan, Progress
 from ..report import MEGABYTE, Report
 from ..rounds import Comparison, measure_rounds
@@ -62,8 +61,6 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             with each.turn():
                 progress(f"{each.name} has loaded {rate(load_sales(each, stored)):,.0f} records per second")
                 each.reopen()
-                if each.name == MONGODB:
-                    use_classic_engine(each)
         rows = [
             Comparison(name, ROWS[name], [ClientCase(each.name, each, task) for each in contestants])
             for name, task in tasks.items()
@@ -83,11 +80,6 @@ def load_sales(contestant: Contestant, stored: int) -> Run:
     with contestant.driver() as driver:
         driver.index_sales()
     return contestant.run(Task("load_sales", LOADERS, stored, end=stored))
-
-
-def use_classic_engine(mongodb: Contestant) -> None:
-    """The MongoDB of conda-forge is a debug build, whose default engine for `$group` takes ten times as long."""
-    command_at(mongodb.servers.addresses[0], "setParameter", 1, internalQueryFrameworkControl="forceClassicEngine")
 
 
 def observe(contestant: Contestant, tasks: Mapping[str, Task], stored: int, seconds: float) -> dict[str, Bystanding]:
