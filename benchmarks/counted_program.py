@@ -24,6 +24,7 @@ from ringhold.api.client._core.access import credentials, new_token, token_opera
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.admin import quota_sums
+from ringhold.node.replication.tallies import Tallies
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.statemachine.operations import Command, encode_set
 from ringhold.node.statemachine.records import RecordStateMachine
@@ -266,6 +267,27 @@ def entry_of_one_set(key: bytes, rng: random.Random) -> stored.LogEntry:
     return stored.LogEntry(term=1, log_time_ms=1, commands=[command.encode()])
 
 
+async def tallying(cluster: InProcessCluster, count: int) -> RunOperations:
+    """What one replica does for a Set under a quota that creates a record, and has its engine write for itself."""
+    engine = MemoryEngine()
+    machine = RecordStateMachine(group=GROUP, state=stored.GroupState())
+    tallies = Tallies(engine, {GROUP: machine})
+    tallies.set_prefixes([AMPLE_QUOTA.prefix])
+    tally = tallies.of(GROUP, AMPLE_QUOTA.prefix)
+    tally.position = tally.end
+    entry = entry_of_one_set(key_of(1), random.Random(GROUP))
+    staged = StagedBatch(engine, WriteBatch())
+    staged.prefetch(machine.keys_to_prefetch(1, entry))
+    machine.apply(1, entry, staged)
+
+    async def run(count: int) -> None:
+        for _ in range(count):
+            tallies.add_changes(staged)
+        assert tally.used_bytes, "the Set is not under the quota"
+
+    return run
+
+
 async def idling(cluster: InProcessCluster, count: int) -> RunOperations:
     """Seconds without client calls."""
     return asyncio.sleep
@@ -289,6 +311,7 @@ OPERATIONS: Mapping[str, Operation] = {
     "batch_1": Operation(f"key of a batch of {BATCH_KEYS}, 1 in flight", 4, batches(1), per_run=BATCH_KEYS),
     "transact_1": Operation("transaction of 10 Sets, 1 in flight", 63, transactions(1)),
     "transact_32": Operation("transaction of 10 Sets, 32 in flight", 192, transactions(32)),
+    "tally": Operation("Set added to a tally by one replica", 1_000, tallying, on_each_engine=False, in_window=False),
     "set_no_quota_32": Operation("Set without a quota, 32 in flight", 192, with_quotas(sets(32))),
     "set_quota_32": Operation("Set under a quota, 32 in flight", 192, with_quotas(sets(32), AMPLE_QUOTA)),
     "set_beside_full_32": Operation(

@@ -12,8 +12,8 @@ from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP
 from ..runtime.event_loop import next_slice
 from ..statemachine.contract import StateMachine
-from ..statemachine.encoding import NO_INDEXES
-from ..statemachine.sizes import ENTRIES_SIZE, stored_size
+from ..statemachine.encoding import NO_INDEXES, ROW
+from ..statemachine.sizes import ENTRIES_AT, ENTRIES_SIZE, stored_size
 from ..statemachine.staged import StagedBatch
 from ..storage.checksums import HEADER_BYTES
 from ..storage.engine import Reader
@@ -25,6 +25,8 @@ BYTES_PER_SLICE = 256 * KIB
 _ROW = int(Kind.ROW)
 _KIND = HEADER_BYTES
 """Where a stored row says whether it ends with an expiry."""
+_WITHOUT_EXPIRY = ROW[0]
+_OVERHEAD_BYTES = PREFIX_BYTES + ENTRIES_AT
 
 
 @dataclass(slots=True)
@@ -93,7 +95,7 @@ class Tallies:
         """Count a batch of applied entries. It must be written before the next await, or `run` would miss rows."""
         if not self._tallies:
             return
-        # Every replica runs this for every write, so the usual case calls no function.
+        # Every replica runs this for every write, so the usual cases call no function.
         tallies = self._tallies
         lengths = self._lengths
         loaded = staged.loaded
@@ -111,6 +113,8 @@ class Tallies:
                         and old[_KIND] == new[_KIND]
                     ):
                         tally.used_bytes += len(new) - len(old)
+                    elif new and not old and new[ENTRIES_SIZE] == NO_INDEXES and new[_KIND] == _WITHOUT_EXPIRY:
+                        tally.used_bytes += len(stored_key) + len(new) - _OVERHEAD_BYTES
                     else:
                         key_bytes = len(stored_key) - PREFIX_BYTES
                         tally.used_bytes += stored_size(key_bytes, new) - stored_size(key_bytes, old)

@@ -1,7 +1,9 @@
 """The requests and results of `Admin.usage` and of quotas. See docs/operate/usage.md."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from math import ceil
+from types import MappingProxyType
 
 from ..._internal.arguments import Duration, Text, check_int, check_seconds, to_bytes
 from ...errors import InvalidRequest, Reason, RingholdError, number_in
@@ -67,17 +69,17 @@ class QuotaUsage:
 class UsageCall(AnyReleaseCall[Usage]):
     """It stays with the node that counts, and has its whole timeout again whenever the count has advanced."""
 
-    _counted = -1
+    _counted: Mapping[str, int] = MappingProxyType({})
+    """By node. If one has answered too late, the next begins a count of its own."""
     _counter = ""
 
     def _handle_error(self, error: RingholdError, now: float) -> Effect[Usage]:
         counted = number_in(error.details, "counted") if error.reason == Reason.INCOMPLETE else None
-        if counted is None or (self._address == self._counter and counted <= self._counted):
+        if counted is None or counted <= self._counted.get(self._address, -1):
             self._counter = ""
             return super()._handle_error(error, now)
-        if counted > self._counted:
-            self._deadline = now + self._timeout_s
-        self._counted = counted
+        self._deadline = now + self._timeout_s
+        self._counted = {**self._counted, self._address: counted}
         self._counter = self._address
         self._retries.record_error(error)
         return self._attempt_if_time_left(now)

@@ -28,6 +28,9 @@ KEPT_MAX = 8
 UNAWAITED_S_MAX = 30.0
 """A count that no request has waited for this long is given up."""
 
+WAIT_SHARE = 0.7
+"""Of the time until the deadline. A client whose answer is late goes to another node, which counts anew."""
+
 REPLACEABLE_AFTER_S = 1.0
 """After this time without a request, a count gives way to a new one that has no room."""
 
@@ -79,7 +82,7 @@ class UsageCounts:
         shared.waiting += 1
         try:
             with suppress(TimeoutError):
-                async with asyncio.timeout(deadline - self._clock.now()):
+                async with asyncio.timeout(WAIT_SHARE * (deadline - self._clock.now())):
                     await shared.ended.wait()
         finally:
             shared.waiting -= 1
