@@ -46,6 +46,9 @@ FAILURES_SHOWN_MAX = 10
 PARTS_PER_SLICE = 1_024
 """A list describes so many indexes, times the partitions, without a pause."""
 
+PARTIAL_MARK = "(partial) "
+"""Version 0.2.0 compares only the fields, and would rely on a partial index to find and to constrain all records."""
+
 LIST_WAIT_S_MAX = 2.0
 """How long a list of definitions waits for all groups, and then again for those that answer."""
 
@@ -233,7 +236,10 @@ class IndexService:
                 await next_slice()
             entry = current_entry(its, name)
             if entry is not None and (user is None or any(may_see(user, each) for each in its.entries)):
-                response.indexes.append(describe_with_successor(entry, its, copies, user, silent))
+                described = describe_with_successor(entry, its, copies, user, silent)
+                if entry.filter and not request.reads_filters:
+                    described.definition.fields[0] = PARTIAL_MARK + entry.fields[0]
+                response.indexes.append(described)
         return response
 
     async def _known_catalogs(self, deadline: float) -> tuple[Catalog, Sequence[CatalogCopy]]:

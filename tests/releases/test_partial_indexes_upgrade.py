@@ -9,6 +9,18 @@ from ringhold import Client, Unsupported
 from ringhold.api.client._core.declared_indexes import create_request
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 
+ENSURING = """
+import dataclasses, sys, ringhold
+
+@dataclasses.dataclass
+class Thing:
+    __indexes__ = (ringhold.Index("i", "a"),)
+    a: int
+
+with ringhold.Client(sys.argv[1:], timeout=60) as client:
+    client.collection(Thing, prefix="t/").ensure_indexes()
+"""
+
 
 @pytest.mark.long
 def test_version_0_2_refuses_a_partial_index_in_requests_and_backups(tmp_path):
@@ -41,7 +53,9 @@ def test_version_0_2_refuses_a_partial_index_in_requests_and_backups(tmp_path):
         assert client.list_indexes() == []
         assert old_backup("create", str(tmp_path / "before")).returncode == 0
 
-        client.create_index("i", fields=["a"], filter={"b": 1})
+        client.create_index("i", prefix="t/", fields=["a"], filter={"b": 1})
+        assert [each.fields for each in client.list_indexes()] == [("a",)]
+        assert "another definition: ['(partial) a']" in FORMAT_3.python("-c", ENSURING, node.grpc).stderr
         assert old_backup("create", str(tmp_path / "old")).returncode != 0
         assert not list((tmp_path / "old").rglob("manifest"))
         assert run_ringhold("backup", "create", str(tmp_path / "new"), "--endpoints", node.grpc).returncode == 0

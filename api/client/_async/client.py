@@ -1149,7 +1149,8 @@ class AsyncClient:
 
         With a `name`, other indexes may be left out.
         """
-        return listing_of(await self._run(self._core.bulk_read(ListDefinitionsRequest(name=name), timeout)))
+        request = ListDefinitionsRequest(name=name, reads_filters=True)
+        return listing_of(await self._run(self._core.bulk_read(request, timeout)))
 
     async def _index_after_pause(
         self, name: str, pauses: Iterator[float], timeout: Duration | None

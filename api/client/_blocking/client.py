@@ -1147,7 +1147,8 @@ class Client:
 
         With a `name`, other indexes may be left out.
         """
-        return listing_of(self._run(self._core.bulk_read(ListDefinitionsRequest(name=name), timeout)))
+        request = ListDefinitionsRequest(name=name, reads_filters=True)
+        return listing_of(self._run(self._core.bulk_read(request, timeout)))
 
     def _index_after_pause(self, name: str, pauses: Iterator[float], timeout: Duration | None) -> DeclaredIndex | None:
         time.sleep(next(pauses, PAUSE_S_MAX))

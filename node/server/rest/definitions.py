@@ -165,7 +165,7 @@ async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredI
 
 async def list_definitions(call: RestCall, _given: Parameters) -> DeclaredIndexesJson:
     """List the declared indexes with their state."""
-    response = await call.run(indexes_pb2.ListDefinitionsRequest())
+    response = await call.run(indexes_pb2.ListDefinitionsRequest(reads_filters=True))
     return DeclaredIndexesJson(indexes=list(map(declared_index_json, response.indexes)))
 
 

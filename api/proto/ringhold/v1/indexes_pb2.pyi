@@ -84,10 +84,12 @@ class CreateIndexResponse(_message.Message):
     def __init__(self, index: _Optional[_Union[DeclaredIndex, _Mapping]] = ...) -> None: ...
 
 class ListDefinitionsRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "reads_filters")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    READS_FILTERS_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    reads_filters: bool
+    def __init__(self, name: _Optional[str] = ..., reads_filters: bool = ...) -> None: ...
 
 class ListDefinitionsResponse(_message.Message):
     __slots__ = ("indexes", "latest_rules")

@@ -28,7 +28,9 @@ CONDITIONS_MAX = 32
 async def declared_indexes(visit: Visit) -> Sequence[indexes_pb2.DeclaredIndex]:
     """Those that the user may see. At feature level 1 there are only explicit indexes."""
     try:
-        answer: indexes_pb2.ListDefinitionsResponse = await visit.run(indexes_pb2.ListDefinitionsRequest())
+        answer: indexes_pb2.ListDefinitionsResponse = await visit.run(
+            indexes_pb2.ListDefinitionsRequest(reads_filters=True)
+        )
     except Unsupported:
         return ()
     return answer.indexes
@@ -97,7 +99,7 @@ async def find(visit: Visit) -> RenderedPage:
 
 
 async def list_indexes(visit: Visit) -> RenderedPage:
-    answer = await visit.run(indexes_pb2.ListDefinitionsRequest())
+    answer = await visit.run(indexes_pb2.ListDefinitionsRequest(reads_filters=True))
     return page("indexes", indexes=list(map(declared_index_of, answer.indexes)), outdated=outdated_text)
 
 
