@@ -3,21 +3,23 @@
 import json
 import random
 from dataclasses import dataclass, field
-from datetime import UTC, date, datetime
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import ClassVar
 from uuid import UUID
 
+import msgspec
 import pytest
 from model import filters
 from model.cluster import client_of
-from pydantic import AliasChoices, BaseModel, Field, field_serializer
+from pydantic import AliasChoices, AnyUrl, BaseModel, ConfigDict, Field, field_serializer
 from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, ModelMismatch
 from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api.client._core.model_filters import stored_filter
+from ringhold.api.client._core.model_filters import model_criteria, stored_filter
+from ringhold.api.client._core.model_shards import keys_of
 
 NAIVE = datetime.fromisoformat("2026-01-01T00:00")
 
@@ -137,6 +139,43 @@ class Stamped(BaseModel):
         return int(at.timestamp())
 
 
+class Rate(Enum):
+    LOW = Decimal("1.5")
+
+
+class Visit(BaseModel):
+    model_config = ConfigDict(ser_json_temporal="seconds")
+    __indexes__: ClassVar = (Index("by_time", "at"),)
+
+    at: datetime
+
+
+class Page(BaseModel):
+    url: AnyUrl
+    wait: timedelta
+    rate: Rate
+    labels: set[str]
+    prices: dict[str, Decimal]
+
+
+class Cat(msgspec.Struct, tag=True, omit_defaults=True):
+    lives: int = 9
+
+
+class Dog(msgspec.Struct, tag=True, omit_defaults=True):
+    lives: int = 1
+
+
+class Home(msgspec.Struct):
+    pet: Cat | Dog
+    walk: timedelta
+
+
+def test_an_order_by_a_time_that_is_stored_as_a_number_has_all_records():
+    criteria = model_criteria(keys_of(Visit, b"", None), None, "at")
+    assert parse_filter(criteria["filter"]).matches(Visit(at=NAIVE).model_dump_json().encode())
+
+
 @pytest.mark.parametrize(
     ("model", "wanted", "expected"),
     [
@@ -149,6 +188,12 @@ class Stamped(BaseModel):
         (Event, {"at": NAIVE}, {"at": {"$eq": {"$date": "2026-01-01T00:00:00", "$zone": "+02:00"}}}),
         (Event, {"extra.0": 1}, {"extra.0": {"$eq": 1}}),
         (Stamped, {"at": 5}, {"at": {"$eq": 5}}),
+        (Page, {"url": "http://example.com"}, {"url": {"$eq": "http://example.com/"}}),
+        (Page, {"wait": {"$ne": 10}}, {"wait": {"$ne": "PT10S"}}),
+        (Page, {"rate": Rate.LOW}, {"rate": {"$eq": {"$numberDecimal": "1.5"}}}),
+        (Page, {"prices": {}, "labels": []}, {"prices": {"$eq": {}}, "labels": {"$eq": []}}),
+        (Home, {"walk": "PT1M"}, {"walk": {"$eq": "PT60S"}}),
+        (Order, {"address": None}, {"address": {"$eq": None}}),
     ],
 )
 def test_operands_get_the_form_in_which_the_model_stores_them(model, wanted, expected):
@@ -172,6 +217,17 @@ def test_operands_get_the_form_in_which_the_model_stores_them(model, wanted, exp
         (Event, {"count": True}, "has the type int"),
         (Stamped, {"at": datetime(2026, 1, 1, tzinfo=UTC)}, "has a serializer"),
         (Stamped, {"hidden": "a"}, "is not stored"),
+        (Order, {"address": {"$ne": Address(city="a")}}, "compare its fields"),
+        (Order, {"address": {"$ne": "a"}}, "compare its fields"),
+        (Order, {"lines": [{"size": 1}]}, "compare its fields"),
+        (Page, {"prices": {"a": Decimal(1)}}, "compare its fields"),
+        (Page, {"labels": ["a", "b"]}, "in any order"),
+        (Page, {"wait": {"$lt": 500}}, "has no range"),
+        (Page, {"wait": {"$gt": "P2D"}}, "has no range"),
+        (Home, {"walk": {"$ne": 10}}, "has the type timedelta"),
+        (Home, {"pet.lives": {"$ne": 9}}, "omit_defaults"),
+        (Visit, {"at": {"$date": "2026-01-31"}}, "is stored as a number"),
+        (Visit, {"at": date(2026, 1, 31)}, "has the type datetime"),
     ],
 )
 def test_names_and_types_are_checked(model, wanted, message):

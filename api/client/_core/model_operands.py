@@ -2,16 +2,18 @@
 
 import json
 from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from types import NoneType
-from typing import Any, get_origin
+from typing import Any, get_args, get_origin
 from uuid import UUID
 
 import msgspec
+from typing_extensions import is_typeddict
 
 from ..._internal.filters.documents import position_of
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
@@ -19,7 +21,7 @@ from ..._internal.filters.parsing import filter_text, parse_field_path, parse_js
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of
 from ..._internal.indexes.index_fields import escaped_name, parse_zone
 from ...errors import InvalidRequest
-from .model_indexes import NUMBERS, conversion_of, fits, is_number, kinds_of
+from .model_indexes import INDEXED_AS_THEY_ARE, NUMBERS, conversion_of, fits, is_number, kinds_of, may_omit_default
 from .model_paths import (
     constant_default,
     declaration_of,
@@ -37,12 +39,13 @@ from .models import (
     element_types,
     has_serializer,
     is_mapping,
+    is_model,
     is_pydantic,
     is_root_model,
     model_fields,
     path_choices,
 )
-from .plain_models import json_form
+from .plain_models import json_form, loaded_as
 
 PATHS_CACHED_MAX = 4_096
 EMPTY_FACTORIES = (list, set, frozenset, tuple, dict)
@@ -75,6 +78,23 @@ def is_array(kind: Any) -> bool:
     container = get_origin(kind) or kind
     is_collection = isinstance(container, type) and issubclass(container, Collection)
     return is_collection and not issubclass(container, str | bytes | bytearray | Mapping)
+
+
+def is_set(kind: Any) -> bool:
+    return is_array(kind) and issubclass(get_origin(kind) or kind, AbstractSet)
+
+
+def has_many_forms(kind: Any) -> bool:
+    """Whether equal objects can be stored as different JSON: with other names, without a default, as 1.0 and 1.00."""
+    if is_mapping(kind):
+        return any(each not in (str, int, float, bool, Any) for each in get_args(kind))
+    return is_model(kind) or is_typeddict(kind)
+
+
+def is_opaque(kind: Any) -> bool:
+    """Whether only the library of the model knows how values of a class are written, as for URLs and durations."""
+    is_class = isinstance(kind, type) and kind not in (Any, object) and not is_mapping(kind)
+    return is_class and not issubclass(kind, (*INDEXED_AS_THEY_ARE, Enum)) and kind.__name__ != "EmailStr"
 
 
 @lru_cache(PATHS_CACHED_MAX)
@@ -110,7 +130,9 @@ class ModelPath:
         self._has_serializer = any(map(has_serializer, self._fields))
         self._is_any = not self._kinds or Any in self._kinds
         is_numeric = bool(self._kinds) and all(map(is_number, self._kinds))
-        self._has_number_texts = Decimal in self._kinds or (is_numeric and reads_numbers_from_text(self._fields))
+        self._has_number_texts = Decimal in self._classes() or (is_numeric and reads_numbers_from_text(self._fields))
+        has_timestamps = getattr(self._within, "model_config", {}).get("ser_json_temporal", "iso8601") != "iso8601"
+        self._has_timestamps = has_timestamps and any(issubclass(each, date) for each in self._classes())
         declared = getattr(model, "__indexes__", ())
         self._zone = next((each.zone for each in declared if each.zone and path in each.fields), None)
 
@@ -127,6 +149,8 @@ class ModelPath:
         siblings = model_fields(field.owner, self._within).values() if field.default is not NO_DEFAULT else ()
         required = [each.stored_name for each in siblings if each.is_required and not each.other_names]
         default = self._default(field) if is_certain and not may_replace_default(fields) else Default.NONE
+        if not is_certain and any(map(may_omit_default, choices[-1])):
+            raise self.error("is not stored if it has its default (omit_defaults), and a union has no common default")
         return Step(
             names=tuple(map(escaped_name, names_read(field) if is_certain else [field.stored_name])),
             default=default,
@@ -168,7 +192,7 @@ class ModelPath:
         """Operators that each record of the model meets, with a value that an index has. None if there are none."""
         if not all(step.has_value and step.is_single for step in self.steps):
             return None
-        kinds = self._classes()
+        kinds = {int} if self._has_timestamps else self._classes()
         if all(issubclass(each, str | date | UUID) for each in kinds):
             return {"$gte": ""}
         if kinds == {bool}:
@@ -205,10 +229,12 @@ class ModelPath:
         if isinstance(value, Mapping) and not value.keys().isdisjoint(EXTENDED_JSON):
             return self._extended(value)
         if isinstance(value, list | tuple) and self.may_be_array:
-            return [self.operand(each) for each in value]
+            return self._whole_array(value)
         value = self._parsed(value)
-        is_day = type(value) is date and datetime in self._kinds
-        if not is_day and not any(fits(value, kind) for kind in self._kinds):
+        is_day = type(value) is date and datetime in self._kinds and not self._has_timestamps
+        if not is_day and not any(fits(value, kind) for kind in self._kinds if self._compares(kind, value)):
+            if any(map(has_many_forms, self._kinds)):
+                raise self.error("is an object, which records can store in several ways: compare its fields")
             expected = " or ".join(str(each) if get_origin(each) else each.__name__ for each in self._kinds)
             raise self.error(f"has the type {expected}, so it can't be {given!r}")
         if isinstance(value, str | bool):
@@ -217,6 +243,17 @@ class ModelPath:
             number = Decimal(repr(value)) if isinstance(value, float) else Decimal(value)
             return {"$numberDecimal": str(number)} if self._has_number_texts or not number.is_finite() else number
         return self._of_object(value, is_bound=is_bound)
+
+    @staticmethod
+    def _compares(kind: Any, value: Any) -> bool:
+        if is_mapping(kind):
+            return isinstance(value, Mapping) and not (value and has_many_forms(kind))
+        return not has_many_forms(kind)
+
+    def _whole_array(self, values: Sequence[Any]) -> list[Any]:
+        if len(values) > 1 and any(is_set(kind) for each in self._last for kind in alternatives(each.annotation)):
+            raise self.error("is a set, which is stored in any order: use $all or $in")
+        return [self.operand(each) for each in values]
 
     def _as_stored(self, value: Any) -> Any:
         """The model does not say how the field is written, so the operand must."""
@@ -229,12 +266,20 @@ class ModelPath:
         kinds = {Conversion.DATETIME: (date,), Conversion.NUMBER: NUMBERS, Conversion.UUID: (UUID,)}.get(conversion)
         if kinds is None:  # a way to compare texts
             return dict(self.prefix(written))
+        if self._has_timestamps:
+            raise self.error(f"is stored as a number: compare it with an object of its type, not with {dict(written)}")
         if not any(isinstance(each, type) and issubclass(each, (str, *kinds)) for each in self._kinds):
             raise self.error(f"is no {conversion}, so it can't be {json.dumps(dict(written))}")
         return {"$zone": self._zone, **written} if self._zone and conversion is Conversion.DATETIME else dict(written)
 
     def _parsed(self, value: Any) -> Any:
-        """As a query of an index, it takes the text of a date, a UUID or a Decimal."""
+        """As a query of an index, it takes the text of a date, a UUID or a Decimal, and the JSON of other classes."""
+        kind, *others = self._kinds
+        if not others and is_opaque(kind) and not has_many_forms(kind) and not isinstance(value, kind):
+            try:
+                return loaded_as(kind, value, self._within)
+            except (TypeError, ValueError):
+                raise self.error(f"has the type {kind.__name__}, so it can't be {value!r}") from None
         conversions = set(map(conversion_of, self._kinds))
         if not isinstance(value, str) or len(conversions) > 1 or (conversion := conversions.pop()) is None:
             return value

@@ -157,11 +157,20 @@ def json_form(value: object, within: Any) -> Any:
     """What is written for a value in a field without a serializer, `within` a pydantic model or None."""
     if within is None:
         return msgspec.to_builtins(value)
-    return adapter_of_any(within).dump_python([value], mode="json")[0]
+    return adapter_of_kind(within, Any).dump_python([value], mode="json")[0]
+
+
+def loaded_as(kind: type, value: object, within: Any) -> Any:
+    """What a field of this class shows if the JSON of a value is stored in it. Raises TypeError and ValueError."""
+    text = msgspec.json.encode([json_form(value, within)])
+    if within is None:
+        return msgspec.json.decode(text, type=GenericAlias(list, (kind,)), dec_hook=decoded_by_hook)[0]
+    return adapter_of_kind(within, kind).validate_json(text)[0]
 
 
 @lru_cache(MODELS_CACHED_MAX)
-def adapter_of_any(model: Any) -> Any:
+def adapter_of_kind(model: Any, kind: Any) -> Any:
     from pydantic import TypeAdapter
 
-    return TypeAdapter(list[Any], config=model.model_config)
+    values: Any = GenericAlias(list, (kind,))
+    return TypeAdapter(values, config=model.model_config)
