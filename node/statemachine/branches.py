@@ -1,17 +1,32 @@
 """Evaluates the comparisons and the branches of a transaction on the records of one partition."""
 
 from collections.abc import Callable, Sequence
+from itertools import accumulate
 from typing import TypeAlias
 
+from ...api._internal.indexes.field_values import FIRST_ENTRIES_MAX
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import Branch, GroupState, TransactionStep
 from ..storage.engine import WriteBatch
-from .encoding import FOUND, OTHERWISE, READS_TOO_LARGE, REFUSED, THEN, UNCHANGED, NotApplied, encode_effect
+from .encoding import (
+    FOUND,
+    NOT_INDEXABLE,
+    OTHERWISE,
+    READS_TOO_LARGE,
+    REFUSED,
+    ROW_HEAD_BYTES,
+    THEN,
+    UNCHANGED,
+    NotApplied,
+    encode_effect,
+    encode_refusal,
+)
 from .expiry import ReadTime
+from .index_rows import LONG_LIST_VALUES_MAX, long_list_values
 from .locks import Locks
-from .operations import READ, REFUSE, Operation, ParsedCommand, split_transaction
+from .operations import CONDITIONAL, READ, READING_KINDS, REFUSE, TOUCH, Operation, ParsedCommand, split_transaction
 from .staged import StagedBatch
-from .unique_entries import UniqueEntries, check_parts_granted
+from .unique_entries import UniqueEntries, check_parts_granted, written_content
 
 NO_EFFECT = bytes([UNCHANGED])
 
@@ -21,6 +36,12 @@ READ_BYTES_MAX = 2 * MIB
 NAMED_BYTES_MAX = 16 * MIB
 """The stored records of all parts of a transaction, which is applied without a pause (P12). From feature level 2 on."""
 NAMES_TOO_MUCH = encode_effect(READS_TOO_LARGE, NAMED_BYTES_MAX)
+
+TOO_MANY_LONG_LISTS = encode_refusal(
+    NOT_INDEXABLE,
+    b"the records that the transaction changes in one partition have more than %d values in unique lists of more than "
+    b"%d: change fewer at a time" % (LONG_LIST_VALUES_MAX, FIRST_ENTRIES_MAX),
+)
 
 ALONE = TransactionStep.Decide()
 """What other partitions add to a transaction that has no keys there."""
@@ -95,7 +116,19 @@ class Branches:
         for kind, _, rest in split_transaction(operations)[0]:
             if kind == REFUSE:  # a comparison that the leader could not compute neither holds nor fails
                 return rest
+        if self._state.has_unique_index:
+            for branch in split_transaction(operations)[1:]:
+                counts = (self._long_list_values(each, staged) for each in branch)
+                if any(total > LONG_LIST_VALUES_MAX for total in accumulate(counts)):
+                    return TOO_MANY_LONG_LISTS
         return b""
+
+    def _long_list_values(self, operation: Operation, staged: StagedBatch) -> int:
+        kind, key, rest = operation
+        if kind in READING_KINDS or kind & ~CONDITIONAL in (TOUCH, REFUSE):
+            return 0
+        old = self._row(key, staged)[ROW_HEAD_BYTES:]
+        return long_list_values(old, written_content(kind, rest), self._unique.names_on(key, staged))
 
     def compare(self, comparisons: Sequence[Operation], staged: StagedBatch) -> bool:
         """Whether all of them hold. Raises OtherBase."""

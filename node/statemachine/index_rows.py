@@ -8,9 +8,12 @@ See docs/internals/cost.md.
 A row of the kind POSTPONED has the key of its record. Its payload is a content (encoding.py) without a value.
 """
 
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
+from ...api._internal.indexes.field_values import FIRST_ENTRIES_MAX
+from ...api._internal.indexes.index_derivation import RECORD_ENTRIES_MAX
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
@@ -19,10 +22,13 @@ from .cost import ENTRY_WORK, ROW_WORK, Cost
 from .encoding import NO_INDEXES, ROW_HEAD_BYTES, SIZE_BYTES, split_indexes, split_valid_indexes
 from .entry_progress import EntryProgress
 from .staged import StagedBatch
-from .unique_entries import UniqueEntries
+from .unique_entries import UniqueEntries, name_of
 
 LOOKUPS_MAX = 32
 """The unique entries of a postponed record that are looked up one by one. With more, parsing it costs less."""
+
+LONG_LIST_VALUES_MAX = RECORD_ENTRIES_MAX
+"""The `long_list_values` of a command that has no pause. Any one record must fit."""
 
 
 class IndexRows:
@@ -118,6 +124,22 @@ class IndexRows:
 
 def without_value(content: bytes) -> bytes:
     return content[: SIZE_BYTES + int.from_bytes(content[:SIZE_BYTES], "big")]
+
+
+def long_list_values(old_content: bytes, new_content: bytes, unique_names: Sequence[bytes]) -> int:
+    """The unique values in long lists that a record has before or after a change; 0 if it keeps all its entries.
+
+    A list is long if the first rules do not allow it. The count is exact, and so 0 wherever a replica of 0.2.0 must
+    give the same outcome. A content is empty if there is no record. Raises Damaged.
+    """
+    old = without_value(old_content or NO_INDEXES)
+    new = without_value(new_content or NO_INDEXES)
+    most = 0
+    for content in (old, new) if old != new else ():
+        if any(content.count(name) > FIRST_ENTRIES_MAX for name in unique_names):
+            counts = Counter(map(name_of, stored_entries(content)))
+            most = max(most, sum(counts[name] for name in unique_names if counts[name] > FIRST_ENTRIES_MAX))
+    return most
 
 
 def possible_entries(content: bytes, names: Iterable[bytes]) -> Iterator[bytes]:

@@ -10,6 +10,7 @@ from ...api._internal.documents.merge_patch import WORK_BYTES_MAX, NotPatchable,
 from ...api._internal.documents.relations import field_relates
 from ...api._internal.filters.parsing import parse_filter
 from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
+from ...api._internal.indexes.prefix_table import PrefixTable
 from ...api._internal.slicing import Sliced
 from ...api.errors import InvalidRequest
 from ...api.limits import MIB
@@ -32,6 +33,7 @@ from .encoding import (
     with_derived,
 )
 from .evaluation import Refused, to_plain_operation
+from .index_rows import LONG_LIST_VALUES_MAX, long_list_values
 from .operations import (
     BRANCH_SIZES,
     COMPARE_FIELD,
@@ -204,6 +206,7 @@ class PatchingRehearsal(Rehearsal):
         logged_bytes: int,
         step: TransactionStep | None = None,
         full_quotas: FullQuotas | None = None,
+        unique_names: PrefixTable[bytes] | None = None,
     ) -> None:
         super().__init__(read=read, revision=revision, step=step)
         self._deriver = deriver
@@ -212,10 +215,14 @@ class PatchingRehearsal(Rehearsal):
         self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
         self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
         self._filter_work = 0
+        self._unique_names = unique_names
+        self._long_list_values = 0
         self._additions: list[Addition] = []
 
     def compute(self, operations: Sequence[Operation]) -> Sliced[list[Addition]]:
         """The additions to the patches, which must be valid. Raises Damaged."""
+        if is_transaction(operations):  # the replicas limit each of its branches
+            self._unique_names = None
         try:
             yield from self._run(operations)
         except ReadTooMuch:
@@ -237,9 +244,19 @@ class PatchingRehearsal(Rehearsal):
             if result is not None:
                 result = self._within_quotas(operation, row, result)
                 self._additions.append((position, PATCH_RESULT, result))
-                return self._change(with_addition(operation, PATCH_RESULT, result), row)
+                passes = self._change(with_addition(operation, PATCH_RESULT, result), row)
+                self._count_long_lists(operation[1], row)
+                return passes
         self._additions.append(too_much(position, operation))
         return False
+
+    def _count_long_lists(self, key: bytes, old_row: bytes) -> None:
+        """Replicas write their index rows without a pause, so the patches after too many of them are refused."""
+        if self._unique_names is not None and key in self.changes and (names := self._unique_names.on_key(key)):
+            new_row = self.changes[key]
+            self._long_list_values += long_list_values(old_row[ROW_HEAD_BYTES:], new_row[ROW_HEAD_BYTES:], names)
+            if self._long_list_values >= LONG_LIST_VALUES_MAX:
+                self._room = -1
 
     def _within_quotas(self, operation: Operation, row: bytes, result: bytes) -> bytes:
         """The result, or a refusal in its place. Like any result, that holds only if the record is the expected one."""

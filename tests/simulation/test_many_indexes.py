@@ -20,7 +20,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.node.indexes import rights
 from ringhold.node.indexes.rights import check_room_for_index
-from ringhold.node.statemachine import declared_indexes
+from ringhold.node.statemachine import branches, declared_indexes, rehearsal
 from ringhold.node.statemachine.catalog import entry_of
 
 
@@ -232,3 +232,58 @@ async def test_a_list_of_a_thousand_is_unique_and_a_record_stays_within_its_tota
         with pytest.raises(InvalidRequest, match="1024 new values"):
             await put(node, b"other", listing(600, start=5_000))
         assert await damage_on(node) == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("others", [[], [b"a", b"b", b"c"]], ids=["alone", "with parts"])
+@virtual_time
+async def test_a_transaction_changes_few_records_with_long_unique_lists(monkeypatch, others):
+    """Lists of 128 values, which 0.2.0 allows, do not count. Nor do records that keep their entries."""
+    monkeypatch.setattr(branches, "LONG_LIST_VALUES_MAX", 2 * 129)
+    values = {b"{t}%d" % number: listing(129 - number // 3, start=200 * number) for number in range(4)}
+    deletes = [{"delete": {"key": key}} for key in values]
+
+    async def transact(then):
+        request = kv_pb2.TransactRequest(then=[*({"delete": {"key": key}} for key in others), *then])
+        await node.gateway.transact(request, soon(node))
+
+    async with cluster(1) as made:
+        await create(node := made.node(0), "i", "", unique=True)
+        await settled(node)
+        sets = [{"set": {"key": key, "value": value}} for key, value in values.items()]
+        with pytest.raises(InvalidRequest, match="change fewer at a time"):
+            await transact(sets)
+        for key, value in values.items():
+            await put(node, key, value)
+        await transact(sets)
+        await transact([{"patch": {"key": key, "merge": b'{"b": 1}'}} for key in values])
+        with pytest.raises(InvalidRequest, match="change fewer at a time"):
+            await transact(deletes)
+        await transact(deletes[1:])
+        assert [await found(node, value) for value in (b"0", b"200", b"400", b"600")] == [1, 0, 0, 0]
+
+
+@pytest.mark.long
+@virtual_time
+async def test_a_command_patches_few_records_with_long_unique_lists_and_a_filter_deletes_all(monkeypatch):
+    monkeypatch.setattr(rehearsal, "LONG_LIST_VALUES_MAX", 1)
+    keys = [b"{t}%d" % number for number in range(3)]
+
+    async def refusals(merge):
+        request = kv_pb2.BatchRequest(operations=[{"patch": {"key": key, "merge": merge}} for key in keys])
+        return [each.error.reason for each in (await node.gateway.batch(request, soon(node))).results]
+
+    async with cluster(1) as made:
+        await create(node := made.node(0), "i", "", unique=True)
+        await settled(node)
+        for number, key in enumerate(keys):
+            await put(node, key, listing(129, start=200 * number))
+        assert await refusals(b'{"b": 1}') == ["", "", ""]
+        assert await refusals(b'{"a": null}') == ["", "PATCHES_TOO_LARGE", "PATCHES_TOO_LARGE"]
+
+        request = kv_pb2.DeleteRangeRequest(prefix=b"{t}", filter='{"b": 1}')
+        deleted = (page := await node.gateway.delete_range(request, soon(node))).count
+        while page.next_page_token:
+            request.page_token = page.next_page_token
+            deleted += (page := await node.gateway.delete_range(request, soon(node))).count
+        assert (deleted, await found(node, b"400")) == (3, 0)
