@@ -69,6 +69,7 @@ def plan_recovery(reports: Sequence[NodeReport], cluster_id: str, *, restart_emp
         groups=groups,
         fingerprints={node_id: report.fingerprint for node_id, report in survivors.items()},
         removed_nodes=tuple(node.name for node in lost),
+        vacated_nodes=tuple(node.id for node in newest.nodes if node.state is NodeState.VACATED),
     )
 
 

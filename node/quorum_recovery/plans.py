@@ -88,6 +88,7 @@ class RecoveryPlan:
 
     topology: that of the new cluster, whose new id also identifies the plan. fingerprints: by the id of each surviving
     node, the fingerprint of the report that the plan is based on. removed_nodes: the names of the lost nodes.
+    vacated_nodes: the ids of the nodes that were VACATED.
     """
 
     KIND: ClassVar[str] = "recovery plan"
@@ -97,6 +98,7 @@ class RecoveryPlan:
     groups: tuple[GroupPlan, ...]
     fingerprints: Mapping[str, str]
     removed_nodes: tuple[str, ...]
+    vacated_nodes: tuple[str, ...] = ()
 
     @property
     def cluster_id(self) -> str:

@@ -95,12 +95,25 @@ def summarize(plan: RecoveryPlan) -> list[str]:
             f"The engine of {name} has lost data: {data_loss}. The node may have forgotten acknowledged writes and "
             "votes, so its copies are used only where no other copy is as recent. Its other copies are replaced."
         )
+    paragraphs += explain_vacated(plan)
     paragraphs += explain_transactions(plan)
     paragraphs.append(f"The surviving nodes form a new cluster with the same name and the id {plan.cluster_id}.")
     if plan.removed_nodes:
         removed = ", ".join(sorted(plan.removed_nodes))
         paragraphs.append(f"These nodes are removed from the cluster: {removed}. {RESTART_WARNING}")
     return paragraphs
+
+
+def explain_vacated(plan: RecoveryPlan) -> Iterator[str]:
+    """The cluster has been healthy without a vacated node, so its copies may lack far more than the latest writes."""
+    uncertain = [group for group in plan.groups if group.verdict is GroupVerdict.UNCERTAIN]
+    partitions = Counter(group.best_node for group in uncertain if group.group != SYSTEM_GROUP)
+    for node_id in plan.vacated_nodes:
+        if partitions[node_id]:
+            yield (
+                f"{plan.node_name(node_id)} was dead for so long that it was vacated. Partitions that continue from "
+                f"its copies: {partitions[node_id]}. They may lose all writes since it died, and a backup may be newer."
+            )
 
 
 def explain_transactions(plan: RecoveryPlan) -> Iterator[str]:

@@ -74,6 +74,7 @@ def test_the_old_replicas_of_a_vacated_node_are_used_only_if_no_others_survive()
     alone = plan_recovery([replace(old, topology=known)], NEW, restart_empty=False)
     assert {group.verdict for group in alone.groups} == {GroupVerdict.UNCERTAIN}
     assert alone.topology.node("c").state is NodeState.NORMAL
+    assert ["all writes since it died" in " ".join(summarize(plan)) for plan in (with_newer, alone)] == [False, True]
 
 
 def test_the_latest_topology_is_used() -> None:
