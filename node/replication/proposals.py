@@ -322,10 +322,10 @@ class Proposals:
             value_bytes_max=self._value_bytes_max,
             logged_bytes=size,
             full_quotas=self.full_quotas,
-            unique_names=machine.indexes.outline(self._replica_set.engine).unique_names_by_prefix if deriver else None,
             step=command.step,
         )
-        results = yield from patching.compute(operations)
+        unique_names = machine.indexes.outline(self._replica_set.engine).unique_names_by_prefix if deriver else None
+        results = yield from patching.compute(operations, unique_names)
         return results, (yield from with_additions(operations, results)), patching
 
     def propose(

@@ -206,7 +206,6 @@ class PatchingRehearsal(Rehearsal):
         logged_bytes: int,
         step: TransactionStep | None = None,
         full_quotas: FullQuotas | None = None,
-        unique_names: PrefixTable[bytes] | None = None,
     ) -> None:
         super().__init__(read=read, revision=revision, step=step)
         self._deriver = deriver
@@ -215,14 +214,16 @@ class PatchingRehearsal(Rehearsal):
         self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
         self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
         self._filter_work = 0
-        self._unique_names = unique_names
+        self._unique_names: PrefixTable[bytes] | None = None
         self._long_list_values = 0
         self._additions: list[Addition] = []
 
-    def compute(self, operations: Sequence[Operation]) -> Sliced[list[Addition]]:
+    def compute(
+        self, operations: Sequence[Operation], unique_names: PrefixTable[bytes] | None = None
+    ) -> Sliced[list[Addition]]:
         """The additions to the patches, which must be valid. Raises Damaged."""
-        if is_transaction(operations):  # the replicas limit each of its branches
-            self._unique_names = None
+        if not is_transaction(operations):  # the replicas limit each branch of a transaction
+            self._unique_names = unique_names
         try:
             yield from self._run(operations)
         except ReadTooMuch:
