@@ -101,6 +101,8 @@ def test_records_that_the_client_patches_are_patched_once_when_their_page_is_rep
         batch, rounds, refused = Client.batch, [], {}
 
         def interrupted(self, operations, **options):
+            if not isinstance(operations[0], Set):  # the records are read in a batch, too
+                return batch(self, operations, **options)
             if not rounds:
                 client.patch("matched-limited/raced", {"count": -10})
             rounds.append(batch(self, operations, **options))
@@ -121,6 +123,33 @@ def test_records_that_the_client_patches_are_patched_once_when_their_page_is_rep
         counts = {each.key.decode(): each.value.count for each in limited.scan()}
         assert counts == {"raced": -9, "plain": -4, "last": 2, "leaves": 0, "full": 2}
         assert {key: type(error) for key, error in refused.items()} == {b"full": ModelMismatch}
+
+
+class Noted(pydantic.BaseModel):
+    notes: list[str] = pydantic.Field(max_length=5)
+
+
+def test_a_resumed_call_does_not_report_a_patched_record_that_would_refuse_a_second_patch(shared_one, monkeypatch):
+    with Client([shared_one.grpc]) as client:
+        noted = client.collection(Noted, prefix="matched-noted/")
+        noted.set("1", Noted(notes=[]))
+        options = {"append": {"notes": ["x" * 600_000]}, "allow_scan": True}
+        batch = Client.batch
+
+        def unanswered(self, operations, **options):
+            results = batch(self, operations, **options)
+            if isinstance(operations[0], Set):
+                raise Unavailable("UNREACHABLE", "no response")
+            return results
+
+        with monkeypatch.context() as patched:
+            patched.setattr(Client, "batch", unanswered)
+            with pytest.raises(PartlyPatched) as caught:
+                noted.patch_matches({}, **options)
+        assert noted.patch_matches({}, resume_token=caught.value.resume_token, **options) == 1
+        assert len(noted.get("1").value.notes) == 1
+        with pytest.raises(PartlyPatched, match="0 records were patched, and 1 were left"):
+            noted.patch_matches({}, **options)
 
 
 def test_the_command_line_asks_and_reports(shared_one, monkeypatch, capsysbinary):

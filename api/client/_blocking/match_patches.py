@@ -104,10 +104,10 @@ class MatchPatches:
             results = self._client.batch([write for _, write in writes], timeout=self._timeout)
             records = []
             for (left, _), result in zip(writes, results, strict=True):
-                if isinstance(result, RingholdError) and result.reason in REFUSALS:
-                    refusals.append((left.key, result))
-                elif self._has_patched(result, write_id(page_id, left.key, round_), left):
+                if self._has_patched(result, page_id, left, round_):
                     patched += 1
+                elif isinstance(result, RingholdError) and result.reason in REFUSALS:
+                    refusals.append((left.key, result))
                 else:
                     records.append(left)
             if not records:
@@ -132,18 +132,20 @@ class MatchPatches:
             record.key, value, record.indexes, request_id, anchor, ttl, keep_ttl=keep_ttl, if_version=record.version
         )
 
-    def _has_patched(self, result: object, request_id: bytes, left: LeftRecord) -> bool:
-        """Whether the write under an id has been applied, now or when the page was tried before."""
+    def _has_patched(self, result: object, page_id: bytes, left: LeftRecord, round_: int) -> bool:
+        """Whether the write of a round has been applied, now or when the page was tried before."""
         if not isinstance(result, RingholdError):
             return True
         if result.reason == Reason.REQUEST_ID_REUSED:
-            return bool(self._earlier_result(request_id, left))
+            return bool(self._earlier_result(write_id(page_id, left.key, round_), left))
+        if result.reason in REFUSALS:  # it may come before the request id is looked up, and be that of a second patch
+            return self._was_patched(page_id, left, round_)
         if result.reason in (Reason.CONDITION_NOT_MET, Reason.REQUEST_ABORTED):
             return False
         raise result
 
     def _was_patched(self, page_id: bytes, left: LeftRecord, first_round: int) -> bool:
-        """Whether a record that gets no write has been patched when the page was tried before."""
+        """Whether a record that gets no write, or refuses it, has been patched when the page was tried before."""
         if self._options.get("resume_token") is None:
             return False
         for round_ in count(first_round):
