@@ -64,6 +64,8 @@ class MatchPatches:
         wanted = parse_filter(criteria.filter or "{}").text
         recheck = self._recheck(request, wanted)
         identity = [wanted.encode(), criteria.prefix, criteria.hash_tag, recheck.operand, b"%d" % topology.partitions]
+        # Outcomes belong to their user. Another one would not find them, and patch the keys of a token again.
+        identity.append(b"" if user is None else user.user.encode())
         checksum = page_token.query_checksum("", "count" if request.dry_run else "patch", identity, descending=False)
         response = queries_pb2.PatchMatchesResponse()
         position = turn = None
@@ -105,7 +107,7 @@ class MatchPatches:
         except (msgspec.DecodeError, RecursionError) as error:
             raise page_token.invalid_token("the page token is damaged") from error
         except InvalidRequest as error:
-            message = "the page token is damaged, or belongs to other criteria or edits"
+            message = "the page token is damaged, or belongs to other criteria, other edits or another user"
             raise page_token.invalid_token(message) from error
         self._pages.check_keys(
             page.pending, lambda key: key.startswith(prefix) and (not hash_tag or hashed_part(key) == hash_tag != key)

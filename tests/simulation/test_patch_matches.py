@@ -13,6 +13,7 @@ from support.simulated_cluster import cluster, value_of
 from support.virtual_time import virtual_time
 
 from ringhold import InvalidRequest, Unsupported
+from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api._internal.wire import page_token
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
@@ -217,3 +218,18 @@ async def test_a_token_fits_only_its_request_and_patches_only_its_prefix(monkeyp
         with pytest.raises(Unsupported, match="feature level 3"):
             await node.gateway.mutate(kv_pb2.PatchRequest(key=b"a/1", edits=request.edits), soon(node))
         assert await fields(node, keys=[b"a/1", b"b/1"]) == [None, None]
+
+
+@virtual_time
+async def test_another_user_can_not_repeat_a_page():
+    """Outcomes belong to their user, so the other one would not find them."""
+    ann, bob = (Permissions(name, dict.fromkeys(Right, (b"",))) for name in ("ann", "bob"))
+    async with cluster(1) as made:
+        await store(node := made.node(0), dict.fromkeys(KEYS[:2], 1))
+        request = adding("{}", allow_scan=True)
+        request.page_token = (await node.gateway.patch_matches(request, soon(node), ann)).next_page_token
+        for _ in range(2):
+            assert (await node.gateway.patch_matches(request, soon(node), ann)).count == 2
+        with pytest.raises(InvalidRequest, match="another user"):
+            await node.gateway.patch_matches(request, soon(node), bob)
+        assert await fields(node, keys=KEYS[:2]) == [1, 1]
