@@ -187,12 +187,12 @@ class AggregatePage:
                 keys |= dict.fromkeys(sorted(key for key in found if _is_within(key, bounds)))
                 entries += len(found)
                 size += sum(map(len, found))
+                # The next page would read the entries again, so a slow node must not end this one right after them.
+                self._examined_min = self._examined + entries // ENTRIES_PER_RECORD
                 yield SEEK_WORK + ENTRY_WORK * len(found)
                 if entries >= spec.limit or size >= KEYS_BYTES_MAX:
                     return (list(keys), found[-1]) if value is not None else None
                 start = stored[-1] + b"\x00" if len(stored) == PAIRS_PER_SLICE else end
-        # The next page would read the entries again, so a slow node must not end this one right after them.
-        self._examined_min = self._examined + entries // ENTRIES_PER_RECORD
         return sorted(keys), b""
 
     def _add_rows(self, group: int, rows: Sequence[Row]) -> Sliced[None]:

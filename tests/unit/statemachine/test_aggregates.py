@@ -121,6 +121,18 @@ def test_an_index_spares_the_records_that_it_does_not_select(route):
     assert page(engine, [1], ROUTES[route])[0].examined == 5
 
 
+@pytest.mark.parametrize("limit", [4_000, 50_000], ids=["too many entries", "all entries"])
+@pytest.mark.parametrize("route", ["one value", "range"])
+def test_a_late_page_adds_records_in_proportion_to_the_entries_that_it_has_read(route, limit, monkeypatch):
+    """The next page reads them again, so a busy node would do little else."""
+    monkeypatch.setattr(aggregates, "RECORDS_PER_BATCH", 16)
+    engine = DictEngine()
+    for number in range(4_100):
+        store(engine, 1, b"%d" % number)
+    answer, _ = page(engine, [1], replace(ROUTES[route], limit=limit), is_late=lambda: True)
+    assert 500 <= answer.examined < 600
+
+
 def test_a_page_ends_before_its_groups_are_too_large():
     """Also if small values are replaced by large ones."""
     engine = DictEngine()
