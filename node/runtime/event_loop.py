@@ -12,6 +12,9 @@ Poll: TypeAlias = Callable[[bool], bool]
 Returns whether it has scheduled callbacks, so that the loop must not wait.
 """
 
+GIVE_WAY_S_MAX = 0.001
+"""See `next_idle_slice`. Higher: a busy node answers short requests sooner, and long reads later."""
+
 
 class PollingSelector(selectors.DefaultSelector):
     """The system's selector. Polls other sources before it looks for events of files and sockets."""
@@ -48,6 +51,11 @@ class NodeEventLoop(asyncio.SelectorEventLoop):
     def idle_s(self) -> float:
         return self._polling_selector.idle_s
 
+    @property
+    def has_ready_callbacks(self) -> bool:
+        """Besides the one that is running."""
+        return bool(self._ready)  # type: ignore[attr-defined]
+
     def add_poll(self, poll: Poll) -> None:
         self._polling_selector.polls.append(poll)
 
@@ -71,3 +79,20 @@ async def next_slice() -> None:
     loop = asyncio.get_running_loop()
     async with loop.slice_lock if isinstance(loop, NodeEventLoop) else nullcontext():
         await asyncio.sleep(0)
+
+
+async def next_idle_slice() -> None:
+    """`next_slice` for a long read: it also gives way until the loop has nothing else to do, or for a millisecond.
+
+    A task that has slept runs before the events that have arrived meanwhile. So a short request would wait for a slice
+    in each of the iterations that it needs. This way it waits only for the slice during which it has arrived.
+    """
+    loop = asyncio.get_running_loop()
+    if not isinstance(loop, NodeEventLoop):
+        await asyncio.sleep(0)
+        return
+    async with loop.slice_lock:
+        ends_at = loop.time() + GIVE_WAY_S_MAX
+        await asyncio.sleep(0)
+        while loop.has_ready_callbacks and loop.time() < ends_at:  # noqa: ASYNC110 - no event says that
+            await asyncio.sleep(0)

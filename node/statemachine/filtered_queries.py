@@ -40,8 +40,8 @@ RECORD_WORK = 128
 KEY_WORK = 32
 """Work is counted in bytes that are parsed. Reading a record, or only its key, counts as so many more."""
 
-WORK_PER_SLICE = 2 * BYTES_PER_SLICE
-"""About a millisecond."""
+WORK_PER_SLICE = BYTES_PER_SLICE // 2
+"""Less than half a millisecond, which is what a Get may have to wait."""
 
 CHUNK_ROWS_MIN = 8
 CHUNK_ROWS_MAX = 256

@@ -18,7 +18,7 @@ from ...replication.groups import Groups
 from ...replication.pending import NotLeader
 from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
-from ...runtime.event_loop import next_slice
+from ...runtime.event_loop import next_idle_slice, next_slice
 from ...statemachine.aggregates import NodeAggregate, aggregate_in_slices
 from ...statemachine.assumed_indexes import check_assumed, is_as_assumed, with_public_names
 from ...statemachine.catalog import Outline
@@ -297,9 +297,10 @@ class LocalQueries:
                 if outline is None or not is_as_assumed(outline, spec):
                     check_assumed(view, group, spec)  # raises, with the progress of builds or the damage
             steps = steps_of(view, groups, spec, viewed.times, until)
+            pause = next_slice if spec.filter is None and spec.aggregate is None else next_idle_slice
             while groups:
                 next(steps)
-                await wait_until(until, next_slice())
+                await wait_until(until, pause())
         except StopIteration as end:
             if spec.aggregate is not None:
                 part, counts, examined = end.value

@@ -1,8 +1,12 @@
 """The slices of expensive requests take turns."""
 
 import asyncio
+import socket
 
-from ringhold.node.runtime.event_loop import NodeEventLoop, next_slice
+import pytest
+
+from ringhold.node.runtime import event_loop
+from ringhold.node.runtime.event_loop import NodeEventLoop, next_idle_slice, next_slice
 
 
 def test_other_work_runs_between_any_two_slices() -> None:
@@ -25,3 +29,33 @@ def test_other_work_runs_between_any_two_slices() -> None:
     with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
         runner.run(run())
     assert "".join(order).split() == [*"xbc"] * 3
+
+
+@pytest.mark.parametrize("readers", [1, 3])
+@pytest.mark.parametrize("give_way_s", [60, 0], ids=["in time", "too late"])
+def test_a_long_read_gives_way_to_a_request_that_arrives_but_not_for_ever(monkeypatch, readers, give_way_s):
+    monkeypatch.setattr(event_loop, "GIVE_WAY_S_MAX", give_way_s)
+    order = []
+
+    async def read_in_slices(sender):
+        for _ in range(10):
+            await next_idle_slice()
+            if not order:
+                sender.send(b"!")
+            order.append("s")
+
+    async def answer(receiver):
+        await asyncio.get_running_loop().sock_recv(receiver, 1)
+        for _ in range(5):
+            order.append("a")
+            await asyncio.sleep(0)
+
+    async def run():
+        sender, receiver = socket.socketpair()
+        with sender, receiver:
+            receiver.setblocking(False)
+            await asyncio.gather(answer(receiver), *(read_in_slices(sender) for _ in range(readers)))
+
+    with asyncio.Runner(loop_factory=NodeEventLoop) as runner:
+        runner.run(run())
+    assert "".join(order).startswith("saaaaas") if give_way_s else "asa" in "".join(order)
