@@ -39,7 +39,7 @@ class AggregationJson(models.RequestModel, kw_only=True):
     group_by: Annotated[list[str], Meta(max_length=GROUP_FIELDS_MAX)] = field(default_factory=list)
     filter: Annotated[Raw, Meta(extra_json_schema={"type": "object"})] = field(default_factory=lambda: Raw(b"{}"))
     prefix: models.Bytes = ""
-    hash_tag: models.Bytes = ""
+    hash_tag: models.Bytes | None = None
     allow_scan: bool = False
     skip_invalid: bool = False
     subtotals: bool = False
@@ -77,9 +77,11 @@ async def aggregate(call: RestCall, _given: Parameters) -> AggregateJson:
     except UnicodeDecodeError as error:
         raise malformed("the filter is not UTF-8") from error
     named = NamedAggregation.parse(body.measures, body.group_by, skip_invalid=body.skip_invalid)
-    criteria = Criteria(
-        filter=wanted, prefix=parse_bytes(body.prefix), hash_tag=parse_bytes(body.hash_tag), allow_scan=body.allow_scan
-    )
+    criteria = Criteria(filter=wanted, prefix=parse_bytes(body.prefix), allow_scan=body.allow_scan)
+    if body.hash_tag is not None:
+        criteria.hash_tag = parse_bytes(body.hash_tag)
+        if not criteria.hash_tag:  # often a variable that was not set, and it would select all
+            raise error_for(Reason.QUERY_INVALID, "hash_tag is empty")
     report = Report(named, GROUPS_MAX)
     await merge_pages(call, AggregateRequest(criteria=criteria, aggregation=named.aggregation.message()), report)
 

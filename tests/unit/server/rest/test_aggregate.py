@@ -66,6 +66,7 @@ async def test_rest_merges_all_pages_and_keeps_all_digits():
         ({"prefix": ""}, "RECORD_NOT_AGGREGATABLE"),
         ({"measures": {"m": {"$total": "n"}}}, "QUERY_INVALID"),
         ({"filter": {"n": {"$regex": "1"}}}, "FILTER_INVALID"),
+        ({"hash_tag": ""}, "QUERY_INVALID"),
         ({"filter": [1]}, "FILTER_INVALID"),
         ({"groupby": ["city"]}, "MESSAGE_MALFORMED"),
         ({"group_by": ["city", "n"], "measures": {"m" * 900: {"$count": {}}}}, "ANSWER_TOO_LARGE"),
