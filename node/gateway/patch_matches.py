@@ -11,6 +11,7 @@ import msgspec
 from xxhash import xxh3_128_digest
 
 from ...api._internal.access_rules import Permissions
+from ...api._internal.documents.json_texts import members_of
 from ...api._internal.filters.parsing import parse_filter
 from ...api._internal.wire import page_token
 from ...api._internal.wire.commands import REQUEST_ID_BYTES
@@ -27,9 +28,23 @@ from .mutations import checked_ttl, refusal_of, requested_edits
 from .outcomes import applied_outcome, read_outcome
 from .queries.coverage import Coverage
 from .queries.key_walk import SORTED_KEYS_MAX, KeyWalk, WalkPosition
-from .queries.planner import QueryPlan, QueryPlanner, asked_groups, check_criteria
+from .queries.planner import QueryPlan, QueryPlanner, asked_groups, check_criteria, with_pauses
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
+
+MONGODB_UPDATES = {
+    "$set": "give the fields themselves",
+    "$unset": "give the fields with null",
+    "$inc": "use the edit add",
+    "$push": "use the edit append",
+    "$addToSet": "use the edit add_missing",
+    "$pull": "use the edit remove or remove_where",
+    "$pullAll": "use the edit remove",
+    "$min": "use the edit minimum",
+    "$max": "use the edit maximum",
+    **dict.fromkeys(("$mul", "$pop", "$rename", "$bit", "$currentDate", "$setOnInsert"), "a patch has no such edit"),
+}
+"""MongoDB's operators of an update, with what a patch has for each."""
 
 
 class Turn(msgspec.Struct, array_like=True, frozen=True):
@@ -45,6 +60,18 @@ class PatchPage(msgspec.Struct, array_like=True, frozen=True):
     pending: PendingKeys
     following: WalkPosition | None
     turn: Turn | None
+
+
+async def _refuse_operators(merge: bytes) -> None:
+    """Filters have MongoDB's notation, so callers expect it of patches, which would store `$set` in every match.
+
+    Null is allowed, because it removes such a field.
+    """
+    members = await with_pauses(members_of(merge)) if merge else {}
+    for name, remedy in MONGODB_UPDATES.items():
+        if name in members and bytes(members[name]) != b"null":
+            message = f"a patch is a JSON Merge Patch, and would store {name} as a field of each record: {remedy}"
+            raise InvalidRequest(Reason.PATCH_INVALID, message)
 
 
 class MatchPatches:
@@ -63,6 +90,7 @@ class MatchPatches:
         check_criteria(criteria, topology, limits)
         wanted = parse_filter(criteria.filter or "{}").text
         recheck = self._recheck(request, wanted)
+        await _refuse_operators(request.edits.merge)
         identity = [wanted.encode(), criteria.prefix, criteria.hash_tag, recheck.operand, b"%d" % topology.partitions]
         # Outcomes belong to their user. Another one would not find them, and patch the keys of a token again.
         identity.append(b"" if user is None else user.user.encode())

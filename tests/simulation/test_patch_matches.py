@@ -163,6 +163,24 @@ async def test_records_that_refuse_the_patch_are_named_and_the_others_patched():
 
 
 @virtual_time
+async def test_an_update_of_mongodb_is_refused_and_not_stored_as_a_field():
+    """Other names with a dollar are fields, and null removes a field that has the name of an operator."""
+
+    def merging(merge, **options):
+        return PatchMatchesRequest(criteria={"filter": FROM_ZERO}, edits={"merge": merge}, **options)
+
+    async with cluster() as made:
+        await built(node := made.node(0))
+        await store(node, {b"k": 1})
+        for merge, remedy in ((b'{"$set": {"n": 1}}', "themselves"), (b'{"n": 1, "\\u0024inc": {"a": 1}}', "edit add")):
+            for dry_run in (False, True):
+                with pytest.raises(InvalidRequest, match=remedy):
+                    await finish(node, merging(merge, dry_run=dry_run))
+        assert await finish(node, merging(b'{"$set": null , "$ref": 1, "b": {"$min": 2}}')) == (1, {})
+        assert json.loads(await value_of(node, b"k")) == {"a": 1, "$ref": 1, "b": {"$min": 2}}
+
+
+@virtual_time
 async def test_records_that_are_too_large_for_one_command_are_patched_one_by_one():
     keys = [b"{one}%d" % number for number in range(4)]
     async with cluster(1) as made:
