@@ -47,6 +47,7 @@ def test_every_front_shows_the_same_tree(shared_one, run, client):
     root = json.loads(run("du", "du/", "-o", "json").out)["root"]
     assert rest(shared_one, "GET", "/v1/usage?prefix=du/")[1]["root"] == root
     assert rest(shared_one, "GET", "/v1/usage?limit=999")[1]["reason"] == "QUERY_INVALID"
+    assert "depth is not valid: it must be <= 8" in rest(shared_one, "GET", "/v1/usage?depth=9")[1]["detail"]
 
 
 @pytest.mark.parametrize(

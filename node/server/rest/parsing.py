@@ -110,6 +110,8 @@ class ParameterParser:
     def _invalid(self, given: dict[str, object], error: Exception) -> InvalidRequest:
         for parameter in self.parameters:
             if str(error).endswith(f"`$.{parameter.name}`"):
+                if bound := re.match(r"Expected `int` ([<>]=? -?\d+)", str(error)):
+                    return parameter.error(f"is not valid: it must be {bound[1]}")
                 return parameter.error("is empty" if given.get(parameter.name) == "" else "is not valid")
             if parameter.is_required and parameter.name not in given:
                 return parameter.error("is missing")
