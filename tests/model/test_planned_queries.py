@@ -216,14 +216,45 @@ async def test_an_index_that_is_not_ready_is_left_out():
 
 
 @virtual_time
+async def test_the_partial_index_of_a_model_serves_a_client_without_the_model():
+    """The index also has the records that lack `deleted`. One branch of an `$or` is enough, but not a part of one."""
+
+    @dataclass
+    class Member:
+        __indexes__ = (Index("by_login", "login", filter={"deleted": False}),)
+        login: str
+        deleted: bool = False
+
+    async with client_of() as client:
+        await client.collection(Member, prefix="m/").ensure_indexes()
+        await client.create_index("by_n", fields=["n"], filter={"c": 1, "$or": [{"a": 1, "b": 1}, {"a": 2}]})
+        flags = {"m/1": {"deleted": False}, "m/2": {"deleted": True}, "m/3": {}}
+        await store(client, {key: {"login": "ann", **flag} for key, flag in flags.items()})
+        assert await keys_of(client.query({"login": "ann", "deleted": False}, prefix="m/")) == [b"m/1"]
+        for wanted in ({"a": 1, "b": 1, "c": 1}, {"a": 2, "c": 1}):
+            assert (await client.query({"n": 1, **wanted}).explain()).index == "by_n"
+        for wanted in ({"login": "ann", "deleted": True}, {"n": 1, "a": 1, "c": 1}, {"n": 1, "a": 2}):
+            with pytest.raises(InvalidRequest, match="is partial"):
+                await keys_of(client.query(wanted, prefix="m/"))
+
+
+@virtual_time
 async def test_a_refusal_says_what_to_do():
     async with client_of() as client:
         await client.create_index("old", prefix="u/", fields=["old"], rules=1)
         await client.create_index("by_age", prefix="u/", fields=["age"])
         await client.create_index("plain", prefix="u/", fields=["city", "total"])
         await client.create_index("converted", prefix="u/", fields=["city", "total:number"])
+        await client.create_index("by_time", prefix="u/", fields=["seen:datetime"])
+        await client.create_index("by_title", prefix="u/", fields=["genre", "title:caseless"])
         since = {"$gte": {"$date": "2026-01-01T00:00:00Z"}}
         for wanted, options, message in (
+            (
+                {"seen": {"$gte": "2026"}},
+                {},
+                "'by_time' has seen:datetime: write its operands as ...date.* --field seen$",
+            ),
+            ({"genre": "A"}, {"order_by": "title"}, "'by_title' has title:caseless: write that in the order"),
             ({"name": "A", "at": since}, {}, "index create by_name_at --prefix u/ --field name --field at:datetime"),
             ({"name": "A"}, {"order_by": "-age", "allow_scan": True}, "'by_age' is in that order.* --field age$"),
             ({"name": "A"}, {"order_by": "-at"}, "--field name --field at$"),

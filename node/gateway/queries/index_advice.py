@@ -25,6 +25,14 @@ ALL_VALUES = {
     Conversion.NUMBER: '{"$gte": {"$numberDecimal": "-Infinity"}}',
 }
 
+OPERANDS = {
+    Conversion.DATETIME: "$date",
+    Conversion.DATE: "$date",
+    Conversion.UUID: "$uuid",
+    Conversion.NUMBER: "$numberDecimal",
+    Conversion.CASELESS: "$caseless",
+}
+
 
 def needs_index(
     root: Scope, order: Order, prefix: bytes, definitions: Sequence[IndexDefinition]
@@ -46,6 +54,8 @@ def needs_index(
     is_suggested = fields and not (remedies and is_declared)
     if is_suggested and not remedies and not _has_entry(fields[0], root):
         remedies.append(_without_value(fields[0]))
+    if not remedies and (remedy := _missing_conversion(fields, root, order, prefix, definitions)):
+        remedies.append(remedy)
     if not order.fields:
         remedies.append("To read them all, give allow_scan")
     if is_suggested:  # it comes last, so that no full stop is copied with it
@@ -69,6 +79,26 @@ def _remedy(definition: IndexDefinition, root: Scope, order: Order, prefix: byte
         return f"Index {name} has the rules of version 0.2.0, which skip some records: run `ringhold index rebuild`"
     if definition.filter is not None:
         return f"Index {name} is partial: it serves if the filter contains {definition.filter.text}"
+    return ""
+
+
+def _missing_conversion(
+    needed: Sequence[IndexField], root: Scope, order: Order, prefix: bytes, definitions: Sequence[IndexDefinition]
+) -> str:
+    """How to use an index that has the `needed` fields, but converts one that the query does not. Or empty."""
+    paths = list(map(own_path, needed))
+    for definition in definitions:
+        if not prefix.startswith(definition.prefix) or list(map(own_path, definition.fields[: len(paths)])) != paths:
+            continue
+        for wanted, field in zip(needed, definition.fields, strict=False):
+            if wanted.conversion or not field.conversion:
+                continue
+            has = f"Index {format_key(definition.name.encode())} has {field.path}:{field.conversion}"
+            if own_path(field) in map(own_path, order.fields):
+                if field.conversion is Conversion.CASELESS:
+                    return f"{has}: write that in the order"
+            elif (values := values_of(field, root)) is None or not values.are_points:
+                return f'{has}: write its operands as {{"{OPERANDS[field.conversion]}": "…"}}'
     return ""
 
 

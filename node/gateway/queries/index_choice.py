@@ -8,7 +8,7 @@ from itertools import product, takewhile
 from math import prod
 from typing import NamedTuple
 
-from ....api._internal.filters.conditions import ElementMatch, Path
+from ....api._internal.filters.conditions import And, Condition, ElementMatch, Or, Path
 from ....api._internal.indexes.conversions import Conversion
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField
@@ -158,7 +158,16 @@ def access_to(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[
 
 def has_own_filter(definition: IndexDefinition, root: Scope) -> bool:
     """Whether the filter of a query has each condition of a partial index, so that it matches no record outside."""
-    return definition.filter is None or set(Scope().within(definition.filter.root).parts) <= set(root.parts)
+    return definition.filter is None or _follows_from(set(root.parts), definition.filter.root)
+
+
+def _follows_from(given: set[Condition], condition: Condition) -> bool:
+    """One branch of an `$or` is enough. A model's filter has one for each field with a default."""
+    if condition in given:
+        return True
+    if isinstance(condition, And):
+        return all(_follows_from(given, part) for part in condition.parts)
+    return isinstance(condition, Or) and any(_follows_from(given, part) for part in condition.parts)
 
 
 def _selected(definition: IndexDefinition, root: Scope, element: Scope, order: Order) -> Sliced[tuple[Values, ...]]:
