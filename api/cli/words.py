@@ -31,7 +31,7 @@ def split_words(line: str) -> list[str]:
         if match["open"]:
             raise UsageError("a quote is not closed")
         if line[at : at + 1].strip():
-            raise UsageError("a closing quote must be followed by a space")
+            raise UsageError("a closing quote must be followed by a space; put JSON that has spaces into single quotes")
         words.append(match["bare"] or match["name"] + unquoted(match["quoted"]))
     return words
 

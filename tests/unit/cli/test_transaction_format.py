@@ -91,6 +91,7 @@ def test_operations() -> None:
         (b"\nincr k " + b"9" * 5_000, "is not a whole number"),
         (b'\nset k "v', "a quote is not closed"),
         (b'\nset k "v"w', "must be followed by a space"),
+        (b'\nset k {"genre": "Jazz"}', "into single quotes"),
         (b'\nset k "C:\\dir"', "\\d is not an escape"),
         (b'\nset k "\\ud800"', "\\u is not an escape"),
         (b"\n\nset k v", "never executed"),
@@ -105,7 +106,7 @@ def test_operations() -> None:
         (b'field("k", "\xff") = 1', "the path has a lone surrogate"),
         (b'field("k", "a") < true', "have no order"),
     ],
-    ids=range(26),
+    ids=range(27),
 )
 def test_mistakes(text: bytes, problem: str) -> None:
     """The message names the line, and what was expected."""
