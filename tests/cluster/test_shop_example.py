@@ -1,6 +1,5 @@
 """examples/shop on a real node gives the answers that SQLite has for the same tables of the Chinook database."""
 
-import importlib
 import sqlite3
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -16,15 +15,19 @@ import pytest
 from ringhold import Client, DuplicateValue
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "shop"
-MODULES = ("shop", "chinook_data", "tour")
 
 
 @pytest.fixture(scope="module")
 def example():
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(EXAMPLE)
-        yield SimpleNamespace(**{name: importlib.import_module(name) for name in MODULES})
-    for name in MODULES:
+        import chinook_data
+        import shop
+        import tour
+
+    modules = {each.__name__: each for each in (chinook_data, shop, tour)}
+    yield SimpleNamespace(**modules)
+    for name in modules:
         del sys.modules[name]
 
 
