@@ -24,7 +24,14 @@ from .encoding import (
 from .expiry import ReadTime
 from .index_rows import LONG_LIST_VALUES_MAX, long_list_values
 from .locks import Locks
-from .operations import CONDITIONAL, READ, READING_KINDS, REFUSE, TOUCH, Operation, ParsedCommand, split_transaction
+from .operations import (
+    CONTENT_KEEPING_KINDS,
+    READ,
+    REFUSE,
+    Operation,
+    ParsedCommand,
+    split_transaction,
+)
 from .staged import StagedBatch
 from .unique_entries import UniqueEntries, check_parts_granted, written_content
 
@@ -125,7 +132,7 @@ class Branches:
 
     def _long_list_values(self, operation: Operation, staged: StagedBatch) -> int:
         kind, key, rest = operation
-        if kind in READING_KINDS or kind & ~CONDITIONAL in (TOUCH, REFUSE):
+        if kind in CONTENT_KEEPING_KINDS:
             return 0
         old = self._row(key, staged)[ROW_HEAD_BYTES:]
         return long_list_values(old, written_content(kind, rest), self._unique.names_on(key, staged))

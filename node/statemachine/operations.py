@@ -213,6 +213,8 @@ PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts 
 READING_KINDS = frozenset(
     kind | mark for kind, opcode in OPCODES.items() if opcode.acts is Acts.NEVER for mark in (0, CONDITIONAL)
 )
+CONTENT_KEEPING_KINDS = READING_KINDS | {kind | mark for kind in (TOUCH, REFUSE) for mark in (0, CONDITIONAL)}
+"""These leave the value and the index entries of a record as they are."""
 GROUP_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.ON_GROUP)
 
 _BARE_SIZES = {

@@ -7,12 +7,14 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from math import ceil
-from typing import Self
+from typing import TYPE_CHECKING, Self
 
 from ...errors import InvalidRequest, Reason, format_key
-from ..filters.parsing import Filter, parse_filter
 from .index_fields import IndexField, invalid_definition
 from .prefix_table import PrefixTable
+
+if TYPE_CHECKING:
+    from ..filters.parsing import Filter
 
 DEFINITIONS_MAX = 1_024
 FIRST_DEFINITIONS_MAX = 32
@@ -47,7 +49,7 @@ class IndexDefinition:
     rules: int = LATEST_RULES
     stored_suffix: str = ""
     """What follows the name in the entries of an index that a rebuild has made. Only nodes know it."""
-    filter: Filter | None = None
+    filter: "Filter | None" = None
     places: int = field(init=False, compare=False, repr=False)
     """As how many of the DEFINITIONS_MAX the index counts."""
 
@@ -104,10 +106,14 @@ class IndexDefinition:
         return cls(name, prefix, tuple(map(IndexField.parse, texts)), unique, rules, filter=index_filter(filter_text))
 
 
-def index_filter(text: str) -> Filter | None:
+def index_filter(text: str) -> "Filter | None":
     """None for an empty text or filter. Raises InvalidRequest."""
-    parsed = parse_filter(text) if text else None
-    return None if parsed is None or parsed.is_empty else parsed
+    if not text:
+        return None
+    from ..filters.parsing import parse_filter  # a program without filters starts faster
+
+    parsed = parse_filter(text)
+    return None if parsed.is_empty else parsed
 
 
 def crowded_prefix(prefixes: Iterable[tuple[bytes, str]], within: bytes = b"") -> bytes | None:

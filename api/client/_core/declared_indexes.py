@@ -5,7 +5,6 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
-from ..._internal.filters.parsing import filter_text, parse_filter
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, why_outdated
 from ...errors import Conflict, Reason, format_key
 from ...proto.ringhold.v1 import indexes_pb2
@@ -136,8 +135,12 @@ def create_request(
 
 def canonical_filter(given: Filter | None) -> str | None:
     """As `DeclaredIndex.filter`. An empty text is refused: it is likely a mistake. Raises InvalidRequest, TypeError."""
-    parsed = None if given is None else parse_filter(filter_text(given))
-    return None if parsed is None or parsed.is_empty else parsed.text
+    if given is None:
+        return None
+    from ..._internal.filters.parsing import filter_text, parse_filter  # a program without filters starts faster
+
+    parsed = parse_filter(filter_text(given))
+    return None if parsed.is_empty else parsed.text
 
 
 def field_texts(fields: Iterable[str]) -> list[str]:

@@ -122,6 +122,19 @@ class Choice(NamedTuple):
     access: Access
 
 
+class Preferences(NamedTuple):
+    """What a caller wants of a plan beyond its criteria."""
+
+    order: Order = NO_ORDER
+    choice: int | None = None
+    """That of an earlier plan to keep."""
+    reading: kv_pb2.GetByIndexRequest | None = None
+    """It has the consistency, which the planner raises if replicas disagree."""
+
+
+NO_PREFERENCES = Preferences()
+
+
 class QueryPlanner:
     """Has the catalog that one gateway plans by."""
 
@@ -137,17 +150,15 @@ class QueryPlanner:
         user: Permissions | None,
         answer: Callable[[QueryPlan], Awaitable[Answer]],
         *,
-        order: Order = NO_ORDER,
-        choice: int | None = None,
-        reading: kv_pb2.GetByIndexRequest | None = None,
+        preferences: Preferences = NO_PREFERENCES,
     ) -> Answer:
         """Return the answer to a plan that all partitions agree with. The user may read all keys with the prefix.
 
-        `answer` is called again with another plan if it raises CatalogDiffers. `choice` is that of an earlier plan to
-        keep. `reading` has the consistency, which is raised if replicas disagree. Raises InvalidRequest, Unsupported,
+        `answer` is called again with another plan if it raises CatalogDiffers. Raises InvalidRequest, Unsupported,
         INDEX_NOT_READY, and as `answer`.
         """
         check_criteria(criteria, topology, self._coverage.limits)
+        order, choice, reading = preferences
         parsed = parse_filter(criteria.filter or "{}")
         root = Scope().within(parsed.root)
         wanted = Wanted(criteria=criteria, filter=parsed, root=root, order=order, choice=choice, user=user)

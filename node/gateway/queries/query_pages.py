@@ -34,7 +34,7 @@ from .field_bounds import Scope
 from .index_advice import advice_on
 from .index_choice import Order, parse_order
 from .index_query import explain_gathering, explain_plan, page_limit
-from .planner import QueryPlan, QueryPlanner, check_criteria
+from .planner import Preferences, QueryPlan, QueryPlanner, check_criteria
 from .routes import RouteCounts
 from .selections import check_paths, invalid
 from .shares import fill_stored
@@ -139,16 +139,8 @@ class QueryPages:
             user=user,
         )
         answer = partial(self._answer, call)
-        return await self._planner.run(
-            request.criteria,
-            topology,
-            deadline,
-            user,
-            answer,
-            order=order,
-            choice=call.cursor.choice,
-            reading=call.reading,
-        )
+        preferences = Preferences(order, call.cursor.choice, call.reading)
+        return await self._planner.run(request.criteria, topology, deadline, user, answer, preferences=preferences)
 
     async def _answer(self, call: QueryCall, planned: QueryPlan) -> queries_pb2.QueryResponse:
         request = call.request

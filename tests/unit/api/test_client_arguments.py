@@ -47,6 +47,7 @@ VALID_ARGUMENTS: Mapping[str, Mapping[str, Any]] = {
     "find": {"name": "i"},
     "scan": {},
     "query": {},
+    "aggregate": {"measures": {"n": {"$count": {}}}},
     "count": {},
     "count_matches": {"name": "i"},
     "create_index": {"name": "i", "fields": ["a"]},
@@ -146,8 +147,9 @@ async def test_an_argument_of_the_wrong_type_is_named(cluster: FakeCluster, make
         operations = OPERATIONS.get(method, [])
         client = make(cluster.endpoints)
         owner = client.admin if hasattr(Admin, method) else client
+        others = {"prefix": "p"} if (method, argument) == ("delete_range", "filter") else VALID_ARGUMENTS[method]
         with pytest.raises(TypeError) as caught:
-            await outcome(getattr(owner, method), *operations, **{**VALID_ARGUMENTS[method], argument: object()})
+            await outcome(getattr(owner, method), *operations, **{**others, argument: object()})
         text = {"number": "replication_factor"}.get(argument, argument)
         assert text in str(caught.value)
         assert str(caught.value).endswith("not object")

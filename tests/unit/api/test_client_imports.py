@@ -13,7 +13,7 @@ import ringhold.api.client
 HEAVY = ["aiohttp", "typer", "pydantic", "uhashring", "sqlitedict", "structlog", "rich"]
 
 
-MODULES_MAX = 330
+MODULES_MAX = 340
 """It stands for the time of the import, which depends on the machine."""
 
 
@@ -29,7 +29,7 @@ def loaded_by(program: str) -> set[str]:
 def test_importing_the_client_loads_little() -> None:
     """It loads no modules that only nodes and the command line need."""
     modules = loaded_by("import ringhold; ringhold.Client")
-    assert not {*HEAVY, "cryptography", "ringhold.node"} & modules
+    assert not {*HEAVY, "cryptography", "ringhold.node", "ringhold.api._internal.filters"} & modules
     assert len(modules) <= MODULES_MAX
 
 

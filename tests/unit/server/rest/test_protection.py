@@ -44,20 +44,23 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
     operation = [{"op": "delete", "key": "k"}]
     bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}, "CreateIndex": {"fields": ["a"]}}
     bodies |= {"Patch": {"merge": {}}, "PatchMatches": {"filter": {}}}
-    bodies["Aggregate"] = {"allow_scan": True}
+    bodies |= {"Aggregate": {"allow_scan": True}, "ChangeQuota": {"bytes_max": 1}}
     needed = {"Touch": ["Ringhold-TTL: 1s"], "Resolve": ["Ringhold-Request-Id: 01", "Ringhold-Anchor: 1"]}
     async with rest_node(rules=RULES) as node:
         for route in ROUTES:
             line = f"{route.method} {route.path.format(key='k', name='i')}"
             line += "?all=true" * (route.rpc in ("DeleteRange", "DeleteMatches"))
-            body, headers = bodies.get(route.rpc), needed.get(route.rpc, [])
-            stranger, known = [await node.ask(line, body, [*headers, *user]) for user in ([], NOBODY)]
+            line += "?prefix=p" * (route.rpc == "ChangeQuota")
+            body = bodies.get(route.rpc) if route.body else None
+            headers = needed.get(route.rpc, [])
+            stranger = await node.ask(line, body, headers)
             if not route.rpc:
                 assert stranger.status == 200
                 continue
             assert (stranger.status, stranger.headers["WWW-Authenticate"]) == (401, "Bearer"), line
-            if route.rpc == "ListDefinitions":  # each user may ask, and sees only the indexes for which it has a right
+            if route.rpc in ("ListDefinitions", "ListQuotas"):  # each user may ask, and sees only what it may
                 continue
+            known = await node.ask(line, body, [*headers, *NOBODY])
             assert (known.json["results"][0]["error"]["status"] if route.rpc == "Batch" else known.status) == 403, line
             method = f"{route.service}/{route.rpc}"
             asked = sum(each.rpc == route.rpc for each in ROUTES[: ROUTES.index(route) + 1])
