@@ -62,8 +62,8 @@ class PatchPage(msgspec.Struct, array_like=True, frozen=True):
     turn: Turn | None
 
 
-async def _refuse_operators(merge: bytes) -> None:
-    """Filters have MongoDB's notation, so callers expect it of patches, which would store `$set` in every match.
+async def _refuse_filter_notation(merge: bytes) -> None:
+    """Callers expect MongoDB's notation of a patch too, which would store `$set` or `a.b` as a field of every match.
 
     Null is allowed, because it removes such a field.
     """
@@ -71,6 +71,11 @@ async def _refuse_operators(merge: bytes) -> None:
     for name, remedy in MONGODB_UPDATES.items():
         if name in members and bytes(members[name]) != b"null":
             message = f"a patch is a JSON Merge Patch, and would store {name} as a field of each record: {remedy}"
+            raise InvalidRequest(Reason.PATCH_INVALID, message)
+    for name in [name for name in members if "." in name]:
+        if bytes(members[name]) != b"null":
+            problem = f"would store {name[:40]!a} as one name in each record"
+            message = f'a patch is a JSON Merge Patch, and {problem}: for a nested field, write {{"a": {{"b": 1}}}}'
             raise InvalidRequest(Reason.PATCH_INVALID, message)
 
 
@@ -90,7 +95,7 @@ class MatchPatches:
         check_criteria(criteria, topology, limits)
         wanted = parse_filter(criteria.filter or "{}").text
         recheck = self._recheck(request, wanted)
-        await _refuse_operators(request.edits.merge)
+        await _refuse_filter_notation(request.edits.merge)
         identity = [wanted.encode(), criteria.prefix, criteria.hash_tag, recheck.operand, b"%d" % topology.partitions]
         # Outcomes belong to their user. Another one would not find them, and patch the keys of a token again.
         identity.append(b"" if user is None else user.user.encode())

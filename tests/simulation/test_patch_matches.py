@@ -172,7 +172,11 @@ async def test_an_update_of_mongodb_is_refused_and_not_stored_as_a_field():
     async with cluster() as made:
         await built(node := made.node(0))
         await store(node, {b"k": 1})
-        for merge, remedy in ((b'{"$set": {"n": 1}}', "themselves"), (b'{"n": 1, "\\u0024inc": {"a": 1}}', "edit add")):
+        for merge, remedy in (
+            (b'{"$set": {"n": 1}}', "themselves"),
+            (b'{"n": 1, "\\u0024inc": {"a": 1}}', "edit add"),
+            (b'{"a.b": 1}', "nested field"),
+        ):
             for dry_run in (False, True):
                 with pytest.raises(InvalidRequest, match=remedy):
                     await finish(node, merging(merge, dry_run=dry_run))

@@ -53,7 +53,7 @@ async def test_head_is_get_without_a_body(node):
     await node.ask("PUT /v1/kv/k", b"v")
     async with node.connect() as client:
         for route in ROUTES:
-            if route.method == "GET":
+            if route.method == "GET" and route.rpc != "ListQuotas":  # this node has no system group
                 client.send(f"HEAD {route.path.format(key='k', name='i')}")
                 is_refused = route.rpc in ("ListDefinitions", "Query")  # at level 1, and without an index
                 expected = (await node.ask(f"GET {route.path}")).status if is_refused else 200
