@@ -15,7 +15,10 @@ from typing import Any, TypeAlias
 import msgspec
 
 ACCESS_BYTES_MAX = 1024 * 1024
-"""The largest encoding of `AccessRules`. A token takes about 150 bytes. Each node stores them with the topology."""
+"""The largest encoding of users, roles and tokens. A token takes about 150 bytes. They are stored with the topology.
+
+Ended sessions do not count, or users without any right could take the room that administrators need.
+"""
 
 SCOPE_BYTES_MAX = 1_024
 DESCRIPTION_CHARACTERS_MAX = 200
@@ -26,6 +29,9 @@ TOKEN_ID_CHARACTERS = 12
 SESSION_ID_BYTES = 16
 ENDED_SESSIONS_MAX = 32
 """For each token."""
+SINGLY_ENDED_SESSIONS_MAX = 4_096
+"""Of all tokens, without the first id of each. An id takes 27 bytes."""
+BEFORE_ALL_SESSIONS = bytes(SESSION_ID_BYTES)
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}", re.ASCII)
 
 
@@ -174,9 +180,18 @@ class EndSession:
 def has_ended(session_id: bytes, ended: Sequence[bytes]) -> bool:
     """`ended` are the ids that the rules have for the session's token.
 
-    A full list also stands for all earlier sessions. So it can drop its first id without a look at any clock.
+    The first one also stands for all earlier sessions. So a list can drop its first ids without a look at any clock.
     """
-    return session_id in ended or (len(ended) == ENDED_SESSIONS_MAX and session_id < ended[0])
+    return bool(ended) and (session_id < ended[0] or session_id in ended)
+
+
+def _shortened(ended: Mapping[str, tuple[bytes, ...]]) -> dict[str, tuple[bytes, ...]]:
+    """Where the ids of all tokens are too many, the tokens with the oldest sessions keep only their last one."""
+    shortened, room = {}, SINGLY_ENDED_SESSIONS_MAX
+    for token_id, ids in sorted(ended.items(), key=lambda each: each[1][-1], reverse=True):
+        room -= len(ids) - 1
+        shortened[token_id] = ids if room >= 0 else ids[-1:]
+    return shortened
 
 
 AccessOperation: TypeAlias = User | Role | Token | DeleteUser | DeleteAllUsers | DeleteRole | RevokeToken | EndSession
@@ -258,7 +273,7 @@ class AccessRules:
                 raise InvalidAccessRules(f"there is no user {token.user}")
         if self.users and not any(ADMIN_ROLE.name in user.roles for user in self.users):
             raise InvalidAccessRules(f"at least one user must have the role {ADMIN_ROLE.name}")
-        if (size := self.encoded_bytes) > ACCESS_BYTES_MAX:
+        if (size := len(msgspec.json.encode(self._document_without_sessions()))) > ACCESS_BYTES_MAX:
             raise InvalidAccessRules(
                 f"users, roles and tokens take {size} bytes, at most {ACCESS_BYTES_MAX} are allowed: delete some"
             )
@@ -269,12 +284,16 @@ class AccessRules:
         return len(msgspec.json.encode(self.document()))
 
     def document(self) -> dict[str, object]:
-        """What is encoded as JSON. Limits appear only in roles that have one: release 8549a2d rejects these fields."""
-        roles = [role if role.has_limits else {"name": role.name, "grants": role.grants} for role in self.roles]
-        document: dict[str, object] = {"users": self.users, "roles": roles, "tokens": self.tokens}
+        """What is encoded as JSON."""
+        document = self._document_without_sessions()
         if self.ended_sessions:  # version 0.2.0 rejects the field
             document["ended_sessions"] = self.ended_sessions
         return document
+
+    def _document_without_sessions(self) -> dict[str, object]:
+        """Limits appear only in roles that have one: release 8549a2d rejects these fields."""
+        roles = [role if role.has_limits else {"name": role.name, "grants": role.grants} for role in self.roles]
+        return {"users": self.users, "roles": roles, "tokens": self.tokens}
 
     def permissions(self) -> Mapping[str, Permissions]:
         """The rights of each user, by name."""
@@ -305,14 +324,15 @@ class AccessRules:
                 case RevokeToken(token_id):
                     tokens.pop(token_id, None)
                 case EndSession(token_id, session_id):
-                    ended[token_id] = tuple(sorted({*ended.get(token_id, ()), session_id})[-ENDED_SESSIONS_MAX:])
+                    ids = ended.get(token_id, (BEFORE_ALL_SESSIONS,))
+                    ended[token_id] = tuple(sorted({*ids, max(session_id, ids[0])})[-ENDED_SESSIONS_MAX:])
         if not users and not may_end_without_users:
             raise InvalidAccessRules("the last user can't be deleted like this: every request would be allowed")
         return AccessRules(
             tuple(sorted(users.values(), key=attrgetter("name"))),
             tuple(sorted(roles.values(), key=attrgetter("name"))),
             tuple(sorted(tokens.values(), key=attrgetter("sha256"))),
-            tuple(sorted(each for each in ended.items() if each[0] in tokens)),
+            tuple(sorted(_shortened({key: ids for key, ids in ended.items() if key in tokens}).items())),
         )
 
 
@@ -384,8 +404,8 @@ def _check_ended_sessions(by_token: Sequence[tuple[str, Sequence[bytes]]]) -> No
     _check_ordered("tokens with ended sessions", by_token, itemgetter(0))
     for _, ended in by_token:
         _check_ordered("ended sessions", ended, bytes)
-        if len(ended) > ENDED_SESSIONS_MAX:
-            raise InvalidAccessRules(f"a token has at most {ENDED_SESSIONS_MAX} ended sessions")
+        if not 1 <= len(ended) <= ENDED_SESSIONS_MAX:
+            raise InvalidAccessRules(f"a list of ended sessions has 1 to {ENDED_SESSIONS_MAX} ids")
 
 
 def _check_name(name: str) -> None:

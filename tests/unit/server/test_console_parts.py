@@ -5,6 +5,7 @@ import socket
 import subprocess
 import sys
 from importlib.resources import files
+from hashlib import sha256
 from pathlib import Path
 from types import SimpleNamespace
 from urllib.parse import quote_plus
@@ -17,10 +18,15 @@ from support.console import SECRETS, console_context
 from support.rest import rest_node
 
 from ringhold.api._internal.access_rules import (
+    ACCESS_BYTES_MAX,
     ENDED_SESSIONS_MAX,
+    SINGLY_ENDED_SESSIONS_MAX,
     AccessRules,
     EndSession,
+    Grant,
     RevokeToken,
+    Right,
+    Role,
     Token,
     User,
     has_ended,
@@ -96,6 +102,22 @@ def test_no_ended_session_returns_when_the_list_is_full(order: list[int]) -> Non
     assert all(has_ended(each, ended) for each in ids)
     assert not has_ended(later, ended)
     assert "ended_sessions" not in rules.changed([RevokeToken(token.id)]).document()
+
+
+def test_ended_sessions_take_no_room_from_users_and_tokens() -> None:
+    """Those of many tokens are merged, the oldest first. None of them returns, and later sessions go on."""
+    tokens = [Token(sha256(b"%d" % number).digest(), "root") for number in range(1_200)]
+    ids = [(2 * number + 2).to_bytes(16) for number in range(len(tokens) * 31)]
+    ends = [EndSession(tokens[at // 31].id, each) for at, each in enumerate(ids)]
+    rules = AccessRules().changed([User("root", ("admin",)), *tokens, *ends])
+    rules = rules.changed([EndSession(tokens[0].id, (1).to_bytes(16))])
+    ended = dict(rules.ended_sessions)
+    assert sum(len(each) - 1 for each in ended.values()) <= SINGLY_ENDED_SESSIONS_MAX
+    assert all(has_ended(each.session_id, ended[each.token_id]) for each in ends)
+    assert not has_ended((63).to_bytes(16), ended[tokens[0].id])
+    assert not has_ended((2 * len(ids) - 1).to_bytes(16), ended[tokens[-1].id])
+    roles = [Role(f"r{number}", (Grant(Right.READ, bytes(1_000)),)) for number in range(640)]
+    assert rules.changed(roles).encoded_bytes > ACCESS_BYTES_MAX
 
 
 @given(st.binary() | TRICKY.map(b"".join))
