@@ -330,13 +330,24 @@ def test_the_tree_has_totals_and_quotas_and_only_what_the_user_may_read(served: 
 
 
 def test_an_outdated_plan_is_shown_again(served: Served) -> None:
-    """The change is made only for the epoch of its plan."""
+    """A sign-out makes a new epoch and needs no right, so it must not outdate a plan."""
     browser = served.browser()
     form = browser.get("plan", action="uncordon", node="node-1").form
-    served.client.admin.create_user("later")
-    again = browser.post("plan", **form)
+    served.browser("nobody").post("sign-out")
+    again = browser.post("plan", **form | {"effects": "of another plan"})
     assert "has changed since the plan" in again.text
+    served.browser("nobody").post("sign-out")
     assert browser.post("plan", **again.form).status == 303
+
+
+def test_indented_json_may_be_larger_than_a_value(served: Served) -> None:
+    """The limit holds for what is stored."""
+    browser, text = served.browser(), "x" * (MIB - 8)
+    fields = {"key": "j/large", "notation": "compact"}
+    assert "at most" in browser.post("record/edit", **fields, value=f'{{\n  "ab": "{text}"\n}}').text
+    assert browser.post("record/edit", **fields, value=f'{{\n  "a": "{text}"\n}}').status == 303
+    assert len(served.client.get("j/large").value) == MIB
+    served.client.delete("j/large")
 
 
 def test_a_filter_skips_the_pages_without_a_match(served: Served) -> None:

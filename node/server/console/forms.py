@@ -5,6 +5,7 @@ from ....api.limits import KIB, Limits, too_large
 from ...runtime.event_loop import next_slice
 from ..rest.problems import malformed
 from ..rest.values import raw_bytes, unescape
+from .texts import INDENTED_CHARACTERS_MAX
 
 FIELDS_MAX = 24
 LONG_FIELD = "value"
@@ -15,8 +16,8 @@ SLICE_BYTES = 8 * KIB
 
 
 def record_form_bytes_max(limits: Limits) -> int:
-    """A browser sends each line end of a value as `%0D%0A`."""
-    return 6 * limits.value_bytes_max + SMALL_FORM_BYTES_MAX
+    """A browser sends each line end of a value as `%0D%0A`. The form may have indented the value."""
+    return 6 * (limits.value_bytes_max + INDENTED_CHARACTERS_MAX) + SMALL_FORM_BYTES_MAX
 
 
 async def decode_form(encoded: bytes) -> dict[str, str]:

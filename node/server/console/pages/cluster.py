@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from hashlib import sha256
 from itertools import islice
 from typing import Final
 
@@ -132,12 +133,21 @@ async def plan(visit: Visit) -> RenderedPage:
     answer = await visit.run(change_request(visit, dry_run=True))
     shown = tuple(result_of(PlannedMove, move) for move in answer.moves[:MOVES_SHOWN_MAX])
     loads = sorted(answer.loads, key=lambda load: natural_order(load.name))
-    return page("plan", plan=answer, moves=shown, loads=loads, effect=EFFECTS[visit.text("action")])
+    effect = EFFECTS[visit.text("action")]
+    return page("plan", plan=answer, moves=shown, loads=loads, effect=effect, effects=effects_of(answer))
+
+
+def effects_of(answer: cluster_pb2.ChangeResponse) -> str:
+    """A hash of a plan without its epoch and its sizes, which change with each sign-out and each write."""
+    moves = [(each.HasField("partition"), each.partition, *each.adding, "", *each.removing) for each in answer.moves]
+    loads = [(each.name, each.host, each.replicas_before, each.replicas_after) for each in answer.loads]
+    return sha256(repr((moves, loads, list(answer.warnings))).encode()).hexdigest()
 
 
 async def change_node(visit: Visit) -> RenderedPage | web.Response:
     """Makes the change unless its plan is outdated. Then the page has the new one."""
-    if (await visit.run(change_request(visit, dry_run=True))).epoch != visit.number("epoch"):
+    answer = await visit.run(change_request(visit, dry_run=True))
+    if answer.epoch != visit.number("epoch") and effects_of(answer) != visit.text("effects"):
         visit.error = error_for(
             Reason.CHANGE_REFUSED, "the cluster has changed since the plan was made: check it again"
         )

@@ -18,7 +18,16 @@ from .....api.limits import too_large
 from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 from ...rest.problems import malformed
 from ..pausing import with_pauses
-from ..texts import SPACE_OF_JSON, Notation, editable_value, edited_value, key_text, shown_value, typed_value
+from ..texts import (
+    INDENTED_CHARACTERS_MAX,
+    SPACE_OF_JSON,
+    Notation,
+    editable_value,
+    edited_value,
+    key_text,
+    shown_value,
+    typed_value,
+)
 from ..visit import PageRoute, RenderedPage, Visit, link, page
 from .prefixes import prefix_tree
 from .tables import ROWS_MAX, asked_of, table_of
@@ -101,7 +110,8 @@ async def save(visit: Visit) -> RenderedPage | web.Response:
             raise malformed(f"the notation is one of {', '.join(Notation)}")
         notation = Notation(visit.text("notation"))
         typed = typed_value(notation, visit.text("value"))
-        if len(typed) > (bytes_max := visit.context.limits.value_bytes_max):
+        bytes_max = visit.context.limits.value_bytes_max
+        if len(typed) > bytes_max + (INDENTED_CHARACTERS_MAX if notation in SPACE_OF_JSON else 0):
             raise too_large(Reason.VALUE_TOO_LARGE, "the value", len(typed), bytes_max)
         ttl_ms = typed_ttl_ms(visit.text("ttl").strip())
         problem = await with_pauses(why_broken(notation, typed))
