@@ -4,8 +4,8 @@ import re
 import socket
 import subprocess
 import sys
-from importlib.resources import files
 from hashlib import sha256
+from importlib.resources import files
 from pathlib import Path
 from types import SimpleNamespace
 from urllib.parse import quote_plus
