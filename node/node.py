@@ -13,7 +13,7 @@ from typing import Any, Protocol, TypeAlias
 
 from ..api._internal.access_rules import AccessRules
 from ..api.errors import Reason, Unavailable
-from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, EpochReply, Reply
+from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply
 from ..gossip.core.events import ReportChange
 from ..gossip.ports import GossipTransport as GossipExchange
 from ..ring.topology import NO_ACCESS_RULES, SYSTEM_GROUP, NodeState, Topology
@@ -260,7 +260,7 @@ class RunningNode:
             "relay": in_task(router.relay),
             "describe": at_once(lambda _: Reply(describe=self.describe())),
             "activity_limit": at_once(self.administration.activity_log.serve),
-            "epoch": at_once(lambda _: Reply(epoch=EpochReply(epoch=changes.committed_epoch()))),
+            "epoch": changes.serve_epoch,
             "placement": at_once(lambda _: Reply(placement=placements.report())),
             "witness": at_once(lambda _: Reply(witness=rebalancing.witness.testify())),
             "membership": at_once(lambda sent: Reply(membership=placements.check_membership(sent.membership))),
@@ -401,7 +401,9 @@ class RunningNode:
         groups, liveness = self.groups, self.replication.liveness
         while True:
             leaderless = sum(
-                not groups.has_read_lease(group) if groups.is_leader(group) else groups.leader_hint(group)[0] is None
+                not groups.is_supported_leader(group)
+                if groups.is_leader(group)
+                else groups.leader_hint(group)[0] is None
                 for group in groups.group_ids
             )
             # A Raft message can name a leader before the first heartbeat arrives. Until then requests get NO_PEERS.

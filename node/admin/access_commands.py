@@ -111,9 +111,6 @@ class AccessCommands:
     async def committed_epoch(self, deadline: float) -> int:
         """Ask the leader of the system group for the epoch of the newest rules. Raises RingholdError."""
 
-        async def read() -> int:
-            return self._topology_changes.committed_epoch()
-
         async def ask(leader: str, timeout_s: float) -> int:
             send = partial(self._router.request, leader, SYSTEM_GROUP, timeout_s=timeout_s)
             try:
@@ -126,7 +123,7 @@ class AccessCommands:
                 raise NotLeader(SYSTEM_GROUP, None, 0)
             return described.topology_epoch
 
-        return await self._router.call_leader(SYSTEM_GROUP, deadline, read, ask)
+        return await self._router.call_leader(SYSTEM_GROUP, deadline, self._topology_changes.committed_epoch, ask)
 
     async def serve_forwarded(self, request: Request) -> Reply:
         """Commit a change that another node forwarded to the leader. Raises what `_commit` raises."""

@@ -94,7 +94,7 @@ class QuotaSums:
         tallies = self._replication.tallies
         tallies.follow_replicas()
         hosted = self._replication.groups
-        # A figure may lag, so it needs no lease. With `reads = quorum` a leader never has one.
+        # A figure may lag, so it needs no lease.
         groups = [group for group in hosted.group_ids if group != SYSTEM_GROUP and hosted.is_leader(group)]
         reply = QuotaTalliesReply(groups=groups)
         for prefix in tallies.prefixes:

@@ -57,7 +57,7 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
 
 def knows_leader(replica: Replica[PendingCommand], now: float) -> bool:
     """`Replica.leader` is not enough: a replica that can't be a candidate remembers a dead leader."""
-    return replica.has_lease(now) if replica.is_leader else replica.supports_leader(now)
+    return replica.has_majority_support(now) if replica.is_leader else replica.supports_leader(now)
 
 
 def working_voters(replica: Replica[PendingCommand], living_peers: Container[str]) -> int:

@@ -238,6 +238,10 @@ class Replica(Generic[Pending]):
         """Whether a linearizable read may use the applied rows now, without a message to another replica."""
         return self.has_applied_current_term and self.has_lease(now)
 
+    def is_supported_leader(self, now: float) -> bool:
+        """Like `has_read_lease`, but also where leases are disabled. Enough for a report, not for a read."""
+        return self.has_applied_current_term and self.has_majority_support(now)
+
     def log_time_ms(self, now: float) -> int:
         return self._log_clock.at(now)
 
@@ -930,10 +934,22 @@ class Replica(Generic[Pending]):
         state = self.leader_state
         return state is not None and (now < state.lease_cached_until or now < self._lease_until(state))
 
-    def has_current_commit_index(self, now: float) -> bool:
-        """Whether the commit index covers everything that any leader has acknowledged until now (section 6.4)."""
+    def has_majority_support(self, now: float) -> bool:
+        """Whether this replica has a lease, or would have one with `uses_leases`. No proof if its clock can stop."""
+        if self.has_lease(now):
+            return True
         state = self.leader_state
-        return state is not None and self.commit_index >= state.term_start_index and self.has_lease(now)
+        if state is None or state.lease_disabled or self.config.uses_leases:
+            return False
+        return now < self._quorum_supported_until(state)
+
+    def has_current_commit_index(self, now: float) -> bool:
+        """Whether the commit index covers everything that any leader has acknowledged until now (section 6.4).
+
+        It relies on the clock also without `uses_leases`, so see `Support.are_clocks_trusted` before a promise.
+        """
+        state = self.leader_state
+        return state is not None and self.commit_index >= state.term_start_index and self.has_majority_support(now)
 
     def _lease_until(self, state: LeaderState[Pending]) -> float:
         """Until when no other leader can be elected (section 6.4.1); -inf if that is not certain.

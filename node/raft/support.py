@@ -17,6 +17,7 @@ F renews no support over a broken link, as if the heartbeats were lost. And F ma
 by its `timeout_factor`. L never relies on that, so leases are safe whatever the factors of the nodes are or were.
 """
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
 from math import inf
@@ -98,7 +99,7 @@ UNKNOWN_ROOM = DiskRoom(2**63, 2**63)
 class Support:
     """The support that a node gives to its peers and gets from them. All times are of this node's clock."""
 
-    def __init__(self, generation: int, timeout_factor: float = 1.0) -> None:
+    def __init__(self, generation: int, timeout_factor: float = 1.0, *, may_clock_stop: bool = False) -> None:
         assert timeout_factor >= 1, "leaders rely on support for SUPPORT_S"
         self._generation = generation
         self.timeout_factor = timeout_factor
@@ -112,6 +113,9 @@ class Support:
         self._support_from: dict[str, SupportFrom] = {}
         self._heartbeats_sent_at: dict[str, dict[int, float]] = {}
         self._refusing_leadership: set[str] = set()
+        self._may_clock_stop = may_clock_stop
+        self._stoppable_clocks: set[str] = set()
+        """The peers whose newest heartbeats say that their clocks may stop."""
         self.patience = Patience()
         self.is_disk_full = False
         """Whether the disk of this node has less free space than its reserve."""
@@ -136,6 +140,7 @@ class Support:
             last_received_generation=given.generation,
             support_epoch=given.epoch,
             disk_full=self.is_disk_full,
+            clock_may_stop=self._may_clock_stop,
         )
         if self.is_disk_full:
             heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes = self.disk_room
@@ -152,6 +157,7 @@ class Support:
             given.until = -inf
             given.generation, given.last_received = heartbeat.generation, 0
         self._record_support_from(peer, heartbeat)
+        update_membership(self._stoppable_clocks, peer, is_in=heartbeat.clock_may_stop)
         if peer in self.broken_links:  # the peer's leaders could not work with this node, and must be replaced
             return is_restarted
         if now >= given.until:
@@ -220,6 +226,10 @@ class Support:
     def refuses_leadership(self, peer: str) -> bool:
         """Whether the peer's newest heartbeat says that it should not become a leader."""
         return peer in self._refusing_leadership
+
+    def are_clocks_trusted(self, peers: Iterable[str]) -> bool:
+        """Whether neither this node nor one of the peers runs with `reads = quorum`."""
+        return not self._may_clock_stop and (not self._stoppable_clocks or self._stoppable_clocks.isdisjoint(peers))
 
     def _support_for_peer(self, peer: str) -> SupportFor:
         given = self._support_for.get(peer)

@@ -6,15 +6,18 @@ coordination with each other.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from ...api._internal.access_rules import InvalidAccessRules
 from ...api.errors import Reason, Unavailable, error_for
+from ...api.proto.ringhold.internal.v1.peer_pb2 import EpochReply, Reply, Request
 from ...ring.changes import TopologyChange, TopologyChangeRefused
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
+from ..gateway.peer_service import in_task
 from ..own_records.topology_store import TopologyStore
+from ..peers.exchange import Respond
 from ..replication.groups import Groups
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..replication.proposals import Proposals
@@ -76,8 +79,8 @@ class TopologyChanges:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this node can commit changes now."""
-        return self._groups.has_read_lease(SYSTEM_GROUP)
+        """Whether this node can commit changes now. It does not prove that `topology` is the newest."""
+        return self._groups.is_supported_leader(SYSTEM_GROUP)
 
     async def adopt_applied(self) -> Topology | None:
         """Make `topology` the one that this node uses, and return it."""
@@ -86,9 +89,20 @@ class TopologyChanges:
             await self._store.adopt(topology)
         return topology
 
-    def committed_epoch(self) -> int:
-        """The epoch that has every change that was acknowledged until now. Raises NotLeader."""
-        return self._topology_as_leader().epoch
+    async def committed_epoch(self) -> int:
+        """The epoch that has every change that was acknowledged before the call. Raises NotLeader."""
+        return (await self._newest_topology()).epoch
+
+    def serve_epoch(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
+        """The `PeerHandler` for `committed_epoch`. With a lease it needs no task."""
+
+        async def confirmed(_: Request) -> Reply:
+            return Reply(epoch=EpochReply(epoch=await self.committed_epoch()))
+
+        if self._must_confirm:
+            return in_task(confirmed)(request, respond)
+        respond(Reply(epoch=EpochReply(epoch=self._topology_as_leader().epoch)))
+        return None
 
     async def commit(self, change: Callable[[Topology], Topology]) -> tuple[Topology, Topology]:
         """Commit `change(topology)`, adopt it on this node, and return the topologies before and after.
@@ -99,7 +113,7 @@ class TopologyChanges:
         """
         async with self._commit_lock:
             while True:
-                before = self._topology_as_leader()
+                before = await self._newest_topology()
                 after = await self._run_in_thread(lambda: change(before))  # noqa: B023 - awaited in the same iteration
                 if after is before:
                     return before, before
@@ -113,8 +127,23 @@ class TopologyChanges:
 
     async def dry_run(self, change: Callable[[Topology], Topology]) -> tuple[Topology, Topology]:
         """Return the topology and `change(topology)`, and commit nothing. Raises NotLeader and what `change` raises."""
-        before = self._topology_as_leader()
+        before = await self._newest_topology()
         return before, await self._run_in_thread(lambda: change(before))
+
+    @property
+    def _must_confirm(self) -> bool:
+        """Whether this node leads without a lease, because of `reads = quorum`."""
+        return not self._groups.has_read_lease(SYSTEM_GROUP) and self._groups.is_supported_leader(SYSTEM_GROUP)
+
+    async def _newest_topology(self) -> Topology:
+        """A linearizable read. A change that is refused, or changes nothing, has no other proof. Raises NotLeader."""
+        if self._must_confirm:
+            try:
+                async with asyncio.timeout(PROPOSAL_S_MAX):
+                    await self._groups.confirm_leadership(SYSTEM_GROUP)
+            except TimeoutError:
+                raise NotLeader(SYSTEM_GROUP, None, 0) from None
+        return self._topology_as_leader()
 
     def _topology_as_leader(self) -> Topology:
         """Raises NotLeader."""

@@ -74,9 +74,9 @@ class Groups:
 
     @property
     def led_groups(self) -> Sequence[int]:
-        """The groups that this node leads with a read lease."""
+        """The groups for which `is_supported_leader` holds."""
         now = self._clock.now()
-        return [group for group, replica in self._replicas.items() if replica.has_read_lease(now)]
+        return [group for group, replica in self._replicas.items() if replica.is_supported_leader(now)]
 
     def state_machine(self, group: int) -> StateMachine:
         return self._state_machines[group]
@@ -103,6 +103,15 @@ class Groups:
         """Whether the local replica is healthy and believes that it leads. This alone does not permit a read."""
         replica = self._replicas.get(group)
         return replica is not None and replica.is_leader and replica.is_healthy
+
+    def is_supported_leader(self, group: int) -> bool:
+        """Whether this node leads with a read lease, or would have one but for `reads = quorum`.
+
+        It is enough for reports, and to begin work that ends with a command. A read needs `has_read_lease` or
+        `confirm_leadership`.
+        """
+        replica = self._replicas.get(group)
+        return replica is not None and replica.is_supported_leader(self._clock.now())
 
     async def next_applied(self) -> None:
         """Return when further entries of any group are applied."""
@@ -225,9 +234,9 @@ class Groups:
     def behind_ms(self, group: int) -> int | None:
         """The staleness bound: the local rows include every write that was acknowledged at least this long ago.
 
-        0 for a leader with a lease; None if no leader has reported its commit index yet. The maximum clock drift is
-        included, because callers have other clocks. Raises NotLeader if the local replica is not healthy, or is a
-        follower on a vacated node.
+        0 for a leader with a lease; None if no leader has reported its commit index yet, or if the clock of a member
+        may stop. The maximum clock drift is included, because callers have other clocks. Raises NotLeader if the local
+        replica is not healthy, or is a follower on a vacated node.
         """
         replica = self._replicas.get(group)
         if replica is None or not replica.is_healthy:
@@ -235,10 +244,12 @@ class Groups:
         now = self._clock.now()
         if replica.has_read_lease(now):
             return 0
-        if self.is_vacated:
+        if self.is_vacated and not replica.is_supported_leader(now):
             raise self._replica_set.not_leader(group)
         as_of = replica.staleness_bound.as_of(replica.applied_index)
-        return None if as_of is None else ceil((now - as_of) * 1000 * (1 + DRIFT_MAX))
+        if as_of is None or not replica.support.are_clocks_trusted(replica.configuration.replica_ids):
+            return None
+        return ceil((now - as_of) * 1000 * (1 + DRIFT_MAX))
 
     def view(self) -> EngineView:
         """A consistent view of the engine, for queries. Take it right after checking the leases of the groups."""

@@ -146,7 +146,8 @@ class Replication:
         self._clock, self._rng = clock, rng
         self._config = config = config or GroupsConfig()
         self._sync_stuck_until = self._announce_transactions_at = -inf
-        self._support = support = Support(process.generation, config.timeout_factor)
+        may_clock_stop = not config.replica.uses_leases
+        self._support = support = Support(process.generation, config.timeout_factor, may_clock_stop=may_clock_stop)
         self._replicas: dict[int, Replica[PendingCommand]] = {}
         self._applier = Applier(engine, config.applier)
         self.tallies = self._applier.tallies

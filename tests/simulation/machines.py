@@ -5,6 +5,7 @@ import os
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from typing import Literal
 
 from support.crash_loss import CrashLoss
 from support.events import ignore_readiness
@@ -21,7 +22,7 @@ from ringhold.node.own_records.rebuilt_engine import REBUILT_ENGINE_KEY, Rebuilt
 from ringhold.node.peers.dial_log import DialLog
 from ringhold.node.peers.incarnations import Incarnations
 from ringhold.node.peers.transport import Transport
-from ringhold.node.raft.states import LogBounds, ReplicaConfig
+from ringhold.node.raft.states import LogBounds
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
@@ -129,6 +130,7 @@ class Machine:
     """How much longer the sync takes that the node has waited for in vain."""
     timeout_factor: float = 1.0
     """That of the next process."""
+    reads: Literal["lease", "quorum"] = "lease"
     generation: int = 0
     process: Process | None = None
     node: RunningNode | None = None
@@ -347,7 +349,7 @@ class Machine:
             bootstrap_expect=self.bootstrap_expect,
             partitions=PARTITIONS,
             replication_factor=REPLICATION_FACTOR_DEFAULT,
-            reads="lease",
+            reads=self.reads,
             engine="memory",
             disk_reserve_bytes=DISK_RESERVE_BYTES,
             snapshot_bytes_per_s_max=SNAPSHOT_BYTES_PER_S_MAX,
@@ -411,4 +413,5 @@ def apply_small_limits(node: RunningNode) -> None:
     """Lower some limits of a node, so that a run of a minute reaches them."""
     applier = node.replication._applier
     applier.config = replace(applier.config, compact_entries_min=LOG_DROP_MIN, compact_bytes_min=LOG_DROP_BYTES_MIN)
-    node.replication._config = replace(node.replication._config, replica=ReplicaConfig(log_bounds=LOG))
+    config = node.replication._config
+    node.replication._config = replace(config, replica=replace(config.replica, log_bounds=LOG))

@@ -299,7 +299,7 @@ class Simulator:
                 if replication.groups.has_replica(group) and replication.groups.leader_hint(group)[0] != preferred:
                     leader = replication.groups.leader_hint(group)[0]
                     return f"{machine.name} believes that {leader} leads group {group}, not {preferred}"
-                if preferred == machine.node_id and not replication.groups.has_read_lease(group):
+                if preferred == machine.node_id and not replication.groups.is_supported_leader(group):
                     return f"{machine.name} has no lease of group {group}"
         return None
 

@@ -149,12 +149,7 @@ class GroupsCluster:
         """Whether the node is the leader, with a lease if leases are used."""
         if leader is None or leader not in self.nodes:
             return False
-        replication = self.nodes[leader].replication
-        return (
-            replication.groups.has_read_lease(group)
-            if self._config.replica.uses_leases
-            else replication.groups.is_leader(group)
-        )
+        return self.nodes[leader].groups.is_supported_leader(group)
 
     def _handle_event(self, node_id: str, event: GroupsEvent) -> None:
         match event:

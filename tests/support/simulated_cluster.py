@@ -97,9 +97,13 @@ class Cluster:
 
 
 @asynccontextmanager
-async def cluster(count: int = 3, sizes: Sequence[int] = ()) -> AsyncIterator[Cluster]:
+async def cluster(
+    count: int = 3, sizes: Sequence[int] = (), without_leases: Sequence[int] = ()
+) -> AsyncIterator[Cluster]:
     """A running cluster in which each node leads the groups that prefer it. `sizes`: of the disks."""
     made = Cluster(count)
+    for number in without_leases:
+        made.machines[number].reads = "quorum"
     for machine, size in zip(made.machines, sizes, strict=False):
         machine.device = UsedDevice(machine, size)
     for machine in made.machines:

@@ -358,7 +358,7 @@ class Router:
 
     def estimated_log_time_ms(self, group: int) -> int:
         """0 if it is unknown."""
-        if self.groups.has_read_lease(group):
+        if self.groups.is_supported_leader(group):
             return self.groups.log_time_ms(group)
         return self.leader_cache.get(group).log_time_at(self.clock.now())
 

@@ -107,7 +107,7 @@ async def leader() -> AsyncIterator[Leader]:
     supervisor = Supervisor(lambda _, error: failures.append(error))
     supervisor.spawn("groups", replication.write_loop.run())
     supervisor.spawn("admission", admission.run())
-    await eventually(lambda: replication.groups.has_read_lease(SYSTEM_GROUP))
+    await eventually(lambda: replication.groups.is_supported_leader(SYSTEM_GROUP))
     yield Leader(replication, store, admission, topology_changes, members, logged, failures)
     await supervisor.stop()
     assert failures == []
@@ -245,10 +245,10 @@ async def test_a_refused_proposal_is_repeated() -> None:
 async def test_a_lease_that_begins_after_the_wake_is_used() -> None:
     """A new leader gets its lease a little after the wake, and no other wake follows."""
     async with leader() as node:
-        has_read_lease = node.replication.groups.has_read_lease
+        is_supported_leader = node.replication.groups.is_supported_leader
         lease_from = asyncio.get_running_loop().time() + 1.5
-        node.replication.groups.has_read_lease = lambda group: (  # type: ignore[method-assign]
-            asyncio.get_running_loop().time() >= lease_from and has_read_lease(group)
+        node.replication.groups.is_supported_leader = lambda group: (  # type: ignore[method-assign]
+            asyncio.get_running_loop().time() >= lease_from and is_supported_leader(group)
         )
         node.add_members(member("x"))
         await eventually(lambda: node.is_admitted("x"), 3)
@@ -258,14 +258,14 @@ async def test_a_lease_that_begins_after_the_wake_is_used() -> None:
 async def test_a_follower_admits_no_nodes_and_does_not_poll() -> None:
     """It admits them after the wake that comes with its leadership, however much later that is."""
     async with leader() as node:
-        has_read_lease, checks, is_leader = node.replication.groups.has_read_lease, 0, False
+        is_supported_leader, checks, is_leader = node.replication.groups.is_supported_leader, 0, False
 
         def counted(group: int) -> bool:
             nonlocal checks
             checks += 1
-            return is_leader and has_read_lease(group)
+            return is_leader and is_supported_leader(group)
 
-        node.replication.groups.has_read_lease = counted  # type: ignore[method-assign]
+        node.replication.groups.is_supported_leader = counted  # type: ignore[method-assign]
         node.add_members(member("x"))
         await pass_time(60)
         assert not node.is_admitted("x")
@@ -281,7 +281,7 @@ async def test_a_follower_adopts_the_committed_topology() -> None:
     async with leader() as node:
         machine = node.replication.groups.state_machine(SYSTEM_GROUP)
         assert isinstance(machine, TopologyStateMachine)
-        node.replication.groups.has_read_lease = lambda group: False  # type: ignore[method-assign]
+        node.replication.groups.is_supported_leader = lambda group: False  # type: ignore[method-assign]
         machine.topology = with_node(machine.topology, NodeRecord.of(member("x").node, NodeState.JOINING))
         machine.after_write()
         await eventually(lambda: node.is_admitted("x"), 1)

@@ -52,7 +52,7 @@ async def test_without_leases_a_read_asks_a_majority() -> None:
         replication = nodes["n1"].replication
         await propose(replication, 1, set_of(b"k", b"v"), request_id=b"1")
         assert not replication.groups.has_read_lease(1)
-        assert replication.groups.led_groups == []
+        assert replication.groups.led_groups == [1]
         with pytest.raises(NotLeader):
             replication.groups.read(1, [b"k"])
         nodes.network.sent.clear()
