@@ -270,11 +270,12 @@ def test_a_write_that_would_lose_a_field_stores_nothing(client):
 
 
 def test_a_number_that_is_stored_as_text_is_added_to(client):
-    """The cluster refuses that patch, so the client applies it."""
+    """It stays a text, which the model loads."""
     client.set("text/1", '{"plays": "500"}')
     songs = client.collection(pydantic.create_model("Song", plays=int), prefix="text/")
     songs.patch("1", add={"plays": 1})
-    assert client.get("text/1").value == b'{"plays":501}'
+    assert client.get("text/1").value == b'{"plays":"501"}'
+    assert songs.get("1").value.plays == 501
 
 
 def test_validators_see_the_patched_record(client):

@@ -13,6 +13,7 @@ from aiohttp import web
 from multidict import CIMultiDict
 
 from ringhold.api._internal.access_rules import AccessRules
+from ringhold.api.errors import error_for
 from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.indexes.service import IndexService
@@ -37,6 +38,10 @@ class Unused:
         return None
 
 
+async def refuse_at_level_1(*_):
+    raise error_for("FEATURE_NOT_ENABLED", "this node has no system group")
+
+
 def indexes_at_level_1(router: Any) -> IndexService:
     """Its requests are checked, and then rejected, so it needs no system group."""
     context: Any = SimpleNamespace(topology_store=SimpleNamespace(current=None))
@@ -54,8 +59,9 @@ class RestNode:
         self.audit: list[tuple[str, Mapping[str, object]]] = []
         self.port = 0
         others = dict.fromkeys(
-            ("status", "activity", "explainer", "admin", "access", "backups", "scrubs", "quotas"), cast("Any", Unused())
+            ("status", "activity", "explainer", "admin", "access", "backups", "scrubs"), cast("Any", Unused())
         )
+        others["quotas"] = SimpleNamespace(change=refuse_at_level_1, list_quotas=refuse_at_level_1)
         others["indexes"] = indexes_at_level_1(cluster.nodes["a"].gateway.router)
         backends = Backends(gateway=cluster.nodes["a"].gateway, secrets=ClusterSecrets([b"secret"]), **others)
         self.calls = dispatcher_of(

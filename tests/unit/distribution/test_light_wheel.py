@@ -28,6 +28,7 @@ OPTIONAL = {
     "ringhold.api._internal.grpc_exporter": {"opentelemetry"},
     "ringhold.api._internal.tracing": {"opentelemetry"},
     "ringhold.api.client._core.traced_calls": {"opentelemetry"},
+    "ringhold.api.client._core.model_edits": {"pydantic"},
     "ringhold.api.client._core.plain_models": {"pydantic"},
     "ringhold.testing.pytest_plugin": {"pytest"},
 }

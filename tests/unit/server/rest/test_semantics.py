@@ -53,9 +53,9 @@ async def test_head_is_get_without_a_body(node):
     await node.ask("PUT /v1/kv/k", b"v")
     async with node.connect() as client:
         for route in ROUTES:
-            if route.method == "GET" and route.rpc != "ListQuotas":  # this node has no system group
+            if route.method == "GET":
                 client.send(f"HEAD {route.path.format(key='k', name='i')}")
-                is_refused = route.rpc in ("ListDefinitions", "Query")  # at level 1, and without an index
+                is_refused = route.rpc in ("ListDefinitions", "ListQuotas", "Query")  # at level 1, or without an index
                 expected = (await node.ask(f"GET {route.path}")).status if is_refused else 200
                 assert (await client.answer(has_body=False)).status == expected, route.path
         client.send("GET /v1/kv/k")
