@@ -12,7 +12,7 @@ from functools import partial
 from math import inf
 from typing import TypeAlias
 
-from ...api._internal.slicing import Sliced
+from ...api._internal.slicing import NEEDS_MEMORY, Sliced
 from ...api.errors import Overloaded, Reason, RingholdError
 from ..runtime.clock import Clock
 from ..statemachine.operations import Operation
@@ -38,6 +38,7 @@ class Preparation:
     steps: Steps
     attempt: bytes = b""
     awaited_at: float = 0.0
+    needs_memory: bool = False
     outcomes: list[asyncio.Future[Applied]] = field(default_factory=list)
 
     def new_outcome(self) -> asyncio.Future[Applied]:
@@ -51,7 +52,10 @@ class Preparation:
 
 
 class Preparations:
-    """`by_group` has the groups with waiting commands. They take turns, with one slice of `work_max` each."""
+    """`by_group` has the groups with waiting commands. They take turns, with one slice of `work_max` each.
+
+    Only one command at a time goes on after NEEDS_MEMORY (P12). It is the first of its queue, so it waits for no other.
+    """
 
     def __init__(
         self, *, replica_set: ReplicaSet, admission: CommandAdmission, clock: Clock, work_max: int, bytes_max: int
@@ -64,6 +68,7 @@ class Preparations:
         self._bytes_max = bytes_max
         self._by_id: dict[CommandId, Preparation] = {}
         self._bytes = 0
+        self._large: Preparation | None = None
         self._work_at_once = 0
         """What `start` has done in this iteration of the event loop."""
 
@@ -80,8 +85,9 @@ class Preparations:
         if not (keeps_order and group in self.by_group):
             before = self._work_at_once
             try:
-                while self._work_at_once < self._work_max:
-                    self._work_at_once += next(steps)
+                while self._work_at_once < self._work_max and not preparation.needs_memory:
+                    self._work_at_once += (work := next(steps))
+                    preparation.needs_memory = work is NEEDS_MEMORY
             except StopIteration as proposed:
                 outcome: asyncio.Future[Applied] = proposed.value
                 return outcome
@@ -137,7 +143,7 @@ class Preparations:
             if replica is None or not replica.is_leader or not replica.is_healthy or self._admission.is_closed:
                 raise self._replica_set.not_leader(group)
             if now - first.awaited_at <= UNAWAITED_S_MAX:
-                work = next(first.steps)
+                work = self._continue(first)
                 has_ended = False
                 return work
         except StopIteration as proposed:
@@ -150,4 +156,19 @@ class Preparations:
                 queue.popleft()
                 del self._by_id[first.command_id]
                 self._bytes -= first.size
+                if self._large is first:
+                    self._large = None
+                    first.steps.close()  # the traceback of its error would keep them
         return first.size
+
+    def _continue(self, preparation: Preparation) -> int:
+        """One that must wait for memory ends the slice of its group, so that the groups also take turns in that."""
+        if preparation.needs_memory:
+            self._large = self._large or preparation
+            if self._large is not preparation:
+                return self._work_max
+        work = next(preparation.steps)
+        if work is NEEDS_MEMORY and not preparation.needs_memory:
+            preparation.needs_memory = True
+            return self._work_max
+        return work

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from ...api._internal.aggregates.accumulation import Accumulation
 from ...api._internal.filters.parsing import Filter
-from ...api._internal.slicing import Sliced
+from ...api._internal.slicing import NEEDS_MEMORY, Sliced
 from ...api.limits import KIB, MIB
 from ...ring.hashing import hashed_part
 from ..storage.checksums import Damaged, verify_checksums
@@ -29,7 +29,7 @@ from ..storage.keyspace import (
     row_ranges,
 )
 from .encoding import EXPIRING_ROW, NUMBER_BYTES, ROW_HEAD_BYTES, SIZE_BYTES
-from .queries import PAIRS_PER_SLICE, ROWS_PER_READ, GroupCount, QuerySpec, ReadTimes, RowsDamaged
+from .queries import PAIRS_PER_SLICE, ROWS_PER_READ, GroupCount, Pause, QuerySpec, ReadTimes, RowsDamaged
 
 RECORDS_PER_BATCH = 256
 BYTES_PER_BATCH = 64 * KIB
@@ -70,7 +70,7 @@ class NodeAggregate(NamedTuple):
 
 def aggregate_in_slices(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, is_late: Callable[[], bool]
-) -> Generator[None, None, NodeAggregate]:
+) -> Generator[Pause, None, NodeAggregate]:
     """Add up one group after the other, and yield after each slice. Raises RowsDamaged, RECORD_NOT_AGGREGATABLE.
 
     The page ends after `spec.limit` records, before its part exceeds `spec.bytes_max`, after too much work, or when it
@@ -81,10 +81,12 @@ def aggregate_in_slices(
     pause_at = WORK_PER_SLICE
     try:
         while True:
-            page.work += next(steps)
-            if page.work >= pause_at:
+            page.work += (step := next(steps))
+            if step is NEEDS_MEMORY:
+                yield NEEDS_MEMORY
+            elif page.work >= pause_at:
                 pause_at = page.work + WORK_PER_SLICE
-                yield
+                yield None
     except StopIteration as end:
         answer: NodeAggregate = end.value
         return answer

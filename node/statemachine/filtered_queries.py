@@ -10,6 +10,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from ...api._internal.slicing import NEEDS_MEMORY
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, bounds_after, escape, row_key
@@ -25,6 +26,7 @@ from .queries import (
     TESTED_BYTES_PER_PAGE_MAX,
     GroupPair,
     NodeCounts,
+    Pause,
     QuerySpec,
     ReadTimes,
     count_in_slices,
@@ -87,7 +89,7 @@ class Examination:
             self._rows_per_read = ROWS_PER_READ if added < BYTES_PER_SLICE else 1
         return [(pair, group, row) for (pair, group), row in zip(pairs, rows, strict=False)]
 
-    def test(self, candidates: Sequence[Candidate]) -> Generator[None, None, tuple[int, list[Match]]]:
+    def test(self, candidates: Sequence[Candidate]) -> Generator[Pause, None, tuple[int, list[Match]]]:
         """Return how many were tested, and the matches among them. Raises RowsDamaged.
 
         It tests at least one, and all unless the work of the page is used up.
@@ -110,17 +112,17 @@ class Examination:
                 steps = self._filter.matches_sliced(value) if document is None else test_document(document)
                 try:
                     while True:
-                        work += next(steps)
-                        if work >= self._pause_at:
+                        work += (step := next(steps))
+                        if work >= self._pause_at or step is NEEDS_MEMORY:
                             self._pause_at = work + WORK_PER_SLICE
-                            yield
+                            yield NEEDS_MEMORY if step is NEEDS_MEMORY else None
                 except StopIteration as end:
                     # The entries come last: the condition for `once` is slower than a filter, and nearly always holds.
                     if end.value and (not spec.where or self._has_entries(pair, group, row)):
                         matches.append((pair, row if spec.with_records else b""))
             if work >= self._pause_at:
                 self._pause_at = work + WORK_PER_SLICE
-                yield
+                yield None
             if work >= TESTED_BYTES_PER_PAGE_MAX:
                 break
         self.work = work
@@ -135,7 +137,7 @@ class Examination:
 
     def matching_keys(
         self, group: int, keys: list[bytes], _tested_bytes: int
-    ) -> Generator[None, None, tuple[list[bytes], list[bytes], int]]:
+    ) -> Generator[Pause, None, tuple[list[bytes], list[bytes], int]]:
         """The `Matching` of a count."""
         skip, work_before = self._spec.pair_offset(), self.work
         pairs = [(key[skip:], group) for key in keys]
@@ -150,14 +152,14 @@ class Examination:
 
 def filtered_count(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
-) -> Generator[None, None, NodeCounts]:
+) -> Generator[Pause, None, NodeCounts]:
     """`count_in_slices` for a query with a filter."""
     return count_in_slices(view, groups, spec, times, Examination(view=view, spec=spec, times=times).matching_keys)
 
 
 def filtered_query(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
-) -> Generator[None, None, NodeMatches]:
+) -> Generator[Pause, None, NodeMatches]:
     """`query_in_slices` for a query with a filter. It ends early after `spec.examined_max` records, or too much work.
 
     A full page may claim more matches although there are none: to find the next could take as long as the page.
@@ -171,7 +173,7 @@ def filtered_query(
 
 def _index_matches(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: Examination
-) -> Generator[None, None, NodeMatches]:
+) -> Generator[Pause, None, NodeMatches]:
     """Merges the next entries of all groups, and tests their records in that order.
 
     The keys that the query skips are never tested, so nothing in the answer depends on their values.
@@ -210,7 +212,7 @@ def _index_matches(
 
 def _scan_matches(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: Examination
-) -> Generator[None, None, NodeMatches]:
+) -> Generator[Pause, None, NodeMatches]:
     """Tests adjacent rows, which are read several times faster than others, of the group that is furthest behind."""
     precedes, first, last = (gt, max, min) if spec.descending else (lt, min, max)
     ranges = dict(zip(groups, spec.stored_ranges(groups), strict=True))
@@ -270,13 +272,13 @@ def _between(whole: KeyRange, group: int, front: bytes, page_end: bytes, spec: Q
 
 def _first_keys(
     view: EngineView, ranges: dict[int, KeyRange], spec: QuerySpec
-) -> Generator[None, None, dict[int, bytes]]:
+) -> Generator[Pause, None, dict[int, bytes]]:
     """The first key in the range of each group that has one."""
     groups = list(ranges)
     fronts: dict[int, bytes] = {}
     for start in range(0, len(groups), SCANS_PER_SLICE):
         if start:
-            yield
+            yield None
         some = groups[start : start + SCANS_PER_SLICE]
         scans = view.scan_keys([ranges[group] for group in some], limit=1, reverse=spec.descending)
         fronts.update({group: keys[0][PREFIX_BYTES:] for group, keys in zip(some, scans, strict=True) if keys})

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from ...api._internal.aggregates.aggregations import Aggregation
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
+from ...api._internal.slicing import NEEDS_MEMORY, MemoryNotice
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ...ring.hashing import hashed_part
 from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum
@@ -93,7 +94,10 @@ GroupPair: TypeAlias = tuple[bytes, int]
 ReadTimes: TypeAlias = Mapping[int, ReadTime]
 """The log times of a view, for those groups that have records with a TTL."""
 
-Matching: TypeAlias = Callable[[int, list[bytes], int], Generator[None, None, tuple[list[bytes], list[bytes], int]]]
+Pause: TypeAlias = MemoryNotice | None
+"""What a query yields after a slice."""
+
+Matching: TypeAlias = Callable[[int, list[bytes], int], Generator[Pause, None, tuple[list[bytes], list[bytes], int]]]
 """Tests the records of stored keys in a group, as `_matching` does."""
 
 NO_TTL: ReadTimes = MappingProxyType({})
@@ -227,7 +231,7 @@ class Spent:
 
 def query_in_slices(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
-) -> Generator[None, None, NodeMatches]:
+) -> Generator[Pause, None, NodeMatches]:
     """Return the first matches of all groups together, and yield after each slice of a few milliseconds.
 
     Returns at most `spec.limit` matches and `spec.bytes_max` bytes, but at least one match. Rows are read in the same
@@ -252,7 +256,7 @@ def query_in_slices(
     per_slice = ROWS_PER_SLICE if spec.with_records and not rows else PAIRS_PER_SLICE
     for start in range(0, len(wanted), per_slice):
         if start:
-            yield
+            yield None
         pairs = wanted[start : start + per_slice]
         if rows:
             some = [(key, _row_of(key, group, rows[key], times)) for key, group in pairs]
@@ -269,7 +273,7 @@ def query_in_slices(
     return NodeMatches(matches, has_more, examined, b"" if has_more else read_until)
 
 
-def projected(matches: Sequence[Match], fields: Sequence[str]) -> Generator[None, None, list[Match]]:
+def projected(matches: Sequence[Match], fields: Sequence[str]) -> Generator[Pause, None, list[Match]]:
     chosen, work = chosen_by(fields), 0
     cut: list[Match] = []
     for pair, row in matches:
@@ -277,9 +281,12 @@ def projected(matches: Sequence[Match], fields: Sequence[str]) -> Generator[None
         work += BYTES_PER_SLICE // PAIRS_PER_SLICE
         try:
             while True:
-                if (work := work + next(steps)) >= BYTES_PER_SLICE:
+                work += (step := next(steps))
+                if step is NEEDS_MEMORY:
+                    yield NEEDS_MEMORY
+                elif work >= BYTES_PER_SLICE:
                     work = 0
-                    yield
+                    yield None
         except StopIteration as end:
             cut.append((pair, end.value))
     return cut
@@ -316,7 +323,7 @@ def _read_ahead(
 
 def _first_records(
     view: EngineView, group: int, spec: QuerySpec, times: ReadTimes
-) -> Generator[None, None, NodeMatches]:
+) -> Generator[Pause, None, NodeMatches]:
     """`query_in_slices` for a scan of one group without expired rows.
 
     The size of rows is known only after they are read, so each step reads as many as would fit if they were as large as
@@ -338,7 +345,7 @@ def _first_records(
         rest = _after(rest, rows[-1][0], spec)
         if size >= pause_at:
             pause_at = size + BYTES_PER_SLICE
-            yield
+            yield None
     page = matches[: spec.limit]
     if size > spec.bytes_max:
         page = truncate_to_bytes(page, spec.bytes_max)
@@ -355,7 +362,7 @@ def count_in_slices(
     spec: QuerySpec,
     times: ReadTimes = NO_TTL,
     matching: Matching | None = None,
-) -> Generator[None, None, NodeCounts]:
+) -> Generator[Pause, None, NodeCounts]:
     """Count the pairs of one group after the other, and yield after each slice of a few milliseconds.
 
     Ends when `spec.limit` pairs were examined, or too many bytes tested. The groups after that one have no count.
@@ -395,7 +402,7 @@ def count_in_slices(
                     return NodeCounts([*counts, count], spec.limit - left)
                 if (in_slice := in_slice + len(keys) + PAIRS_PER_SEEK) >= slice_max:
                     in_slice = 0
-                    yield
+                    yield None
                 if len(keys) < chunk:
                     break
                 rest = _after(rest, keys[-1], spec)

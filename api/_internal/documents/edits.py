@@ -21,8 +21,8 @@ from ..indexes.conversions import NUMBER_CHARACTERS_MAX as CONVERTED_CHARACTERS_
 from ..indexes.conversions import Conversion, convert_text
 from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
-from ..slicing import Sliced
-from .json_texts import DEPTH_MAX, is_strict, is_too_deep, masked, unmasked
+from ..slicing import NEEDS_MEMORY, Sliced
+from .json_texts import DEPTH_MAX, has_many_values, is_strict, is_too_deep, masked, unmasked
 from .merge_patch import (
     NUMBER_LIMITS,
     PATH_LIMITS,
@@ -93,6 +93,8 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
             return (yield from masked(kept)) if is_masked else kept
         if stored is not None and not stored.startswith(b"["):
             raise NotPatchable("it is not a list")
+        if self.kind is not EditKind.APPEND and has_many_values(stored or b"", operand):
+            yield NEEDS_MEMORY
         lists = Lists(patcher)
         if self.kind is EditKind.REMOVE_WHERE:
             return (yield from lists.without_matches(stored or b"[]", operand, is_masked=is_masked))

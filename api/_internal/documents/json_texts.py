@@ -13,7 +13,7 @@ from operator import add, itemgetter
 
 import msgspec
 
-from ..slicing import Sliced
+from ..slicing import NEEDS_MEMORY, Sliced
 
 DEPTH_MAX = 64
 PIECE_BYTES = 32_768
@@ -23,6 +23,9 @@ MASKING_WORK_FACTOR = 16
 MEMBERS_AT_ONCE_MAX = 16_384
 DECODED_MEMBER_WORK = 64
 """An object that may have more members is decoded in pieces. Each member then counts as so many bytes of work."""
+
+FEW_VALUES_MAX = 8_192
+"""Decoded, so many values take at most about 2 MiB."""
 
 _BITS = bytes.maketrans(b"[{]}", b"1100")
 _NO_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}'))
@@ -83,6 +86,13 @@ def is_strict(text: bytes) -> bool:
     return True
 
 
+def has_many_values(*texts: bytes | msgspec.Raw) -> bool:
+    """Whether the texts together may have more than FEW_VALUES_MAX values, at any depth."""
+    if sum(map(len, texts)) <= PIECE_BYTES:
+        return False
+    return sum(text.count(mark) for text in map(bytes, texts) for mark in b",[{") > FEW_VALUES_MAX
+
+
 def members_of(text: bytes | msgspec.Raw) -> Sliced[dict[str, msgspec.Raw]]:
     """The members of an object that is not too deep. Raises msgspec.DecodeError and UnicodeDecodeError.
 
@@ -90,6 +100,7 @@ def members_of(text: bytes | msgspec.Raw) -> Sliced[dict[str, msgspec.Raw]]:
     """
     if len(text) <= PIECE_BYTES or bytes(text).count(b":") <= MEMBERS_AT_ONCE_MAX:
         return _decode_members(text)  # not of a copy, which its members would keep in memory at each level
+    yield NEEDS_MEMORY
     text = bytes(text)
     members: dict[str, msgspec.Raw] = {}
     opening, start = b"", 0

@@ -19,13 +19,14 @@ from ..documents.json_texts import (
     BrokenJson,
     array_cuts,
     begins_like_object,
+    has_many_values,
     is_strict,
     is_too_deep,
     masked,
     members_of,
     unmasked,
 )
-from ..slicing import Sliced
+from ..slicing import NEEDS_MEMORY, Sliced
 from .conditions import Path
 
 Document: TypeAlias = dict[str, Any]
@@ -85,10 +86,12 @@ class FieldReader:
             members = yield from members_of((yield from masked(value)) if is_masked else value)
         except BrokenJson:
             return None
+        members = {name: members[name] for name in self._names if name in members}
+        if has_many_values(*members.values()):
+            yield NEEDS_MEMORY
         document = {}
-        for name in self._names:
-            if name in members:
-                document[name] = yield from decoded(members[name], is_masked=is_masked)
+        for name, member in members.items():
+            document[name] = yield from decoded(member, is_masked=is_masked)
         return document
 
 

@@ -9,8 +9,9 @@ from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import Any, NamedTuple, TypeAlias, TypeVar
 
+from ....api._internal.slicing import NEEDS_MEMORY
 from ....api._internal.wire.merge import NodeMatches
 from ....api.errors import Overloaded, Reason
 from ....ring.topology import group_of_partition
@@ -26,6 +27,7 @@ from ...statemachine.filtered_queries import filtered_count, filtered_query
 from ...statemachine.queries import (
     GroupCount,
     NodeCounts,
+    Pause,
     QuerySpec,
     ReadTimes,
     RowsDamaged,
@@ -41,6 +43,9 @@ Result = TypeVar("Result")
 
 QUERIES_AT_ONCE_MAX = 32
 """A query may keep an engine view open, and the engine closes the oldest one if there are too many. Others wait."""
+
+LARGE_QUERIES_MAX = 2
+"""So many of them may take large records apart (P12). With two, one slow filter does not hold up all the others."""
 
 MATCHES_PER_SLICE = 128
 """A count, or a query for no more matches than this, begins without waiting for its turn."""
@@ -117,6 +122,7 @@ class LocalQueries:
         self._replica_set = replica_set
         self._confirm_s_max = CONFIRM_S_MAX * timeout_factor
         self._query_slots = asyncio.Semaphore(QUERIES_AT_ONCE_MAX)
+        self._large_turns = asyncio.Semaphore(LARGE_QUERIES_MAX)
         self._backlog = 0
         self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
         self._led: tuple[int, ...] = ()
@@ -296,20 +302,17 @@ class LocalQueries:
             for outline, group in viewed.outlines.items() if spec.index or spec.declared or spec.outdated_from else ():
                 if outline is None or not is_as_assumed(outline, spec):
                     check_assumed(view, group, spec)  # raises, with the progress of builds or the damage
-            steps = steps_of(view, groups, spec, viewed.times, until)
-            pause = next_slice if spec.filter is None and spec.aggregate is None else next_idle_slice
-            while groups:
-                next(steps)
-                await wait_until(until, pause())
-        except StopIteration as end:
-            if spec.aggregate is not None:
-                part, counts, examined = end.value
-                found = NodeMatches([(b"", part)], has_more=False, examined=examined)
-            elif spec.count_only:
-                counts, examined = end.value
-                found = NO_MATCHES._replace(examined=examined)
-            else:
-                found = end.value
+            if groups:
+                pause = next_slice if spec.filter is None and spec.aggregate is None else next_idle_slice
+                result = await self._run(steps_of(view, groups, spec, viewed.times, until), pause, until)
+                if spec.aggregate is not None:
+                    part, counts, examined = result
+                    found = NodeMatches([(b"", part)], has_more=False, examined=examined)
+                elif spec.count_only:
+                    counts, examined = result
+                    found = NO_MATCHES._replace(examined=examined)
+                else:
+                    found = result
         except RowsDamaged as error:
             is_same_replica = self._replica_set.records[error.group] is viewed.records[error.group]
             if is_same_replica:  # else the view shows one that was replaced meanwhile
@@ -317,6 +320,21 @@ class LocalQueries:
             raise
         lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
         return NodeAnswer(found, refused, behind_ms, lost, counts)
+
+    async def _run(self, steps: Generator[Pause, None, Any], pause: Callable[[], Awaitable[None]], until: float) -> Any:
+        """The result of the steps. From their first NEEDS_MEMORY on, they run in one of the large turns."""
+        has_large_turn = False
+        try:
+            while True:
+                if next(steps) is NEEDS_MEMORY and not has_large_turn:
+                    has_large_turn = await wait_until(until, self._large_turns.acquire())
+                await wait_until(until, pause())
+        except StopIteration as end:
+            return end.value
+        finally:
+            if has_large_turn:
+                steps.close()  # the traceback of an error would keep what they hold
+                self._large_turns.release()
 
     def _outline(self, group: int) -> Outline | None:
         """None if it can't be read, which only a query of an index must report."""
@@ -337,7 +355,7 @@ async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:
 
 def steps_of(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, until: float
-) -> Generator[None, None, NodeMatches | NodeCounts | NodeAggregate]:
+) -> Generator[Pause, None, NodeMatches | NodeCounts | NodeAggregate]:
     if spec.aggregate is not None:
         now = asyncio.get_running_loop().time
         ends_at = now() + min(AGGREGATE_S_MAX, (until - now()) / 2)
@@ -351,7 +369,7 @@ def steps_of(
 
 def count_all_indexes(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
-) -> Generator[None, None, NodeCounts]:
+) -> Generator[Pause, None, NodeCounts]:
     counts, examined = yield from count_in_slices(view, groups, spec, times)
     return NodeCounts([with_public_names(view, each) for each in counts], examined)
 

@@ -4,10 +4,13 @@ The leader of the claim finds the record (leader/local_claims.py). This module d
 makes of the record the page that all partitions would have given. See docs/internals/pages.md.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from functools import partial
 
 from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.documents.json_texts import has_many_values
 from ....api._internal.indexes.index_definitions import DEFINITIONS_MAX
 from ....api._internal.wire.claims import whole_values
 from ....api._internal.wire.merge import Match, Page
@@ -41,6 +44,7 @@ class UniqueLookups:
         self._coverage = coverage
         self._router = coverage.router
         self._local_claims = local_claims
+        self._large_turn = asyncio.Lock()
         self._complete_ids: set[int] = set()
         """The indexes that were ready everywhere at once. Only a drop ends that, which the claim's leader checks."""
 
@@ -100,9 +104,11 @@ class UniqueLookups:
             is_match = holder.key and (not spec.where or meets(group, holder.row, spec.where))
         except RowsDamaged:  # a row that another node has sent
             return None
-        if is_match and spec.filter is not None:
-            is_match = await row_matches(spec.filter, holder.row)
-        response = await page_of(request, plan, [(value + holder.key, holder.row)] if is_match else [], group)
+        needs_memory = (spec.filter is not None or spec.fields) and has_many_values(holder.row)
+        async with self._large_turn if needs_memory else nullcontext():  # one at a time (P12)
+            if is_match and spec.filter is not None:
+                is_match = await row_matches(spec.filter, holder.row)
+            response = await page_of(request, plan, [(value + holder.key, holder.row)] if is_match else [], group)
         response.topology_epoch = topology.epoch
         if sees_all and holder.key:
             response.examined = 1
