@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from ...api._internal.documents.edits import work_to_check
 from ...api._internal.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ...api._internal.documents.relations import field_relates
-from ...api._internal.filters.parsing import parse_filter
+from ...api._internal.filters.parsing import Filter, parse_filter
 from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
 from ...api._internal.indexes.prefix_table import PrefixTable
 from ...api._internal.slicing import Sliced
@@ -312,7 +312,7 @@ class PatchingRehearsal(Rehearsal):
         except InvalidRequest as error:  # only a faulty node sends that (P11)
             raise NotPatchable(error.message) from error
         yield len(requested) + work_to_check(edited.edits)
-        if edited.filter and not (yield from self._patcher.charged(parse_filter(edited.filter).matches_sliced(value))):
+        if edited.filter and not (yield from self._matches(parse_filter(edited.filter), value)):
             raise NoMatch
         return (yield from self._patcher.patched_sliced(value, merge, {}, edited.edits))
 
@@ -323,18 +323,22 @@ class PatchingRehearsal(Rehearsal):
         return NO_INDEXES + (HOLDS if field_relates(field, operator, operand) else FAILS)
 
     def _filtered(self, requested: bytes, value: bytes) -> Sliced[bytes]:
-        """Raises TooMuchWork, but not for the first record: a filter that has found a record can also delete it."""
-        if self._filter_work > FILTER_WORK_MAX:
-            raise TooMuchWork
+        """Raises TooMuchWork."""
         wanted, conditions = decode_filtered(requested)
         yield len(requested)
+        return NO_INDEXES + (HOLDS + conditions if (yield from self._matches(wanted, value)) else FAILS)
+
+    def _matches(self, wanted: Filter, value: bytes) -> Sliced[bool]:
+        """Raises TooMuchWork, but not for the first record: a filter that has found one can also delete or patch it."""
+        if self._filter_work > FILTER_WORK_MAX:
+            raise TooMuchWork
         steps = wanted.matches_sliced(value)
         try:
             while True:
                 self._filter_work += (work := next(steps))
                 yield work
         except StopIteration as end:
-            return NO_INDEXES + (HOLDS + conditions if end.value else FAILS)
+            return bool(end.value)
 
 
 def too_much(position: int, operation: Operation) -> Addition:

@@ -237,7 +237,7 @@ class DocumentClient(WorkloadClient):
             (self._read_together, 5, "transactions"),
             (self._swap_addresses, 4 * draw.has("unique_indexes"), "transactions"),
             (self.contend, 2, "patches"),
-            (self._patch_some, 3 * self._has_edits, "patches"),
+            (self._patch_some, 3 * (not draw.has("previous_level")), "patches"),
             (self._touch, 3, "ttls"),
             (self._delete_some, 3, "deletes_by_query"),
             (self._aggregate, 8, "aggregates"),
