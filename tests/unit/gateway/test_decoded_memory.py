@@ -4,6 +4,9 @@ import asyncio
 import json
 
 import pytest
+from simulation.test_index_builds import soon
+from simulation.test_unique_builds import built, store
+from support import simulated_cluster
 from support.small_cluster import PARTITIONS, small_cluster
 from support.virtual_time import virtual_time
 
@@ -113,3 +116,15 @@ async def test_a_filter_that_has_found_a_record_can_patch_it() -> None:
         assert count == len(keys)
         for key in keys:
             assert json.loads((await gateway.get(kv_pb2.GetRequest(key=key), cluster.deadline)).value)["a"] == 8
+
+
+@virtual_time
+async def test_unique_lookups_take_turns(holders) -> None:
+    """The gateway tests their records itself."""
+    async with simulated_cluster.cluster() as made:
+        await built(node := made.node(0))
+        await store(node, {b"large": "x"}, b=json.loads(LARGE)["a"])
+        request = kv_pb2.GetByIndexRequest(index="i", equals=b"x", filter='{"b": 7}')
+        pages = await asyncio.gather(*(node.gateway.get_by_index(request, soon(node)) for _ in range(4)))
+        assert [[each.key for each in page.matches] for page in pages] == [[b"large"]] * 4
+        assert (holders.now, holders.most) == (0, 1)
