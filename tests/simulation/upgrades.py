@@ -30,6 +30,7 @@ from ringhold.node.statemachine.operations import (
     DELETE_FILTERED,
     KEEP_HISTORY,
     LEADER_KINDS,
+    REFUSE,
     parse_command,
 )
 from ringhold.node.statemachine.topology import decode_change
@@ -204,7 +205,7 @@ def needed_level(group: int, command: bytes) -> int:
         decide = parsed.step.decide
         return 3 if decide.then.gained or decide.otherwise.gained or parsed.step.prepare.stores_no_report else 2
     newest = max((kind & ~CONDITIONAL for kind, _, _ in parsed.operations), default=0)
-    if newest >= DELETE_FILTERED:
+    if any(DELETE_FILTERED <= kind & ~CONDITIONAL < REFUSE for kind, _, _ in parsed.operations):
         return 3
     has_old_kinds = command[:1] not in LEADER_KINDS and newest <= KEEP_HISTORY  # the last kind of that release
     return OLD_LEVEL if has_old_kinds and parsed.owner is None else 2

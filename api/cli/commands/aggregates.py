@@ -61,7 +61,7 @@ def aggregate_records(
     ] = False,
     groups_max: Annotated[int | None, option("--groups-max N", "Allow N groups. Default: 10000.", min=1)] = None,
 ) -> None:
-    """Count, add up and compare the fields of JSON records, also by group.
+    """Count, add up and compare fields of records, also by group.
 
     The nodes compute it exactly. Write a number that is stored as text as `total:number`.
     """

@@ -23,7 +23,7 @@ Name = Annotated[str, argument("NAME", "The name of the node.")]
 app = Commands("Cluster")
 node = app.group(
     "node",
-    "Decommission, remove or cordon nodes, or mark them as in maintenance.",
+    "Decommission, remove or cordon nodes, or mark maintenance.",
     "ringhold node decommission node-3 --wait",
     "ringhold node cordon node-2",
 )
