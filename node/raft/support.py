@@ -99,7 +99,7 @@ UNKNOWN_ROOM = DiskRoom(2**63, 2**63)
 class Support:
     """The support that a node gives to its peers and gets from them. All times are of this node's clock."""
 
-    def __init__(self, generation: int, timeout_factor: float = 1.0, *, may_clock_stop: bool = False) -> None:
+    def __init__(self, generation: int, timeout_factor: float = 1.0) -> None:
         assert timeout_factor >= 1, "leaders rely on support for SUPPORT_S"
         self._generation = generation
         self.timeout_factor = timeout_factor
@@ -113,7 +113,8 @@ class Support:
         self._support_from: dict[str, SupportFrom] = {}
         self._heartbeats_sent_at: dict[str, dict[int, float]] = {}
         self._refusing_leadership: set[str] = set()
-        self._may_clock_stop = may_clock_stop
+        self.may_clock_stop = False
+        """Whether this node runs with `reads = quorum`."""
         self._stoppable_clocks: set[str] = set()
         """The peers whose newest heartbeats say that their clocks may stop."""
         self.patience = Patience()
@@ -140,7 +141,7 @@ class Support:
             last_received_generation=given.generation,
             support_epoch=given.epoch,
             disk_full=self.is_disk_full,
-            clock_may_stop=self._may_clock_stop,
+            clock_may_stop=self.may_clock_stop,
         )
         if self.is_disk_full:
             heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes = self.disk_room
@@ -229,7 +230,7 @@ class Support:
 
     def are_clocks_trusted(self, peers: Iterable[str]) -> bool:
         """Whether neither this node nor one of the peers runs with `reads = quorum`."""
-        return not self._may_clock_stop and (not self._stoppable_clocks or self._stoppable_clocks.isdisjoint(peers))
+        return not self.may_clock_stop and (not self._stoppable_clocks or self._stoppable_clocks.isdisjoint(peers))
 
     def _support_for_peer(self, peer: str) -> SupportFor:
         given = self._support_for.get(peer)

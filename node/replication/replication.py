@@ -114,6 +114,12 @@ class NodeProcess:
     generation: int
 
 
+def make_support(config: GroupsConfig, generation: int) -> Support:
+    support = Support(generation, config.timeout_factor)
+    support.may_clock_stop = not config.replica.uses_leases
+    return support
+
+
 def make_admission(config: GroupsConfig, latency: CommandLatency) -> CommandAdmission:
     return CommandAdmission(
         commands_max=config.pending_commands_max,
@@ -146,8 +152,7 @@ class Replication:
         self._clock, self._rng = clock, rng
         self._config = config = config or GroupsConfig()
         self._sync_stuck_until = self._announce_transactions_at = -inf
-        may_clock_stop = not config.replica.uses_leases
-        self._support = support = Support(process.generation, config.timeout_factor, may_clock_stop=may_clock_stop)
+        self._support = support = make_support(config, process.generation)
         self._replicas: dict[int, Replica[PendingCommand]] = {}
         self._applier = Applier(engine, config.applier)
         self.tallies = self._applier.tallies
