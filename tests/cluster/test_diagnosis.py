@@ -192,4 +192,5 @@ def test_doctor_finds_a_node_that_stopped_while_its_collector_hung(nodes, receiv
     assert (levels["ports", "node-2"], levels["certificate", "node-2"]) == ("ok", "ok")
     assert (levels["ports", "node-3"], levels["versions", ""], levels["activity", "node-1"]) == ("warning",) * 3
     assert {("sync", "node-2"), ("descriptors", "node-2"), ("health", "")} <= levels.keys()
-    assert all(bool(each["advice"]) == (each["level"] != "ok") for each in findings)
+    # That healing is off is no warning, but comes with advice.
+    assert all(bool(each["advice"]) == (each["level"] != "ok") for each in findings if each["check"] != "healing")

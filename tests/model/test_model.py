@@ -8,7 +8,6 @@ from model.record_calls import Patch, Transact
 from model.runs import draw_steps, run_seed, shrunk
 from model.worlds import draw_world
 from simulation.planted_bugs import ALL_BUGS
-from simulation.transaction_bugs import write_passes_a_lock
 
 from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS, USAGE
 
@@ -16,8 +15,9 @@ SEEDS = range(30)
 LONG_SEEDS = range(30, 130)
 
 LIKELY_SEEDS = {
-    "cancelled_caller_leaves_locks": 6,
-    "patch_computed_from_a_duplicate": 6,
+    "write_passes_a_lock": 146,
+    "cancelled_caller_leaves_locks": 1,
+    "patch_computed_from_a_duplicate": 71,
     "batch_goes_on_behind_a_failed_command": 19,
     "refused_branch_commits_without_claims": 317,
 }
@@ -59,13 +59,6 @@ def test_a_seed_determines_its_run() -> None:
     assert run_seed(1).observed == cached_run(1).observed
 
 
-@pytest.mark.long
-def test_a_planted_bug_is_found() -> None:
-    """The checker objects if writes ignore the locks of transactions."""
-    with write_passes_a_lock():
-        assert any(run_seed(seed).problem for seed in range(LONG_SEEDS.stop))
-
-
 def may_refuse_a_branch_at_first(seed: int) -> bool:
     """Whether a seed has drawn a small budget, a unique index and patches in both branches. Drawing costs little."""
     world = draw_world(seed)
@@ -80,7 +73,7 @@ def may_refuse_a_branch_at_first(seed: int) -> bool:
 @pytest.mark.long
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("bug", LIKELY_SEEDS)
-def test_a_bug_where_features_meet_is_found(bug: str) -> None:
+def test_a_planted_bug_is_found(bug: str) -> None:
     """Random calls expose it, and the same seed has no problem without it."""
     seeds = iter((LIKELY_SEEDS[bug], *range(SEARCHED_SEEDS_MAX)))
     if bug == "refused_branch_commits_without_claims":
