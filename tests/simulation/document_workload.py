@@ -849,7 +849,8 @@ class DocumentClient(WorkloadClient):
         self._trace.count("patched by query", count)
         steady = {key for key in KEYS if all(is_match(key, state) for state in self._states_since(key, began))}
         if count != len(write.patched_keys) or left & write.patched_keys or steady - left - write.patched_keys:
-            self._report(write, [f"it has counted {count} and left {left}; {steady} have matched throughout"])
+            done = f"it has counted {count}, patched {sorted(write.patched_keys)} and left {sorted(left)}"
+            self._report(write, [f"{done}; {sorted(steady)} have matched throughout"])
 
 
 class IndexAdministrator(DocumentClient):

@@ -94,9 +94,9 @@ class Write:
     upsert: bool = False
     tag: str | None = None
     deletes: bool = False
-    matches: "Callable[[bytes, RecordState], bool] | None" = None
+    matches: "Callable[[bytes, RecordState], bool] | None" = field(default=None, repr=False)
     """If set, it is a patch of all records that match, and `key` is their prefix. It has patched `patched_keys`."""
-    patched_keys: set[bytes] = field(default_factory=set)
+    patched_keys: set[bytes] = field(default_factory=set, repr=False)
     version: int = 0
     has_failed: bool = False
     later: "Sequence[Write]" = field(default=(), repr=False)

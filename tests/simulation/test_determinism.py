@@ -3,11 +3,10 @@
 import os
 import subprocess
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from simulation.mixed_run import run_mixed
+from simulation.mixed_run import MixedRun, run_mixed
 from simulation.simulator import RunResult
 from simulation.swarm import FEATURES, LIMITS, Draw
 
@@ -19,7 +18,10 @@ TESTS = Path(__file__).resolve().parent.parent
 
 @pytest.fixture(scope="module")
 def first_run() -> RunResult:
-    return run_mixed(DRAW)
+    """A violation would otherwise show as a differing trace, or as the exit status of the other process."""
+    result = run_mixed(DRAW)
+    assert not result.violations, result.describe()
+    return result
 
 
 def digest_in_another_process(hash_seed: str) -> str:
@@ -32,12 +34,17 @@ def digest_in_another_process(hash_seed: str) -> str:
 @pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_seed_gives_the_same_trace_again(first_run: RunResult) -> None:
-    """Two runs of one seed have the same trace; another seed has a different one."""
+    """The second run finds the caches that the first has filled."""
     assert run_mixed(DRAW).trace == first_run.trace
-    assert run_mixed(replace(DRAW, seed=SEED + 1)).digest != first_run.digest
+
+
+def test_another_seed_gives_another_trace() -> None:
+    first, second = (run_mixed(Draw.only(seed, "registers"), MixedRun.start) for seed in (SEED, SEED + 1))
+    assert first.digest != second.digest
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 def test_the_hash_seed_changes_nothing(first_run: RunResult) -> None:
     """The trace does not depend on hash(), which differs between processes."""
     assert digest_in_another_process("1") == first_run.digest
