@@ -18,8 +18,8 @@ LIKELY_SEEDS = {
     "write_passes_a_lock": 146,
     "cancelled_caller_leaves_locks": 1,
     "patch_computed_from_a_duplicate": 71,
-    "batch_goes_on_behind_a_failed_command": 19,
-    "refused_branch_commits_without_claims": 317,
+    "batch_goes_on_behind_a_failed_command": 36,
+    "refused_branch_commits_without_claims": 259,
 }
 """Any change of the product's timing changes what a seed does, so an outdated one is followed by a search."""
 SEARCHED_SEEDS_MAX = 10_000
