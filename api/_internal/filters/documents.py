@@ -112,10 +112,10 @@ def _decoded_array(text: bytes | Raw, *, is_masked: bool) -> Sliced[list[Any]]:
     """A MiB has room for 500,000 elements. As a list of their texts, they would take 30 MiB and 30 ms at once."""
     cuts = yield from array_cuts(text)
     elements: list[Any] = []
-    for before, after in pairwise([0, *cuts, None]):
+    for before, after in pairwise([0, *cuts, len(text)]):
         part = text
         if cuts:
-            part = b"[%b%b" % (memoryview(text)[before + 1 : after], b"" if after is None else b"]")
+            part = b"".join((b"[", memoryview(text)[before + 1 : after], b"" if after == len(text) else b"]"))
         if len(part) <= 3 * PIECE_BYTES:
             elements += _decoded_piece(unmasked(bytes(part)) if is_masked else bytes(part))
             yield len(part) * ARRAY_WORK_FACTOR
