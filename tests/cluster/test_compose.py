@@ -12,6 +12,7 @@ from support.nodes import NodeProcess, running_nodes, wait_until
 from support.ports import free_ports
 
 from ringhold import Client
+from ringhold.ring.node import process_name
 
 
 @dataclass
@@ -24,8 +25,9 @@ class Container(NodeProcess):
 
 
 @pytest.mark.exhaustive
-def test_compose_starts_a_cluster(tmp_path: Path) -> None:
-    """The secret is created once, and the three nodes form a cluster with it."""
+@pytest.mark.parametrize("processes", [1, 2])
+def test_compose_starts_a_cluster(tmp_path: Path, processes: int) -> None:
+    """The secret is created once, and the three containers form a cluster with it, also with two nodes in each."""
     services = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
     first, shared = services.pop("secret"), tmp_path / "secret"
     shared.mkdir()
@@ -34,8 +36,8 @@ def test_compose_starts_a_cluster(tmp_path: Path) -> None:
         subprocess.run([*first["entrypoint"], first["command"][0].replace("/data", str(shared))], check=True)
         secrets.add((shared / "cluster-secret").read_text())
     assert len(secrets) == 1
-    ports = iter(free_ports(2 * len(services)))
-    here = {f"{name}:{port}": f"127.0.0.1:{next(ports)}" for name in services for port in (50051, 50052)}
+    ports = {name: free_ports(2 * processes) for name in services}
+    here = {f"{name}:{50051 + at}": f"127.0.0.1:{ports[name][at]}" for name in services for at in (0, 1)}
     here["/run/secrets/ringhold"] = str(shared)
     nodes = []
     for name, service in services.items():
@@ -51,8 +53,12 @@ def test_compose_starts_a_cluster(tmp_path: Path) -> None:
             "RINGHOLD_GRPC": grpc,
             "RINGHOLD_HTTP": http,
         }
+        if processes > 1:
+            # Containers have host names of their own.
+            variables |= {"RINGHOLD_PROCESSES": str(processes), "RINGHOLD_HOST": service["hostname"]}
         nodes.append(Container(name, grpc, http, tmp_path / name, environment=variables))
     with running_nodes(nodes), Client(nodes[0].grpc) as client:
         client.set("key", "value")
-        assert sorted(node.name for node in client.admin.topology().nodes) == list(services)
+        names = {process_name(name, number) for name in services for number in range(1, processes + 1)}
+        wait_until(lambda: {node.name for node in client.admin.topology().nodes} == names, "all nodes are members")
         wait_until(lambda: all(node.http_status("/health/caught-up") == 200 for node in nodes), "all have caught up")
