@@ -149,7 +149,13 @@ class Reason(StrEnum):
     INSTANT_LOST = "INSTANT_LOST"
     """The instant of a backup has ended, outlived its lease, or was given up for a full disk; begin a new backup."""
     TOO_MANY_INSTANTS = "TOO_MANY_INSTANTS"
-    """The cluster keeps the instants of `limit` backups or exports already; wait until one ends, or its lease does."""
+    """The cluster keeps `limit` instants or journals of backups already; wait until one ends, or its lease does."""
+    JOURNAL_LOST = "JOURNAL_LOST"
+    """The cluster no longer keeps the changes since the last point of a continuous backup; begin with a new backup."""
+    MODE_CHANGED = "MODE_CHANGED"
+    """Another command has frozen, unfrozen, promoted or advanced the cluster meanwhile; read its mode again."""
+    READ_ONLY = "READ_ONLY"
+    """The cluster is frozen or a standby, and the write was not applied; send it to the cluster that takes writes."""
     SCRUB_RUNNING = "SCRUB_RUNNING"
     """The node is already running a scrub; wait until it has ended."""
     OTHER_NODE = "OTHER_NODE"
@@ -309,6 +315,15 @@ class QuotaExceeded(Conflict):
     def bytes_max(self) -> int:
         """The quota."""
         return number_in(self.details, "limit") or 0
+
+
+class ReadOnly(RingholdError):
+    """The cluster is frozen or a standby. The write was not applied, and never will be under its request id.
+
+    A delete of many records has deleted some if the cluster froze meanwhile.
+    """
+
+    code = Code.FAILED_PRECONDITION
 
 
 class TransactionConflict(Conflict):
@@ -555,6 +570,9 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.LOCK_LOST: Conflict,
     Reason.INSTANT_LOST: Conflict,
     Reason.TOO_MANY_INSTANTS: Conflict,
+    Reason.JOURNAL_LOST: Conflict,
+    Reason.MODE_CHANGED: Conflict,
+    Reason.READ_ONLY: ReadOnly,
     Reason.SCRUB_RUNNING: Conflict,
     Reason.OTHER_NODE: InvalidRequest,
     Reason.CHANGE_INVALID: InvalidRequest,

@@ -408,6 +408,19 @@ class CompletedBackup:
 
 
 @dataclass(frozen=True, slots=True)
+class ContinuousBackup:
+    """The times of points since the Unix epoch, by the clock of `ringhold backup follow`.
+
+    `last_point_ms` is the last point of this cluster that was stored, or 0 if it is not followed. `standby_point_ms` is
+    the last one that a standby has received whole, or 0 while it is being filled.
+    """
+
+    last_point_ms: int = 0
+    is_standby: bool = False
+    standby_point_ms: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterStatus:
     """The health and the load of the cluster and its nodes.
 
@@ -420,6 +433,7 @@ class ClusterStatus:
     severe first. `effective_replication_factor` is the number of working replicas of the partition that has the fewest.
     `feature_level` determines which features the cluster uses; 0 if the node that was asked does not report it.
     `last_backup` is None if none is known, and `healing` if the node that was asked has a release without it.
+    `continuous_backup` is None if the cluster is neither followed nor a standby.
     """
 
     cluster_name: str
@@ -437,6 +451,7 @@ class ClusterStatus:
     feature_level: int = 0
     last_backup: CompletedBackup | None = None
     healing: Healing | None = None
+    continuous_backup: ContinuousBackup | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from ...gossip.core.member import Member, MemberState
 from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
+from ..backups.last_backup import reported_points
 from ..replication.leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK
 from .healing_status import describe_healing
 from .hot_spots import hot_spot_problems
@@ -133,6 +134,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from duplicate_problems(report)
     yield from failed_index_problems(report)
     yield from restore_problems(report)
+    yield from mode_problems(report)
     yield from instant_problems(report)
     for reason, message in hot_spot_problems(report.topology, report.descriptions):
         yield HEALTHY, reason, message  # every request is served, and an upgrade must not wait for a program's keys
@@ -268,6 +270,17 @@ def restore_problems(report: ClusterReport) -> Iterator[Problem]:
         health = HEALTHY if all(each.makes_copies for each in restores) else DEGRADED
         are = counted(shown, "restore is", "restores are")
         yield health, "RESTORE_UNFINISHED", f"{are} running or interrupted, so records may be missing: {listed(shown)}"
+
+
+def mode_problems(report: ClusterReport) -> Iterator[Problem]:
+    points = reported_points(report.descriptions.values())
+    read_only = sum(each.read_only_partitions for each in report.descriptions.values())
+    if points is not None and points.standby_point_ms:
+        yield HEALTHY, "STANDBY", "this cluster is a standby: it serves reads, and refuses writes"
+    elif points is not None and points.is_standby:
+        yield DEGRADED, "STANDBY_INCOMPLETE", "this standby is being filled, so records may be missing"
+    elif read_only and SYSTEM_GROUP in report.led:
+        yield DEGRADED, "FROZEN", f"writes are refused in {read_only} of {report.topology.partitions} partitions"
 
 
 def instant_problems(report: ClusterReport) -> Iterator[Problem]:

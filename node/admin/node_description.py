@@ -9,7 +9,7 @@ from ... import __version__
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ScrubState, UnreachablePeer
 from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..backups.last_backup import last_backup
+from ..backups.last_backup import last_backup, last_points
 from ..backups.unfinished import find_unfinished_restores
 from ..context import NodeSettings
 from ..own_records.topology_store import TopologyStore
@@ -17,6 +17,7 @@ from ..peers.transport import Transport
 from ..replication.groups import Groups
 from ..replication.replication import Replication
 from ..scrub.scrubber import Scrubber
+from ..statemachine.modes import READ_ONLY_MODES
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
 from ..storage.engine import Reader
@@ -103,6 +104,8 @@ def describe_node(
         fullest_outcomes_user=fullest.user,
         last_backup=backup.SerializeToString(),
         last_backup_index=backup_index,
+        continuous_backup=last_points(groups).SerializeToString(),
+        read_only_partitions=sum(state.mode.kind in READ_ONLY_MODES for state in states),
         failed_indexes=sorted({each.name for each in failed if not each.is_successor}),
         failed_rebuilds=sorted({each.name for each in failed if each.is_successor}),
         unfinished_restores=find_unfinished_restores(led, replication.replica_set.engine),

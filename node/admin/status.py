@@ -8,7 +8,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, group_of_partition, partition_of_group
-from ..backups.last_backup import newest_backup
+from ..backups.last_backup import newest_backup, reported_points
 from ..gateway.routing.leader_cache import LeaderCache
 from ..gateway.routing.router import Router
 from ..gateway.routing.scatter import ask_nodes
@@ -155,6 +155,7 @@ class ClusterStatusCollector:
             effective_replication_factor=min(report.working_replicas),
             feature_level=topology.feature_level,
             last_backup=newest_backup(descriptions.values()),
+            continuous_backup=reported_points(descriptions.values()),
             healing=report.healing,
         )
 

@@ -7,17 +7,19 @@ leader then logs a marker if its hold is unbroken. docs/internals/backup.md says
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 
 from ...api.errors import Reason, RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import HoldReply, HoldRequest, ReleaseRequest, Request
+from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, HoldRequest, ReleaseRequest, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
-from ...ring.topology import SYSTEM_GROUP
+from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
 from ..peers.exchange import RequestLost
-from ..statemachine.backup_commands import INSTANT_BYTES, REQUEST_BYTES
+from ..statemachine.backup_commands import INSTANT_BYTES
 from ..statemachine.instants import INSTANTS_MAX
+from ..statemachine.journals import JOURNALS_MAX
 from .calls import BackupPeers, decode_reply, for_groups
 from .leader import committed_by_group
 
@@ -25,6 +27,41 @@ PAUSE_HOLDS_MAX = 4
 """After a failed attempt, writes run for at least as long as a hold, and at most this many times as long."""
 
 CLEANUP_S_MAX = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class WantedInstant:
+    """With `kept_from`, which has an interval by the group of each partition, it is a point.
+
+    `id` is then that of the journal. Otherwise it is that of the request, to which each attempt adds random bytes.
+    """
+
+    id: bytes
+    lease_ms: int
+    begins_journal: bool = False
+    kept_from: Mapping[int, int] | None = None
+
+    def check_possible(self, group: int, reply: BackupReply) -> None:
+        """Raises RingholdError."""
+        if self.kept_from is not None:
+            if group != SYSTEM_GROUP and not keeps_interval(reply, self.kept_from[group]):
+                raise journal_lost(group)
+        elif not reply.has_room:
+            message = f"the cluster keeps at most {INSTANTS_MAX} instants: wait until another backup has ended"
+            raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(INSTANTS_MAX)})
+        elif self.begins_journal and not reply.has_room_for_journal:
+            message = f"the cluster has at most {JOURNALS_MAX} continuous backups: end one with `backup follow --stop`"
+            raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(JOURNALS_MAX)})
+
+
+def keeps_interval(reply: BackupReply, interval: int) -> bool:
+    return reply.HasField("first_interval") and reply.first_interval <= interval <= reply.current_interval
+
+
+def journal_lost(group: int) -> RingholdError:
+    partition = partition_of_group(group)
+    message = f"partition {partition} no longer keeps the changes since the last point"
+    return error_for(Reason.JOURNAL_LOST, message, {"partition": str(partition)})
 
 
 class InstantCoordinator:
@@ -35,18 +72,18 @@ class InstantCoordinator:
         self._peers = peers
         self._hold_s_max = hold_s_max
 
-    async def begin(self, request_id: bytes, lease_ms: int, deadline: float) -> BeginInstantResponse:
+    async def begin(self, wanted: WantedInstant, deadline: float) -> BeginInstantResponse:
         """The markers of an attempt replace those of the earlier ones. If all fail, they are removed."""
         context, failures = self._context, 0
         attempted: list[bytes] = []
         try:
             while True:
-                instant = request_id + context.rng.randbytes(INSTANT_BYTES - REQUEST_BYTES)
-                led = await self._find_leaders(instant, deadline)
+                instant = wanted.id + context.rng.randbytes(INSTANT_BYTES - len(wanted.id))
+                led = await self._find_leaders(instant, wanted, deadline)
                 try:
                     holds = await self._hold(led)
                     attempted.append(instant)
-                    return await self._mark(instant, led, holds, lease_ms, deadline)
+                    return await self._mark(instant, led, holds, wanted, deadline)
                 except PEER_ERRORS as error:
                     failures += 1
                     pause_s = self._hold_s_max * context.rng.uniform(1, min(1 + failures, PAUSE_HOLDS_MAX))
@@ -55,13 +92,18 @@ class InstantCoordinator:
                         raise error_for(Reason.NO_QUORUM, message) from error
                     await context.clock.sleep(pause_s)
         except (RingholdError, asyncio.CancelledError):
-            if attempted:
+            if attempted and wanted.kept_from is None:  # a point that has failed only divides an interval
                 context.supervisor.spawn_request("instant_cleanup", self._clean_up(attempted), lambda: None)
             raise
 
     async def end(self, instant: bytes, deadline: float) -> None:
-        command = BackupCommand(instant=instant, end=True)
-        await for_groups(self.partitions, lambda group: self._peers.ask_leader(group, instant, deadline, command))
+        await self.log_everywhere(BackupCommand(instant=instant, end=True), deadline)
+
+    async def log_everywhere(self, command: BackupCommand, deadline: float) -> list[BackupReply]:
+        """Log a command in all partitions, and return their answers."""
+        ask = self._peers.ask_leader
+        answers = await for_groups(self.partitions, lambda group: ask(group, command.instant, deadline, command))
+        return [reply for _, reply in answers.values()]
 
     @property
     def partitions(self) -> list[int]:
@@ -74,15 +116,13 @@ class InstantCoordinator:
             with suppress(RingholdError):  # its lease ends it
                 await self.end(instant, deadline)
 
-    async def _find_leaders(self, instant: bytes, deadline: float) -> dict[str, list[int]]:
+    async def _find_leaders(self, instant: bytes, wanted: WantedInstant, deadline: float) -> dict[str, list[int]]:
         """The groups by their leaders. Nothing is held until all answer, so a node that is down delays no write."""
         groups = [SYSTEM_GROUP, *self.partitions]
         answers = await for_groups(groups, lambda group: self._peers.ask_leader(group, instant, deadline))
         led: dict[str, list[int]] = {}
         for group, (leader, reply) in answers.items():
-            if not reply.has_room:
-                message = f"the cluster keeps at most {INSTANTS_MAX} instants: wait until another backup has ended"
-                raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(INSTANTS_MAX)})
+            wanted.check_possible(group, reply)
             led.setdefault(leader, []).append(group)
         return led
 
@@ -109,17 +149,27 @@ class InstantCoordinator:
         instant: bytes,
         led: Mapping[str, Sequence[int]],
         holds: Mapping[str, HoldReply],
-        lease_ms: int,
+        wanted: WantedInstant,
         deadline: float,
     ) -> BeginInstantResponse:
         """End the holds with markers. Raises PEER_ERRORS unless all of them are committed."""
         response, timeout_s = BeginInstantResponse(instant=instant), self._peers.router.retry_policy.timeout_s(deadline)
         partitions: dict[int, PartitionAtInstant] = {}
+        definition_ids: list[int] = []
+        ready_on_nodes: list[set[int]] = []
         committed = committed_by_group([each for hold in holds.values() for each in hold.committed])
 
         async def mark(node: str) -> None:
             groups = led[node]
-            request = ReleaseRequest(instant=instant, groups=groups, number=holds[node].number, lease_ms=lease_ms)
+            request = ReleaseRequest(
+                instant=instant,
+                groups=groups,
+                number=holds[node].number,
+                lease_ms=wanted.lease_ms,
+                begins_journal=wanted.begins_journal,
+            )
+            if wanted.kept_from is not None:
+                request.kept_from.extend(wanted.kept_from.get(group, 0) for group in groups)
             request.committed.extend(each.SerializeToString() for group in groups for each in committed.get(group, ()))
             reply = await self._peers.call(node, groups[0], Request(release=request), timeout_s)
             part = decode_reply(BeginInstantResponse, reply.release.part)
@@ -127,7 +177,10 @@ class InstantCoordinator:
             if len(part.partitions) != len(marked):
                 raise RequestLost("the reply lacks a partition")
             partitions.update(zip(marked, part.partitions, strict=True))
+            if marked:
+                ready_on_nodes.append(set(reply.release.ready_ids))
             if SYSTEM_GROUP in groups:
+                definition_ids.extend(reply.release.definition_ids)
                 response.definitions.extend(part.definitions)
                 response.access = part.access
                 response.was_never_backed_up = part.was_never_backed_up
@@ -135,4 +188,8 @@ class InstantCoordinator:
         for failure in filter(None, await asyncio.gather(*map(mark, led), return_exceptions=True)):
             raise failure
         response.partitions.extend(partitions[group] for group in self.partitions)
+        if wanted.kept_from is not None:
+            ready = set.intersection(*ready_on_nodes)
+            for definition, index_id in zip(response.definitions, definition_ids, strict=False):
+                definition.is_unready = index_id not in ready
         return response

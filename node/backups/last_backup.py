@@ -1,11 +1,12 @@
-"""The last completed backup, which the system group stores."""
+"""The last completed backup and the last points, which the system group stores."""
 
 from collections.abc import Iterable
 
 from google.protobuf.message import DecodeError
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
-from ...api.proto.ringhold.v1.cluster_pb2 import CompletedBackup
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode
+from ...api.proto.ringhold.v1.cluster_pb2 import CompletedBackup, ContinuousBackup
 from ...ring.topology import SYSTEM_GROUP
 from ..replication.groups import Groups
 
@@ -27,3 +28,24 @@ def newest_backup(descriptions: Iterable[DescribeReply]) -> CompletedBackup | No
         return CompletedBackup.FromString(newest.last_backup) if newest.last_backup_index else None
     except DecodeError:
         return None  # a faulty node must not fail the status, which operators need to find it
+
+
+def last_points(groups: Groups) -> ContinuousBackup:
+    """Empty unless this node leads the system group. A follower may still take a promoted cluster for a standby."""
+    if SYSTEM_GROUP not in groups.led_groups:
+        return ContinuousBackup()
+    state = groups.state_machine(SYSTEM_GROUP).state
+    is_standby = state.mode.kind == GroupMode.KIND_STANDBY
+    return ContinuousBackup(
+        last_point_ms=state.last_point_ms,
+        is_standby=is_standby,
+        standby_point_ms=state.mode.point_ms if is_standby else 0,
+    )
+
+
+def reported_points(descriptions: Iterable[DescribeReply]) -> ContinuousBackup | None:
+    encoded = next((each.continuous_backup for each in descriptions if each.continuous_backup), None)
+    try:
+        return None if encoded is None else ContinuousBackup.FromString(encoded)
+    except DecodeError:
+        return None  # as in `newest_backup`

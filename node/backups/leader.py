@@ -13,19 +13,27 @@ from ...api._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRul
 from ...api._internal.wire.access import message_of
 from ...api.errors import Overloaded, Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, ReleaseReply, Reply, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, CommittedPart
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, CommittedPart, GroupMode
 from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
-from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse
+from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
 from ..peers.exchange import RequestLost
 from ..replication.pending import Applied, LeadershipLost
 from ..replication.replication import Replication
-from ..statemachine.backup_commands import BACKUP_COMMAND, INSTANT_BYTES, encode_backup_command, parse_backup_command
-from ..statemachine.catalog import load_catalog
+from ..statemachine.backup_commands import (
+    BACKUP_COMMAND,
+    INSTANT_BYTES,
+    encode_backup_command,
+    is_for_continuous_backup,
+    parse_backup_command,
+)
+from ..statemachine.catalog import READY, Outline, load_catalog
 from ..statemachine.contract import UnknownCommand
-from ..statemachine.levels import BACKUPS_LEVEL
+from ..statemachine.encoding import decode_outcome
+from ..statemachine.journals import lasting_keys
+from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.topology import TopologyStateMachine
 from ..storage.checksums import Damaged
@@ -77,20 +85,33 @@ class BackupLeader:
         """End holds. With a lease, each group first logs a marker, and this returns when all of them are applied."""
         request, part, markers = sent.release, BeginInstantResponse(), []
         rules = AccessRules()
+        reply = ReleaseReply()
+        marked = request.groups if request.lease_ms else ()
+        kept_from = dict(zip(request.groups, request.kept_from, strict=False))
+        partitions: dict[int, PartitionAtInstant] = {}
+        outlines: set[Outline] = set()
         try:
             committed = committed_by_group(request.committed)
-            for group in request.groups if request.lease_ms else ():
+            for group in marked:
                 hold = self._holds.find_unbroken(group, request.number)
                 if hold is None or not hold.log_time_ms:
                     raise RequestLost("the hold has ended, or its leader has changed")
                 if group == SYSTEM_GROUP:
-                    rules = self._read_system_group(part)
-                marker = BackupCommand.Marker(log_time_ms=hold.log_time_ms, lease_ms=request.lease_ms)
+                    rules = self._read_system_group(part, reply)
+                marker = BackupCommand.Marker(
+                    log_time_ms=hold.log_time_ms,
+                    lease_ms=request.lease_ms,
+                    begins_journal=request.begins_journal,
+                    kept_from=kept_from.get(group),
+                )
                 machine = self._groups.state_machine(group)
                 if isinstance(machine, RecordStateMachine):
                     marker.committed.extend(
                         each for each in committed.get(group, ()) if each.id in machine.parts.prepared
                     )
+                    partitions[group] = partition_in_mode(machine.state.mode)
+                    if kept_from:
+                        outlines.add(self._outline_of(group, machine))
                 command = self._checked(encode_backup_command(BackupCommand(instant=request.instant, marker=marker)))
                 held = len(hold.commands)
                 markers.append(self._propose(group, command))
@@ -98,15 +119,18 @@ class BackupLeader:
                     raise RequestLost("the marker of another hold is pending")
                 self._holds.release(group, request.number, last_first=True)
             async with answered_within(sent.timeout_ms / 1000):
-                await asyncio.gather(*markers)
+                outcomes = dict(zip(marked, await asyncio.gather(*markers), strict=True))
         finally:
             self._release_all(request.groups, request.number)
             abandon(markers)
-        for group in request.groups if request.lease_ms else ():
-            if group != SYSTEM_GROUP:
-                self._describe_partition(group, request.instant, part)
+        for group, partition in partitions.items():
+            partition.MergeFrom(point_in(outcomes[group]) if kept_from else self._kept_instant(group, request.instant))
+            part.partitions.append(partition)
+        if outlines:
+            reply.ready_ids.extend(sorted(set.intersection(*(each.ids_in((READY,)) for each in outlines))))
         part.access = access_change(rules).SerializeToString()
-        return Reply(release=ReleaseReply(part=part.SerializeToString()))
+        reply.part = part.SerializeToString()
+        return Reply(release=reply)
 
     async def answer(self, sent: Request) -> Reply:
         """Log the command of a request if it has one, and say what the group keeps. The answer is linearizable."""
@@ -122,20 +146,28 @@ class BackupLeader:
         if not groups.is_leader(request.group):
             raise self._replica_set.not_leader(request.group)
         machine = groups.state_machine(request.group)
-        if not isinstance(machine, RecordStateMachine):
-            return Reply(backup=BackupReply(has_room=True))
-        is_kept = machine.instants.find(request.instant) is not None
-        return Reply(backup=BackupReply(is_kept=is_kept, has_room=machine.instants.has_room(request.instant)))
+        reply = BackupReply(has_room=True, has_room_for_journal=True, mode=machine.state.mode.SerializeToString())
+        if isinstance(machine, RecordStateMachine):
+            reply.is_kept = machine.instants.find(request.instant) is not None
+            reply.has_room = machine.instants.has_room(request.instant)
+            reply.has_room_for_journal = machine.journals.has_room(request.instant)
+            reply.lasting_keys = lasting_keys(machine.state)
+            if (journal := machine.journals.find(request.instant)) is not None:
+                reply.first_interval = journal.first
+                reply.current_interval = journal.current
+        return Reply(backup=reply)
 
     def _checked(self, command: bytes) -> bytes:
         """A command that a replica can't read would stop it (P11)."""
-        topology = self._context.topology_store.current
-        if topology is None or topology.feature_level < BACKUPS_LEVEL:  # the sender has learned of the level first
-            raise error_for(Reason.NOT_READY, f"a leader does not know feature level {BACKUPS_LEVEL} yet")
         try:
-            return encode_backup_command(parse_backup_command(command))
+            parsed = parse_backup_command(command)
         except UnknownCommand as error:
             raise RingholdError("UNKNOWN_REQUEST", str(error)) from error
+        level = CONTINUOUS_BACKUPS_LEVEL if is_for_continuous_backup(parsed) else BACKUPS_LEVEL
+        topology = self._context.topology_store.current
+        if topology is None or topology.feature_level < level:  # the sender has learned of the level first
+            raise error_for(Reason.NOT_READY, f"a leader does not know feature level {level} yet")
+        return encode_backup_command(parsed)
 
     def _propose(self, group: int, command: bytes) -> "asyncio.Future[Applied]":
         if not self._groups.is_leader(group):
@@ -160,8 +192,8 @@ class BackupLeader:
         for group in groups:
             self._holds.release(group, number)
 
-    def _read_system_group(self, part: BeginInstantResponse) -> AccessRules:
-        """Add what the group knows of indexes and backups to `part`, and return the rules."""
+    def _read_system_group(self, part: BeginInstantResponse, reply: ReleaseReply) -> AccessRules:
+        """Add what the group knows of indexes and backups to `part` and `reply`, and return the rules."""
         machine = self._groups.state_machine(SYSTEM_GROUP)
         assert isinstance(machine, TopologyStateMachine)
         try:
@@ -174,17 +206,36 @@ class BackupLeader:
                     name=entry.name, prefix=entry.prefix, unique=entry.is_unique, rules=entry.rules, filter=entry.filter
                 )
                 (definition.partial_fields if entry.filter else definition.fields).extend(entry.fields)
+                reply.definition_ids.append(entry.id)
         part.was_never_backed_up = not machine.state.last_backup.index
         return machine.topology.access
 
-    def _describe_partition(self, group: int, instant_id: bytes, part: BeginInstantResponse) -> None:
+    def _outline_of(self, group: int, machine: RecordStateMachine) -> Outline:
+        try:
+            return machine.indexes.outline(self._context.engine)
+        except Damaged as error:
+            raise after_damage(self._replica_set, group, error) from error
+
+    def _kept_instant(self, group: int, instant_id: bytes) -> PartitionAtInstant:
         machine = self._replica_set.state_machines.get(group)
         kept = machine.instants.find(instant_id) if isinstance(machine, RecordStateMachine) else None
         if kept is None:
             raise RequestLost("a partition does not keep the instant")
-        part.partitions.add(
+        return PartitionAtInstant(
             marker=kept.marker, revision=kept.revision, log_time_ms=kept.log_time_ms, keys=kept.keys, bytes=kept.bytes
         )
+
+
+def partition_in_mode(mode: GroupMode) -> PartitionAtInstant:
+    frozen_step = mode.step if mode.kind == GroupMode.KIND_FROZEN else 0
+    return PartitionAtInstant(frozen_step=frozen_step, is_standby=mode.kind == GroupMode.KIND_STANDBY)
+
+
+def point_in(marker: Applied) -> PartitionAtInstant:
+    details = decode_outcome(marker.outcome).details
+    if not details:
+        raise RequestLost("a partition does not keep the journal")
+    return PartitionAtInstant.FromString(details)
 
 
 @asynccontextmanager

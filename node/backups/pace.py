@@ -27,6 +27,13 @@ BASELINE_S_ASSUMED = 0.01
 """For a node that had too few commands before the backup to measure them."""
 
 
+class JournalPacer:
+    """A journal has only what was just written, at a far higher cost. Reading it more slowly would only add lag."""
+
+    def observe_chunk(self, now: float) -> float:
+        return SHARE_MAX / LOOP_SHARE_MAX
+
+
 class InstantPacer:
     """The pacer of a SnapshotThrottle for pages of instants."""
 

@@ -1,4 +1,4 @@
-"""Reads the pages of an instant from the replicas of this node, in short steps that yield to other requests."""
+"""Reads the pages of instants and journals from the replicas of this node, in short steps that yield to others."""
 
 from google.protobuf.message import DecodeError
 
@@ -12,9 +12,10 @@ from ..replication.command_latency import CommandLatency
 from ..replication.pending import only_copy_damaged
 from ..replication.replicas import ReplicaSet
 from ..snapshots.throttle import SnapshotThrottle
+from ..statemachine.instants import ReadStep
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
-from .pace import InstantPacer
+from .pace import InstantPacer, JournalPacer
 
 PAGE_BYTES_MAX = 512 * KIB
 PAGE_S_MAX = 0.25
@@ -33,6 +34,7 @@ class InstantPages:
         self._replica_set = replica_set
         rate = context.settings.snapshot_bytes_per_s_max
         self._throttle = SnapshotThrottle(clock=context.clock, bytes_per_s_max=rate, pacer=InstantPacer(latency))
+        self._journal_throttle = SnapshotThrottle(clock=context.clock, bytes_per_s_max=0, pacer=JournalPacer())
         self._readers = 0
 
     async def serve(self, sent: Request) -> Reply:
@@ -41,10 +43,15 @@ class InstantPages:
             request = ReadInstantRequest.FromString(sent.instant_page.request)
         except DecodeError as error:
             raise RingholdError("UNKNOWN_REQUEST", "the request for a page can't be decoded") from error
-        return Reply(instant_page=InstantPageReply(page=(await self.read(request)).SerializeToString()))
+        interval = sent.instant_page.interval if sent.instant_page.HasField("interval") else None
+        return Reply(instant_page=InstantPageReply(page=(await self.read(request, interval)).SerializeToString()))
 
-    async def read(self, request: ReadInstantRequest) -> ReadInstantResponse:
-        """Raises NotLeader if the replica does not have the instant: only a leader can tell that it is lost."""
+    async def read(self, request: ReadInstantRequest, interval: int | None = None) -> ReadInstantResponse:
+        """A page of the instant, or of an interval of its journal.
+
+        Raises NotLeader if the replica does not have that: only a leader can tell that it is lost.
+        """
+        throttle = self._throttle if interval is None else self._journal_throttle
         if self._readers >= READERS_MAX:
             raise Overloaded(Reason.OVERLOADED, "too many pages of instants are being read", {"retry_after_ms": "250"})
         page, size, ends_at = ReadInstantResponse(next_after=request.after), 0, self._clock.now() + PAGE_S_MAX
@@ -52,27 +59,36 @@ class InstantPages:
         try:
             while True:
                 began = self._clock.now()
-                step_bytes = self._add_step(request, page)
+                step_bytes = self._add_step(request, interval, page)
                 size += step_bytes
-                await self._throttle.spend(step_bytes, self._clock.now() - began)
+                await throttle.spend(step_bytes, self._clock.now() - began)
                 if not page.next_after or size >= PAGE_BYTES_MAX or self._clock.now() >= ends_at:
                     return page
         finally:
             self._readers -= 1
 
-    def _add_step(self, request: ReadInstantRequest, page: ReadInstantResponse) -> int:
+    def _add_step(self, request: ReadInstantRequest, interval: int | None, page: ReadInstantResponse) -> int:
         """Continue a page, and return the bytes read. Since the last step the replica may have been replaced."""
         group = group_of_partition(request.partition)
         machine = self._replica_set.state_machines.get(group)
-        if not isinstance(machine, RecordStateMachine) or (instant := machine.instants.find(request.instant)) is None:
+        if not isinstance(machine, RecordStateMachine):
             raise self._replica_set.not_leader(group)
+        step: ReadStep | None = None
         try:
-            step = machine.instants.read_step(self._engine, instant, request.prefix, page.next_after)
+            if interval is not None:
+                journal = machine.journals.find(request.instant)
+                if journal is not None and journal.first <= interval < journal.current:
+                    step = machine.journals.read_step(self._engine, journal, interval, page.next_after)
+            elif (instant := machine.instants.find(request.instant)) is not None:
+                step = machine.instants.read_step(self._engine, instant, request.prefix, page.next_after)
+                page.log_time_ms = instant.log_time_ms
         except Damaged as error:
             raise after_damage(self._replica_set, group, error) from error
+        if step is None:
+            raise self._replica_set.not_leader(group)
         page.keys.extend(step.keys)
         page.rows.extend(step.rows)
-        page.next_after, page.log_time_ms = step.next_after, instant.log_time_ms
+        page.next_after = step.next_after
         return step.size
 
 

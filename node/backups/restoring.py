@@ -17,7 +17,7 @@ from ..replication.pending import Applied
 from ..runtime.event_loop import next_slice
 from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, NOT_INDEXABLE, StoredRecord
 from ..statemachine.levels import owner_at
-from ..statemachine.operations import Command, encode_restore
+from ..statemachine.operations import Command, encode_delete, encode_restore, encode_standby_step
 
 RECORDS_PER_SLICE = 128
 
@@ -51,7 +51,11 @@ class Restoring:
             if (key := record.key) in keys:
                 raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the batch has the key {format_key(key)} twice")
             keys.add(key)
-            operation = encode_restore(key, self._checked(record), overwrites=request.overwrite)
+            if request.standby_step and not record.version:
+                self._limits.check_key(key)
+                operation = encode_delete(key)
+            else:
+                operation = encode_restore(key, self._checked(record), overwrites=request.overwrite)
             by_partition.setdefault(partition_of(key, partitions), []).append((record, operation))
             if len(keys) % RECORDS_PER_SLICE == 0:
                 await next_slice()
@@ -62,12 +66,13 @@ class Restoring:
             for partition, restored in by_partition.items()
             for start in range(0, len(restored), MUTATIONS_PER_COMMAND_MAX)
         ]
-        commands = [(group, self._command(part, owner)) for group, part in parts]
+        commands = [(group, self._command(part, owner, request.standby_step)) for group, part in parts]
         response = RestoreRecordsResponse()
-        for (_, part), applied in zip(parts, await self._submitter.submit_many(commands, deadline), strict=True):
+        outcomes = await self._submitter.submit_many(commands, deadline)
+        for (_, part), (_, command), applied in zip(parts, commands, outcomes, strict=True):
             if isinstance(applied, RingholdError):
                 raise applied
-            count_results(part, applied, user, response)
+            count_results(part, command, applied, user, response)
         return response
 
     def _checked(self, record: BackupRecord) -> StoredRecord:
@@ -82,23 +87,31 @@ class Restoring:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
         return StoredRecord(value, version, create_version, entries, checked_ttl(record.ttl_ms))
 
-    def _command(self, part: Sequence[Restored], owner: bytes | None) -> Command:
-        operations = b"".join([operation for _, operation in part])
-        return Command(self._rng.randbytes(REQUEST_ID_BYTES), 0, operations, len(part), owner=owner)
+    def _command(self, part: Sequence[Restored], owner: bytes | None, standby_step: int) -> Command:
+        operations = [encode_standby_step(part[0][0].key, standby_step)] if standby_step else []
+        operations += [operation for _, operation in part]
+        return Command(self._rng.randbytes(REQUEST_ID_BYTES), 0, b"".join(operations), len(operations), owner=owner)
 
 
 def count_results(
-    part: Sequence[Restored], applied: Applied, user: Permissions | None, response: RestoreRecordsResponse
+    part: Sequence[Restored],
+    command: Command,
+    applied: Applied,
+    user: Permissions | None,
+    response: RestoreRecordsResponse,
 ) -> None:
     """Raises RingholdError if the command was not applied, or the restore was not prepared."""
     restored = 0
-    for (record, _), result in zip(part, applied_outcome(applied, len(part)).results, strict=True):
+    results = applied_outcome(applied, command.operation_count).results[-len(part) :]
+    for (record, _), result in zip(part, results, strict=True):
         if result.refusal == CONDITION_NOT_MET:
             response.conflicts += 1
         elif result.refusal in (NOT_INDEXABLE, DUPLICATE):
             response.failures.add(key=record.key, reason=refusal_of(result, applied.log_time_ms, user).message)
         elif result.refusal:
             raise refusal_of(result, applied.log_time_ms, user)
+        elif not record.version:  # a deletion
+            continue
         elif result.version == record.version:
             restored += 1
         elif result.version:

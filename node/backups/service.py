@@ -1,4 +1,4 @@
-"""The service Backups: takes, reads and ends instants, and restores records. Any gateway serves it."""
+"""The service Backups: takes, reads and ends instants and journals, and restores records. Any gateway serves it."""
 
 from contextlib import suppress
 
@@ -22,10 +22,11 @@ from ..statemachine.backup_commands import (
     RESTORE_ID_BYTES,
     is_valid_backup,
 )
-from ..statemachine.levels import BACKUPS_LEVEL, not_enabled
+from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, not_enabled
 from .calls import BackupPeers, decode_reply, for_groups
-from .coordinator import InstantCoordinator
+from .coordinator import InstantCoordinator, WantedInstant, journal_lost, keeps_interval
 from .leader import BackupLeader
+from .modes import ClusterModes
 from .pages import InstantPages
 from .restoring import Restoring
 
@@ -47,6 +48,7 @@ class BackupService:
             {"hold": leader.hold, "release": leader.release, "backup": leader.answer, "instant_page": pages.serve},
         )
         self._coordinator = InstantCoordinator(context=context, peers=self._peers, hold_s_max=leader.hold_s_max)
+        self._modes = ClusterModes(peers=self._peers, coordinator=self._coordinator)
         self._restoring = Restoring(submitter=submitter, limits=context.settings.limits, rng=context.rng)
 
     def peer_handlers(self) -> dict[str, PeerHandler]:
@@ -59,12 +61,35 @@ class BackupService:
         lease_ms = checked_lease(request.lease_ms)
         if len(request.request_id) != REQUEST_BYTES:
             raise invalid(f"the request_id of an instant has {REQUEST_BYTES} bytes, not {len(request.request_id)}")
-        self._enabled_topology()
-        return await self._coordinator.begin(request.request_id, lease_ms, deadline)
+        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL if request.begins_journal else BACKUPS_LEVEL)
+        wanted = WantedInstant(request.request_id, lease_ms, request.begins_journal)
+        return await self._coordinator.begin(wanted, deadline)
+
+    async def take_point(self, request: pb2.TakePointRequest, deadline: float) -> pb2.TakePointResponse:
+        lease_ms = checked_lease(request.lease_ms)
+        partitions = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).partitions
+        if len(request.kept_from) != partitions:
+            raise invalid(
+                f"kept_from has an interval for each of {partitions} partitions, not {len(request.kept_from)}"
+            )
+        kept_from = dict(zip(self._coordinator.partitions, request.kept_from, strict=True))
+        wanted = WantedInstant(check_instant(request.journal), lease_ms, kept_from=kept_from)
+        return pb2.TakePointResponse(point=await self._coordinator.begin(wanted, deadline))
 
     async def read(self, request: pb2.ReadInstantRequest, deadline: float) -> pb2.ReadInstantResponse:
-        """Any replica that keeps the instant has the same records, so it needs no leader while one of them answers."""
         check_instant(request.instant)
+        return await self._read_page(request, None, deadline)
+
+    async def read_journal(self, request: pb2.ReadJournalRequest, deadline: float) -> pb2.ReadJournalResponse:
+        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
+        journal = check_instant(request.journal)
+        wanted = pb2.ReadInstantRequest(instant=journal, partition=request.partition, after=request.after)
+        return pb2.ReadJournalResponse(page=await self._read_page(wanted, request.interval, deadline))
+
+    async def _read_page(
+        self, request: pb2.ReadInstantRequest, interval: int | None, deadline: float
+    ) -> pb2.ReadInstantResponse:
+        """Any replica that keeps the page has the same records, so it needs no leader while one of them answers."""
         for key in filter(None, (request.after, request.prefix)):
             self._context.settings.limits.check_key(key)
         if request.partition >= (partitions := self._enabled_topology().partitions):
@@ -73,16 +98,21 @@ class BackupService:
 
         async def read_from(node: str, _: float = 0.0) -> pb2.ReadInstantResponse:
             if node == router.node_id:
-                return await self._pages.read(request)
-            sent = Request(instant_page=InstantPageRequest(request=request.SerializeToString()))
+                return await self._pages.read(request, interval)
+            sent = Request(instant_page=InstantPageRequest(request=request.SerializeToString(), interval=interval))
             reply = await self._peers.call(node, group, sent, router.retry_policy.timeout_s(deadline, unanswered=1))
             return decode_reply(pb2.ReadInstantResponse, reply.instant_page.page)
 
         for node in self._replicas_to_read(group):
             with suppress(*UNANSWERED, Unavailable, Overloaded, DataLoss):
                 return await read_from(node)
-        if not (await self._peers.ask_leader(group, request.instant, deadline))[1].is_kept:
+        _, kept = await self._peers.ask_leader(group, request.instant, deadline)
+        if interval is None and not kept.is_kept:
             raise instant_lost(group)
+        if interval is not None and not keeps_interval(kept, interval):
+            raise journal_lost(group)
+        if interval == kept.current_interval:
+            raise invalid(f"interval {interval} has not ended: take a point first")
         return await router.call_leader(group, deadline, lambda: read_from(router.node_id), read_from)
 
     def _replicas_to_read(self, group: int) -> list[str]:
@@ -128,6 +158,35 @@ class BackupService:
         await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, BackupCommand(last_backup=backup))
         return pb2.RecordBackupResponse()
 
+    async def end_journal(
+        self, request: pb2.EndJournalRequest, deadline: float, _author: Author | None = None
+    ) -> pb2.EndJournalResponse:
+        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
+        command = BackupCommand(instant=check_instant(request.journal), end_journal=True)
+        await self._coordinator.log_everywhere(command, deadline)
+        return pb2.EndJournalResponse()
+
+    async def record_point(self, request: pb2.RecordPointRequest, deadline: float) -> pb2.RecordPointResponse:
+        if request.created_ms > NUMBER_MAX:
+            raise invalid(f"the time of a point is at most {NUMBER_MAX}")
+        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
+        await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, BackupCommand(last_point_ms=request.created_ms))
+        return pb2.RecordPointResponse()
+
+    async def get_mode(self, _request: pb2.GetModeRequest, deadline: float) -> pb2.GetModeResponse:
+        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
+        return pb2.GetModeResponse(mode=await self._modes.read(deadline))
+
+    async def change_mode(
+        self, request: pb2.ChangeModeRequest, deadline: float, _author: Author | None = None
+    ) -> pb2.ChangeModeResponse:
+        await self._modes.change(request.mode, self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).cluster_id, deadline)
+        return pb2.ChangeModeResponse()
+
+    async def advance_standby(self, request: pb2.AdvanceStandbyRequest, deadline: float) -> pb2.AdvanceStandbyResponse:
+        cluster_id = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).cluster_id
+        return pb2.AdvanceStandbyResponse(lasting_keys=await self._modes.advance(request.mode, cluster_id, deadline))
+
     async def prepare_restore(
         self, request: pb2.PrepareRestoreRequest, deadline: float, _author: Author | None = None
     ) -> pb2.PrepareRestoreResponse:
@@ -150,13 +209,14 @@ class BackupService:
     async def restore(
         self, request: pb2.RestoreRecordsRequest, deadline: float, user: Permissions | None = None
     ) -> pb2.RestoreRecordsResponse:
-        return await self._restoring.restore(request, self._enabled_topology(), user, deadline)
+        topology = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL if request.standby_step else BACKUPS_LEVEL)
+        return await self._restoring.restore(request, topology, user, deadline)
 
-    def _enabled_topology(self) -> Topology:
-        """Raises Unsupported below the feature level of backups."""
+    def _enabled_topology(self, level: int = BACKUPS_LEVEL) -> Topology:
+        """Raises Unsupported below the feature level."""
         topology = self._context.topology_store.topology
-        if topology.feature_level < BACKUPS_LEVEL:
-            raise not_enabled(BACKUPS_LEVEL, topology.feature_level)
+        if topology.feature_level < level:
+            raise not_enabled(level, topology.feature_level)
         return topology
 
 

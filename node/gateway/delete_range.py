@@ -14,7 +14,7 @@ import msgspec
 from ...api._internal.access_rules import Permissions
 from ...api._internal.wire import page_token
 from ...api._internal.wire.commands import REQUEST_ID_BYTES
-from ...api.errors import DataLoss, InvalidRequest, Reason, RingholdError, error_for
+from ...api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.topology import Topology, group_of_partition
@@ -22,6 +22,7 @@ from ..statemachine.levels import owner_at
 from ..statemachine.operations import DELETE_RANGE, Command, encode_operation
 from ..statemachine.records import RANGE_KEYS_MAX
 from ..storage.keyspace import Bounds
+from .key_pages import stopped_by_mode
 from .outcomes import applied_outcome
 from .queries.scan import NO_INDEX, check_selection, selected_keys
 from .routing.router import Router
@@ -70,6 +71,8 @@ class RangeDeletes:
             cursors += await asyncio.gather(*(self._first_cursor(partition, deadline) for partition in added))
         except (InvalidRequest, DataLoss):
             raise
+        except ReadOnly as error:
+            raise stopped_by_mode(error) from error
         except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
             missing = error.details.get("partition", "")
             message = f"the page may be deleted in part ({error.reason}); repeat it with the same token"

@@ -77,6 +77,7 @@ SMALL_TRANSACTION_BYTES_MAX = 256 * KIB
 REQUEST_OUTCOMES: Mapping[Verdict, kv_pb2.RequestOutcome] = {
     Verdict.APPLIED: kv_pb2.REQUEST_OUTCOME_APPLIED,
     Verdict.ABORTED: kv_pb2.REQUEST_OUTCOME_ABORTED,
+    Verdict.READ_ONLY: kv_pb2.REQUEST_OUTCOME_ABORTED,
     Verdict.EXPIRED: kv_pb2.REQUEST_OUTCOME_UNKNOWN,
 }
 """The outcome of a request, by the verdict on the command that resolves it."""

@@ -16,7 +16,7 @@ from ...api._internal.access_rules import Permissions
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.wire import page_token
 from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
-from ...api.errors import DataLoss, InvalidRequest, Reason, RingholdError, error_for
+from ...api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
 from ...api.limits import KIB, MIB, Limits
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
@@ -207,6 +207,13 @@ def repeating_advised() -> Iterator[None]:
         yield
     except (InvalidRequest, DataLoss):
         raise
+    except ReadOnly as error:
+        raise stopped_by_mode(error) from error
     except RingholdError as error:  # its class may say that nothing was applied, which holds for one partition only
         message = f"the page may be applied in part ({error.reason}); repeat it with the same token"
         raise error_for(Reason.INCOMPLETE, message, {"missing": error.details.get("partition", "")}) from error
+
+
+def stopped_by_mode(error: ReadOnly) -> ReadOnly:
+    """The refusal is stored, so repeating the page would not help."""
+    return ReadOnly(error.reason, f"{error.message}. If it froze during this call, some records are changed")

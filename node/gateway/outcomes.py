@@ -38,6 +38,9 @@ def raise_verdict(applied: Applied, outcome: Outcome) -> NoReturn:
         case Verdict.ABORTED:
             message = "this request was aborted by Resolve before it was applied; use a new request_id"
             raise error_for(Reason.REQUEST_ABORTED, message, details)
+        case Verdict.READ_ONLY:
+            message = "this cluster is frozen or a standby, so it takes no writes; `ringhold status` says which"
+            raise error_for(Reason.READ_ONLY, message, details)
     check_answered(applied)
     raise unreadable("the outcome of the command", ValueError(f"unexpected verdict {outcome.verdict.name}"))
 

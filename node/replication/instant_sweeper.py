@@ -1,4 +1,4 @@
-"""Leaders propose the commands that end the instants whose lease is over, and delete their preserved rows."""
+"""Leaders propose the commands that end the instants and journals whose lease is over, and delete their rows."""
 
 import asyncio
 from collections.abc import Container
@@ -56,7 +56,7 @@ class InstantSweeper:
         self._lease_seen_at = {}
         self._abandoned = []
         for group, machine in self._replica_set.state_machines.items():
-            if not machine.state.instants or not isinstance(machine, RecordStateMachine):
+            if not (machine.state.instants or machine.state.journals) or not isinstance(machine, RecordStateMachine):
                 continue
             replica = self._replica_set.replicas[group]
             log_time_ms = replica.log_time_ms(now)
@@ -65,7 +65,8 @@ class InstantSweeper:
                 self._lease_seen_at[lease] = seen_before.get(lease, now)
                 if not instant.has_ended and now - self._lease_seen_at[lease] >= ABANDONED_AFTER_S:
                     self._abandoned.append((group, instant.id, max(0, instant.until_ms - log_time_ms)))
-            if replica.is_leader and machine.instants.needs_sweep(log_time_ms, is_disk_full=is_disk_full):
+            kept = (machine.instants, machine.journals)
+            if replica.is_leader and any(each.needs_sweep(log_time_ms, is_disk_full=is_disk_full) for each in kept):
                 self._due_at = now
                 if len(self._sweeping) < SWEEPS_MAX and group not in self._sweeping:
                     with suppress(Overloaded, Unavailable, AnchorOutOfRange):  # the next tick tries again

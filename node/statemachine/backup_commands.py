@@ -2,7 +2,8 @@
 
 from google.protobuf.message import DecodeError
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, LastBackup
+from ...api.limits import MIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup
 from .contract import UnknownCommand
 from .steps import is_valid_committed
 
@@ -22,6 +23,9 @@ NUMBER_MAX = 2**52
 
 NAME_CHARACTERS_MAX = 200
 
+POSITION_BYTES_MAX = MIB
+"""That of a standby names its users, roles and tokens, which take at most as much."""
+
 
 def encode_backup_command(command: BackupCommand) -> bytes:
     return BACKUP_COMMAND + command.SerializeToString()
@@ -35,13 +39,14 @@ def parse_backup_command(encoded: bytes) -> BackupCommand:
         raise UnknownCommand(f"invalid command for backups: {error}") from error
     command.DiscardUnknownFields()
     kind = command.WhichOneof("kind")
-    names_instant = kind in ("barrier", "marker", "keep_ms", "end")
+    names_instant = kind in ("barrier", "marker", "keep_ms", "end", "end_journal")
     if (
         kind is None
         or len(command.instant) != (INSTANT_BYTES if names_instant else 0)
         or len(command.restore_id) != (RESTORE_ID_BYTES if kind == "revision_floor" else 0)
         or max(command.marker.lease_ms, command.keep_ms) > LEASE_MS_MAX
-        or max(command.marker.log_time_ms, command.revision_floor) > NUMBER_MAX
+        or max(command.marker.log_time_ms, command.revision_floor, command.last_point_ms) > NUMBER_MAX
+        or (kind == "mode" and not is_valid_mode(command.mode))
         or not all(map(is_valid_committed, command.marker.committed))
         or not is_valid_backup(command.last_backup)
     ):
@@ -52,3 +57,13 @@ def parse_backup_command(encoded: bytes) -> BackupCommand:
 def is_valid_backup(backup: LastBackup) -> bool:
     has_valid_name = len(backup.name) <= NAME_CHARACTERS_MAX and backup.name.isprintable()
     return has_valid_name and max(backup.completed_at_ms, backup.records, backup.bytes) <= NUMBER_MAX
+
+
+def is_valid_mode(mode: GroupMode) -> bool:
+    is_known = mode.kind in (GroupMode.KIND_NORMAL, GroupMode.KIND_FROZEN, GroupMode.KIND_STANDBY)
+    return is_known and max(mode.step, mode.point_ms) <= NUMBER_MAX and len(mode.position) <= POSITION_BYTES_MAX
+
+
+def is_for_continuous_backup(command: BackupCommand) -> bool:
+    is_for_journal = command.marker.begins_journal or command.marker.HasField("kept_from")
+    return is_for_journal or command.WhichOneof("kind") in ("end_journal", "last_point_ms", "mode")

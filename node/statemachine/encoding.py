@@ -311,6 +311,7 @@ class Verdict(IntEnum):
     * `PREPARED`: the part of a transaction holds its locks.
     * `ATTEMPT_ENDED`: the attempt of a transaction can no longer be decided. Nothing was applied.
     * `TRANSACTIONS_FULL`: there was no room for another part or decision. Nothing was applied.
+    * `READ_ONLY`: the mode of the partition refuses it (modes.py). This outcome is stored, so it will never be applied.
     """
 
     APPLIED = 1
@@ -326,6 +327,7 @@ class Verdict(IntEnum):
     PREPARED = 11
     ATTEMPT_ENDED = 12
     TRANSACTIONS_FULL = 13
+    READ_ONLY = 14
 
 
 class NotApplied(Exception):

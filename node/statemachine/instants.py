@@ -73,7 +73,7 @@ class Instants:
         """Commands of other kinds change nothing."""
         state, kept = self._state, self.find(command.instant)
         match command.WhichOneof("kind"):
-            case "marker":
+            case "marker" if not command.marker.HasField("kept_from"):  # a point preserves no rows
                 self._begin(command.instant, command.marker)
             case "keep_ms" if kept is not None:
                 kept.until_ms = state.log_time_ms + command.keep_ms
@@ -110,11 +110,8 @@ class Instants:
             return
         prefix = preserved_key(self._group, instant.marker, b"")
         start = prefix + instant.swept_until  # RocksDB is slow on ranges of deleted rows
-        rows = staged.scan(start, prefix_end(prefix), limit=SWEPT_ROWS_MAX, bytes_max=SWEPT_BYTES_MAX)
-        staged.changes.update((key, None) for key, _ in rows)
-        staged.cost.work += sum(len(key) + len(stored) for key, stored in rows)
-        if is_cut(rows, SWEPT_ROWS_MAX, SWEPT_BYTES_MAX):
-            instant.swept_until = rows[-1][0].removeprefix(prefix) + b"\x00"
+        if rest := sweep_rows(start, prefix_end(prefix), SWEPT_ROWS_MAX, staged):
+            instant.swept_until = rest.removeprefix(prefix)
         else:
             instant.preserved_bytes = 0
 
@@ -163,6 +160,14 @@ class Instants:
             elif row and kind != EXPIRING_ROW:
                 raise Damaged("a row can't be read: it is not a row")
         return ReadStep(keys, without_derived(kept), last, sum(map(len, rows)) + sum(map(len, rows.values())))
+
+
+def sweep_rows(start: bytes, end: bytes, limit: int, staged: StagedBatch) -> bytes:
+    """Delete the first rows of a range. Returns where its rest begins, or no bytes if it is empty now."""
+    rows = staged.scan(start, end, limit=limit, bytes_max=SWEPT_BYTES_MAX)
+    staged.changes.update((key, None) for key, _ in rows)
+    staged.cost.work += sum(len(key) + len(stored) for key, stored in rows)
+    return rows[-1][0] + b"\x00" if is_cut(rows, limit, SWEPT_BYTES_MAX) else b""
 
 
 def decode_preserved(payload: bytes) -> StoredRecord | None:

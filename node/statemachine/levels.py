@@ -28,6 +28,9 @@ UNSTORED_REPORTS_LEVEL = 3
 BACKUPS_LEVEL = 2
 """Instants, restoring, and the right to make backups."""
 
+CONTINUOUS_BACKUPS_LEVEL = 3
+"""Journals, points, and the modes of a frozen cluster and a standby."""
+
 FAILED_INDEXES_LEVEL = 3
 """The catalog tells all partitions that an index has failed in one of them."""
 

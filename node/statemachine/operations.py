@@ -101,6 +101,7 @@ COMPARE_FIELD = 19
 INDEX_RECORD = 20
 DELETE_FILTERED = 21
 EDIT = 22
+STANDBY_STEP = 23
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -207,6 +208,7 @@ OPCODES: Mapping[int, Opcode] = {
     INDEX_RECORD: Opcode(Acts.ON_RECORD, Operand.ENTRIES, level=2, has_ttl=False, needs_space=True),
     DELETE_FILTERED: Opcode(Acts.ON_RECORD, Operand.PATCH, level=3, has_ttl=False, needs_space=False),
     EDIT: Opcode(Acts.ON_RECORD, Operand.EDITS, level=3, has_ttl=True, needs_space=True),
+    STANDBY_STEP: Opcode(Acts.NEVER, Operand.NUMBER, level=3, has_ttl=False, needs_space=False),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)
@@ -603,6 +605,11 @@ def encode_restore(key: bytes, record: StoredRecord, *, overwrites: bool) -> byt
     value, version, create_version, indexes, ttl_ms = record
     rest = _RESTORE_START.pack(ttl_ms, overwrites, version, create_version) + encode_content(value, indexes)
     return _OPERATION_HEAD.pack(RESTORE, len(key), len(rest)) + key + rest
+
+
+def encode_standby_step(key: bytes, step: int) -> bytes:
+    """The first operation of a command that only a standby at this step applies. `key` is one of its keys."""
+    return encode_operation(STANDBY_STEP, key, step.to_bytes(NUMBER_BYTES, "big"))
 
 
 def encode_index_record(key: bytes, version: int, catalog_stamp: int, entries: bytes) -> bytes:

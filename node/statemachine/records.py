@@ -10,7 +10,7 @@ from itertools import accumulate
 from operator import itemgetter
 
 from ...api.limits import KIB, MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState, LogEntry
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState, LogEntry
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader, WriteBatch
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, prefix, row_ranges
@@ -35,6 +35,7 @@ from .encoding import (
     NotApplied,
     Verdict,
     decode_row,
+    encode_details,
     encode_effect,
     encode_outcome,
     lacks_rows,
@@ -47,7 +48,9 @@ from .expiry import ExpiryIndex, as_live, expiry_after_write
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
 from .index_rows import IndexRows
 from .instants import Instants
+from .journals import Journals
 from .locks import Wanted, wanted_locks
+from .modes import adopt_mode, is_refused
 from .operations import (
     CHECK,
     DELETE,
@@ -60,6 +63,7 @@ from .operations import (
     RESTORED_CONTENT_AT,
     RESTORED_VERSION_AT,
     SET,
+    STANDBY_STEP,
     TRANSACT,
     Operation,
     ParsedCommand,
@@ -112,6 +116,7 @@ class RecordStateMachine:
         self.parts = Parts(group=group, state=state, reader=reader)
         self.indexes = DeclaredIndexes(group=group, state=state, parts=self.parts)
         self.instants = Instants(group, state)
+        self.journals = Journals(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
         self._unique = UniqueEntries(group=group, state=state, indexes=self.indexes)
         self._index_rows = IndexRows(group=group, state=state, unique=self._unique)
@@ -277,6 +282,8 @@ class RecordStateMachine:
             raise OtherBase
         if command.is_resolve:
             return encode_outcome(Verdict.ABORTED, state.log_time_ms)
+        if is_refused(state.mode, command):
+            return encode_outcome(Verdict.READ_ONLY, state.log_time_ms, command.fingerprint)
         if step is not None or self.parts.prepared:
             wanted = wanted_locks(command)
             self.transactions.check_admissible(command, wanted, staged)
@@ -305,11 +312,18 @@ class RecordStateMachine:
         """These commands need no stored outcome, because they can be repeated. None after a pause."""
         if not self.transactions.finish_committed(command.marker.committed, staged):
             return None
-        if not command.HasField("revision_floor"):
+        if command.HasField("mode"):
+            adopt_mode(self.state, command.mode)
+            if self.state.mode.kind == GroupMode.KIND_STANDBY:  # its points could have half of a transaction
+                self.journals.end_all()
+        elif not command.HasField("revision_floor"):
             self.instants.apply(command, staged)
+            self.journals.apply(command, staged)
         elif not raise_revision(self.state, command, self.history, staged):
             return None
-        return encode_outcome(Verdict.APPLIED, self.state.log_time_ms)
+        is_point = command.marker.HasField("kept_from")
+        effects = encode_details(self.journals.describe_point(command)) if is_point else b""
+        return encode_outcome(Verdict.APPLIED, self.state.log_time_ms, effects=effects)
 
     def _may_follow(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
         """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""
@@ -357,7 +371,7 @@ class RecordStateMachine:
         elif command.has_patches:
             progress.effects = self._patch(operations, evaluate, staged)
         elif (
-            kind == RESTORE
+            kind in (RESTORE, STANDBY_STEP)
             and not (progress.operations or grants)
             and (effects := self._restore_new(operations, staged))
         ):
@@ -472,9 +486,16 @@ class RecordStateMachine:
         else:
             expiries = self._live_expiries(old_expiry_ms, expiry_ms) if old_expiry_ms or expiry_ms else NO_EXPIRIES
             effect = self._change_records([(plain.kind, key, plain.content)], staged, expiries)
+        if expiry_ms or plain.kind is None:
+            self._set_expiry(key, expiry_ms, staged)
+        return bytes([effect[0] | COUNTED]) + plain.number if plain.number else effect
+
+    def _set_expiry(self, key: bytes, expiry_ms: int, staged: StagedBatch) -> None:
+        """Give a row without an expiry its new one, or leave it so. That takes no revision, but journals need it."""
         if expiry_ms:
             self.expiry_index.attach(key, self._row(key, staged), expiry_ms, staged)
-        return bytes([effect[0] | COUNTED]) + plain.number if plain.number else effect
+        if self.state.journals:
+            self.journals.note(key, staged.get(self._row_prefix + key), staged)
 
     def _live_expiries(self, old_ms: int, new_ms: int) -> Expiries:
         now_ms = self.state.log_time_ms
@@ -486,7 +507,9 @@ class RecordStateMachine:
         Returns the effects. For any other command it changes nothing, and returns none.
         """
         state, row_prefix, index_prefix = self.state, self._row_prefix, self._index_prefix
-        if state.instants or state.history_until_ms:
+        first_effect = NO_EFFECT if operations[0][0] == STANDBY_STEP else b""
+        operations = operations[len(first_effect) :]
+        if state.instants or state.history_until_ms or state.journals or not operations:
             return b""
         changes: dict[bytes, bytes] = {}
         versions, size = [], 0
@@ -513,7 +536,7 @@ class RecordStateMachine:
         state.revision += len(versions)
         state.keys += len(versions)
         state.bytes += size
-        return RESTORED_EFFECT + RESTORED_EFFECT.join(versions)
+        return first_effect + RESTORED_EFFECT + RESTORED_EFFECT.join(versions)
 
     def _restore(self, key: bytes, plain: PlainOperation, row: bytes, expiries: Expiries, staged: StagedBatch) -> bytes:
         """Store a record of a backup over `row`, with its own versions if that is safe. Returns the effect."""
@@ -523,7 +546,7 @@ class RecordStateMachine:
         self._change_records([(SET, key, plain.content)], staged, expiries, plain.versions)
         return encode_effect(RESTORED, version)
 
-    def _change_records(
+    def _change_records(  # noqa: C901, PLR0915 - every write passes this loop, so it makes few calls
         self,
         operations: Sequence[Operation],
         staged: StagedBatch,
@@ -540,6 +563,7 @@ class RecordStateMachine:
         revision, keys, size, has_history = state.revision, state.keys, state.bytes, state.history_until_ms
         effects: list[int] = []
         has_instants, cost = len(state.instants), staged.cost
+        has_journals = len(state.journals)
         pause_at = staged.pause_at_work
         for kind, key, content in operations:
             row_key = self._row_prefix + key
@@ -575,6 +599,8 @@ class RecordStateMachine:
                 keys -= 1
                 size -= record_bytes(key, old_content)
                 cost.add_rows(deleted=len(key) + len(old_content))
+            if has_journals:
+                self.journals.note(key, staged.changes[row_key], staged)
             if has_history:
                 self.history.record(revision, key, old, new, expiries, staged)
             new_content = content or NO_INDEXES  # a Delete has no content

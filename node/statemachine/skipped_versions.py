@@ -5,7 +5,7 @@ restored records may take them. Any other one gets the next revision. See docs/i
 """
 
 from ...api.limits import KIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupState
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, GroupState
 from .history import History
 from .staged import StagedBatch
 
@@ -34,6 +34,8 @@ def raise_revision(state: GroupState, command: BackupCommand, history: History, 
 
 def may_keep_version(state: GroupState, version: int, replaced_version: int) -> bool:
     """Whether a restored version is above all that its key has had. `replaced_version` is 0 without a record."""
+    if state.mode.kind == GroupMode.KIND_STANDBY:  # all its versions are those of the source
+        return version <= state.revision
     return max(state.skipped_after, replaced_version) < version <= state.skipped_until
 
 

@@ -23,6 +23,7 @@ from .backup_commands import BACKUP_COMMAND, parse_backup_command
 from .catalog import INDEX_COMMAND, load_catalog, parse_index_command
 from .contract import UnknownCommand, advance, initial_state, stage_state
 from .encoding import StoredRecord, decode_row, encode_content
+from .modes import commit_mode
 from .records import record_bytes
 from .staged import StagedBatch
 
@@ -119,6 +120,10 @@ class TopologyStateMachine:
         if command.HasField("last_backup"):  # it keeps no instants: its leader hands out all that they need
             self.state.last_backup.CopyFrom(command.last_backup)
             self.state.last_backup.index = self.state.applied_index
+        elif command.HasField("last_point_ms"):
+            self.state.last_point_ms = command.last_point_ms
+        elif command.HasField("mode"):
+            commit_mode(self.state, command.mode)
         return TopologyOutcome(TopologyVerdict.APPLIED, self.topology.epoch)
 
     def _replace_catalog(self, command: IndexCommand, staged: StagedBatch) -> TopologyOutcome:

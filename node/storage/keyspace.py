@@ -23,6 +23,7 @@ before every possible continuation. Numbers have 8 bytes, big-endian.
     HISTORY    revision                              change (statemachine/history.py)
     CATALOG                                          GroupCatalog
     PRESERVED  index of the marker, key              the row at an instant, or empty if there was none
+               2^63 + that index, interval, key      the row in a journal, or empty if it is deleted
     PREPARED   id of the part                        PreparedPart
     DECISION   id of the attempt                     Decision
     CLAIM      name and value, both escaped          Claim

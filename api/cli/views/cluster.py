@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import asdict, replace
 from functools import partial
 from operator import attrgetter
-from time import gmtime, strftime
+from time import gmtime, strftime, time
 from typing import TYPE_CHECKING
 
 from ..._internal.documents.json_forms import indexes_json
@@ -124,8 +124,16 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
     if (total := cluster_transactions(status)) and (text := transactions_text(total)):
         yield styled(text, "dim")
     if (backup := status.last_backup) is not None:
-        when = strftime("%Y-%m-%d %H:%M:%S UTC", gmtime(backup.completed_at_ms // 1000))
+        when = utc_text(backup.completed_at_ms)
         yield styled(f"last backup {when}: {backup.name}, {count_text(backup.records, 'record')}", "dim")
+    if (points := status.continuous_backup) is not None:
+        for title, point_ms in (("last point", points.last_point_ms), ("standby as of", points.standby_point_ms)):
+            if point_ms:
+                yield styled(f"{title} {utc_text(point_ms)}, lag {max(0, time() - point_ms / 1000):.0f} s", "dim")
+
+
+def utc_text(time_ms: int) -> str:
+    return strftime("%Y-%m-%d %H:%M:%S UTC", gmtime(time_ms // 1000))
 
 
 def healing_lines(status: "ClusterStatus") -> "Iterator[Text]":

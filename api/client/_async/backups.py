@@ -19,9 +19,13 @@ class AsyncBackupCalls:
         self._core = core
         self._run = run
 
-    async def begin(self, lease_s: float = LEASE_S, *, timeout: Duration | None = None) -> pb2.BeginInstantResponse:
+    async def begin(
+        self, lease_s: float = LEASE_S, *, begins_journal: bool = False, timeout: Duration | None = None
+    ) -> pb2.BeginInstantResponse:
         """Takes an instant of the whole cluster, which keeps it for `lease_s`."""
-        request = pb2.BeginInstantRequest(request_id=os.urandom(REQUEST_ID_BYTES), lease_ms=lease_ms(lease_s))
+        request = pb2.BeginInstantRequest(
+            request_id=os.urandom(REQUEST_ID_BYTES), lease_ms=lease_ms(lease_s), begins_journal=begins_journal
+        )
         response: pb2.BeginInstantResponse = await self._run(self._core.bulk_read(request, timeout))
         return response
 
@@ -65,14 +69,58 @@ class AsyncBackupCalls:
         await self._run(self._core.bulk_read(request, timeout))
 
     async def restore(
-        self, records: Iterable[pb2.BackupRecord], overwrite: bool = False, *, timeout: Duration | None = None
+        self,
+        records: Iterable[pb2.BackupRecord],
+        overwrite: bool = False,
+        *,
+        standby_step: int = 0,
+        timeout: Duration | None = None,
     ) -> pb2.RestoreRecordsResponse:
         """Writes a batch of records. What an attempt without an answer has written counts as unchanged."""
-        request = pb2.RestoreRecordsRequest(records=records, overwrite=overwrite)
+        request = pb2.RestoreRecordsRequest(records=records, overwrite=overwrite, standby_step=standby_step)
         response: pb2.RestoreRecordsResponse = await self._run(
             self._core.backup_records(request, timeout, is_change=True)
         )
         return response
+
+    async def take_point(
+        self, journal: bytes, kept_from: Iterable[int], lease_s: float = LEASE_S, *, timeout: Duration | None = None
+    ) -> pb2.BeginInstantResponse:
+        """Ends the current intervals of a journal at one instant. Raises Conflict (JOURNAL_LOST)."""
+        request = pb2.TakePointRequest(journal=journal, kept_from=kept_from, lease_ms=lease_ms(lease_s))
+        response: pb2.TakePointResponse = await self._run(self._core.bulk_read(request, timeout))
+        return response.point
+
+    async def read_journal(
+        self, journal: bytes, partition: int, interval: int, after: bytes = b"", *, timeout: Duration | None = None
+    ) -> pb2.ReadInstantResponse:
+        """Returns the page of an interval after a key. Raises Conflict (JOURNAL_LOST)."""
+        request = pb2.ReadJournalRequest(journal=journal, partition=partition, interval=interval, after=after)
+        response: pb2.ReadJournalResponse = await self._run(self._core.backup_records(request, timeout))
+        return response.page
+
+    async def end_journal(self, journal: bytes, *, timeout: Duration | None = None) -> None:
+        """Ends a journal, unless it has ended."""
+        await self._run(self._core.repeatable_change(pb2.EndJournalRequest(journal=journal), timeout))
+
+    async def record_point(self, created_ms: int, *, timeout: Duration | None = None) -> None:
+        """Reports a stored point, which the status of the cluster then shows."""
+        await self._run(self._core.repeatable_change(pb2.RecordPointRequest(created_ms=created_ms), timeout))
+
+    async def mode(self, *, timeout: Duration | None = None) -> pb2.ClusterMode:
+        """Returns whether the cluster is normal, frozen or a standby."""
+        response: pb2.GetModeResponse = await self._run(self._core.bulk_read(pb2.GetModeRequest(), timeout))
+        return response.mode
+
+    async def change_mode(self, mode: pb2.ClusterMode, *, timeout: Duration | None = None) -> None:
+        """Gives all partitions a mode with the next step. Raises Conflict (MODE_CHANGED)."""
+        await self._run(self._core.repeatable_change(pb2.ChangeModeRequest(mode=mode), timeout))
+
+    async def advance_standby(self, mode: pb2.ClusterMode, *, timeout: Duration | None = None) -> int:
+        """As `change_mode`, for a standby that stays one. Returns the number of its records without a TTL."""
+        request = pb2.AdvanceStandbyRequest(mode=mode)
+        response: pb2.AdvanceStandbyResponse = await self._run(self._core.repeatable_change(request, timeout))
+        return response.lasting_keys
 
 
 def lease_ms(lease_s: float) -> int:

@@ -18,7 +18,7 @@ from msgspec import Struct
 
 from ..._internal.backoff import longest_pause_s
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
-from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, RestoreRecordsRequest
+from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TransactRequest
 from ..operations import MutationRequest
@@ -572,7 +572,7 @@ class SegmentCall(ReadCall[Result]):
 
 
 class BackupCall(ReadCall[Result]):
-    """A page of an instant, or a restored batch. It prefers the leader of the partition, or of the first record."""
+    """A page for a backup, or a restored batch. It prefers the leader of the partition, or of the first record."""
 
     _shares_calls = False
 
@@ -580,7 +580,7 @@ class BackupCall(ReadCall[Result]):
         request = self._request
         if isinstance(request, RestoreRecordsRequest):
             return self._context.routing.partition_of(request.records[0].key) if request.records else None
-        assert isinstance(request, ReadInstantRequest)
+        assert isinstance(request, ReadInstantRequest | ReadJournalRequest)
         return request.partition
 
 

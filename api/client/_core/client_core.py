@@ -267,7 +267,7 @@ class ClientCore:
         )
 
     def backup_records(self, request: Message, timeout: Duration | None, *, is_change: bool = False) -> Call[Any]:
-        """A ReadInstantRequest, or as a change a RestoreRecordsRequest."""
+        """A ReadInstantRequest or a ReadJournalRequest, or as a change a RestoreRecordsRequest."""
         timeout_s, attempt_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         retries = ChangeRetryState() if is_change else None
         return BackupCall(

@@ -32,6 +32,7 @@ LOGGED_REFUSALS = frozenset(
         Reason.CONDITION_NOT_MET,
         Reason.DUPLICATE_VALUE,
         Reason.QUOTA_EXCEEDED,
+        Reason.READ_ONLY,
         Reason.NOT_A_NUMBER,
         Reason.RECORD_NOT_INDEXABLE,
         Reason.RECORD_NOT_PATCHABLE,

@@ -48,6 +48,7 @@ from ..results import (
     ChangeKind,
     ClusterTopology,
     CompletedBackup,
+    ContinuousBackup,
     Explanation,
     Healing,
     HealingWait,
@@ -514,6 +515,7 @@ NESTED: Mapping[str, type[Any]] = {
     kind.__name__: kind
     for kind in (
         CompletedBackup,
+        ContinuousBackup,
         Healing,
         HealingWait,
         HealthProblem,

@@ -31,7 +31,7 @@ from .router import Router, applied_in
 ORDERED_COMMANDS_MAX = MUTATIONS_PER_COMMAND_MAX
 """Commands in one request. If each has one mutation, they fill one log entry."""
 
-FINAL_VERDICTS = (Verdict.APPLIED, Verdict.ABORTED, Verdict.REUSED)
+FINAL_VERDICTS = (Verdict.APPLIED, Verdict.ABORTED, Verdict.REUSED, Verdict.READ_ONLY)
 """These come from a stored outcome, so no later copy of the command can change a record."""
 
 Outcome: TypeAlias = Applied | BaseException

@@ -20,7 +20,7 @@ from ....api.errors import Reason
 from ....api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, TransactionCounts
 from ....gossip.core.member import MemberState
 from ...admin.replica_survey import ReplicaSurvey, survey_replicas
-from ...backups.last_backup import last_backup
+from ...backups.last_backup import last_backup, last_points
 from ...memory_budget import resident_bytes
 from ...node import RunningNode
 from ...peers.unauthenticated_callers import UnauthenticatedCallers
@@ -338,6 +338,13 @@ class NodeCollector:
         _, backup = last_backup(self._node.groups)
         completed = "Unix time of the last completed backup; 0 without one, or without a replica of the system group."
         yield gauge("ringhold_last_backup_timestamp_seconds", completed, backup.completed_at_ms / 1000)
+        points = last_points(self._node.groups)
+        stored = "Unix time of the last point of a continuous backup; 0 without one, or unless the node leads group 0."
+        yield gauge("ringhold_last_point_timestamp_seconds", stored, points.last_point_ms / 1000)
+        applied = "Unix time of the last point that this standby has whole; 0 without one, or unless it leads group 0."
+        yield gauge("ringhold_standby_point_timestamp_seconds", applied, points.standby_point_ms / 1000)
+        refusing = "Partitions that the node leads, and that refuse writes because the cluster is frozen or a standby."
+        yield gauge("ringhold_read_only_partitions", refusing, described.read_only_partitions)
         restores = "Restores that are running or interrupted, with their position in a partition that the node leads."
         yield gauge("ringhold_unfinished_restores", restores, len(described.unfinished_restores))
         instants = "Instants of backups or exports whose lease nobody renews, in the partitions that the node leads."

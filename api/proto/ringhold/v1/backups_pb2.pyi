@@ -1,4 +1,5 @@
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Mapping, Optional as _Optional, Union as _Union
@@ -29,21 +30,29 @@ class BackupRecord(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ..., version: _Optional[int] = ..., create_version: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[BackupRecord.Entry, _Mapping]]] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class PartitionAtInstant(_message.Message):
-    __slots__ = ("marker", "revision", "log_time_ms", "keys", "bytes")
+    __slots__ = ("marker", "revision", "log_time_ms", "keys", "bytes", "interval", "lasting_keys", "frozen_step", "is_standby")
     MARKER_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
+    INTERVAL_FIELD_NUMBER: _ClassVar[int]
+    LASTING_KEYS_FIELD_NUMBER: _ClassVar[int]
+    FROZEN_STEP_FIELD_NUMBER: _ClassVar[int]
+    IS_STANDBY_FIELD_NUMBER: _ClassVar[int]
     marker: int
     revision: int
     log_time_ms: int
     keys: int
     bytes: int
-    def __init__(self, marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
+    interval: int
+    lasting_keys: int
+    frozen_step: int
+    is_standby: bool
+    def __init__(self, marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., interval: _Optional[int] = ..., lasting_keys: _Optional[int] = ..., frozen_step: _Optional[int] = ..., is_standby: bool = ...) -> None: ...
 
 class BackupDefinition(_message.Message):
-    __slots__ = ("name", "prefix", "fields", "unique", "rules", "filter", "partial_fields")
+    __slots__ = ("name", "prefix", "fields", "unique", "rules", "filter", "partial_fields", "is_unready")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
@@ -51,6 +60,7 @@ class BackupDefinition(_message.Message):
     RULES_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
     PARTIAL_FIELDS_FIELD_NUMBER: _ClassVar[int]
+    IS_UNREADY_FIELD_NUMBER: _ClassVar[int]
     name: str
     prefix: bytes
     fields: _containers.RepeatedScalarFieldContainer[str]
@@ -58,7 +68,8 @@ class BackupDefinition(_message.Message):
     rules: int
     filter: str
     partial_fields: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., rules: _Optional[int] = ..., filter: _Optional[str] = ..., partial_fields: _Optional[_Iterable[str]] = ...) -> None: ...
+    is_unready: bool
+    def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., rules: _Optional[int] = ..., filter: _Optional[str] = ..., partial_fields: _Optional[_Iterable[str]] = ..., is_unready: bool = ...) -> None: ...
 
 class RestoreFailure(_message.Message):
     __slots__ = ("key", "reason")
@@ -69,12 +80,14 @@ class RestoreFailure(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class BeginInstantRequest(_message.Message):
-    __slots__ = ("request_id", "lease_ms")
+    __slots__ = ("request_id", "lease_ms", "begins_journal")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    BEGINS_JOURNAL_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     lease_ms: int
-    def __init__(self, request_id: _Optional[bytes] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+    begins_journal: bool
+    def __init__(self, request_id: _Optional[bytes] = ..., lease_ms: _Optional[int] = ..., begins_journal: bool = ...) -> None: ...
 
 class BeginInstantResponse(_message.Message):
     __slots__ = ("instant", "partitions", "definitions", "access", "was_never_backed_up")
@@ -165,14 +178,16 @@ class PrepareRestoreResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class RestoreRecordsRequest(_message.Message):
-    __slots__ = ("records", "overwrite", "check_only")
+    __slots__ = ("records", "overwrite", "check_only", "standby_step")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     OVERWRITE_FIELD_NUMBER: _ClassVar[int]
     CHECK_ONLY_FIELD_NUMBER: _ClassVar[int]
+    STANDBY_STEP_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedCompositeFieldContainer[BackupRecord]
     overwrite: bool
     check_only: bool
-    def __init__(self, records: _Optional[_Iterable[_Union[BackupRecord, _Mapping]]] = ..., overwrite: bool = ..., check_only: bool = ...) -> None: ...
+    standby_step: int
+    def __init__(self, records: _Optional[_Iterable[_Union[BackupRecord, _Mapping]]] = ..., overwrite: bool = ..., check_only: bool = ..., standby_step: _Optional[int] = ...) -> None: ...
 
 class RestoreRecordsResponse(_message.Message):
     __slots__ = ("restored", "renumbered", "unchanged", "conflicts", "failures")
@@ -187,3 +202,113 @@ class RestoreRecordsResponse(_message.Message):
     conflicts: int
     failures: _containers.RepeatedCompositeFieldContainer[RestoreFailure]
     def __init__(self, restored: _Optional[int] = ..., renumbered: _Optional[int] = ..., unchanged: _Optional[int] = ..., conflicts: _Optional[int] = ..., failures: _Optional[_Iterable[_Union[RestoreFailure, _Mapping]]] = ...) -> None: ...
+
+class TakePointRequest(_message.Message):
+    __slots__ = ("journal", "lease_ms", "kept_from")
+    JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    KEPT_FROM_FIELD_NUMBER: _ClassVar[int]
+    journal: bytes
+    lease_ms: int
+    kept_from: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, journal: _Optional[bytes] = ..., lease_ms: _Optional[int] = ..., kept_from: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class TakePointResponse(_message.Message):
+    __slots__ = ("point",)
+    POINT_FIELD_NUMBER: _ClassVar[int]
+    point: BeginInstantResponse
+    def __init__(self, point: _Optional[_Union[BeginInstantResponse, _Mapping]] = ...) -> None: ...
+
+class ReadJournalRequest(_message.Message):
+    __slots__ = ("journal", "partition", "interval", "after")
+    JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    INTERVAL_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    journal: bytes
+    partition: int
+    interval: int
+    after: bytes
+    def __init__(self, journal: _Optional[bytes] = ..., partition: _Optional[int] = ..., interval: _Optional[int] = ..., after: _Optional[bytes] = ...) -> None: ...
+
+class ReadJournalResponse(_message.Message):
+    __slots__ = ("page",)
+    PAGE_FIELD_NUMBER: _ClassVar[int]
+    page: ReadInstantResponse
+    def __init__(self, page: _Optional[_Union[ReadInstantResponse, _Mapping]] = ...) -> None: ...
+
+class EndJournalRequest(_message.Message):
+    __slots__ = ("journal",)
+    JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    journal: bytes
+    def __init__(self, journal: _Optional[bytes] = ...) -> None: ...
+
+class EndJournalResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class RecordPointRequest(_message.Message):
+    __slots__ = ("created_ms",)
+    CREATED_MS_FIELD_NUMBER: _ClassVar[int]
+    created_ms: int
+    def __init__(self, created_ms: _Optional[int] = ...) -> None: ...
+
+class RecordPointResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ClusterMode(_message.Message):
+    __slots__ = ("kind", "step", "position", "point_ms", "request_id")
+    class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        KIND_UNSPECIFIED: _ClassVar[ClusterMode.Kind]
+        KIND_NORMAL: _ClassVar[ClusterMode.Kind]
+        KIND_FROZEN: _ClassVar[ClusterMode.Kind]
+        KIND_STANDBY: _ClassVar[ClusterMode.Kind]
+    KIND_UNSPECIFIED: ClusterMode.Kind
+    KIND_NORMAL: ClusterMode.Kind
+    KIND_FROZEN: ClusterMode.Kind
+    KIND_STANDBY: ClusterMode.Kind
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    POINT_MS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    kind: ClusterMode.Kind
+    step: int
+    position: bytes
+    point_ms: int
+    request_id: bytes
+    def __init__(self, kind: _Optional[_Union[ClusterMode.Kind, str]] = ..., step: _Optional[int] = ..., position: _Optional[bytes] = ..., point_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ...) -> None: ...
+
+class GetModeRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class GetModeResponse(_message.Message):
+    __slots__ = ("mode",)
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    mode: ClusterMode
+    def __init__(self, mode: _Optional[_Union[ClusterMode, _Mapping]] = ...) -> None: ...
+
+class ChangeModeRequest(_message.Message):
+    __slots__ = ("mode",)
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    mode: ClusterMode
+    def __init__(self, mode: _Optional[_Union[ClusterMode, _Mapping]] = ...) -> None: ...
+
+class ChangeModeResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class AdvanceStandbyRequest(_message.Message):
+    __slots__ = ("mode",)
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    mode: ClusterMode
+    def __init__(self, mode: _Optional[_Union[ClusterMode, _Mapping]] = ...) -> None: ...
+
+class AdvanceStandbyResponse(_message.Message):
+    __slots__ = ("lasting_keys",)
+    LASTING_KEYS_FIELD_NUMBER: _ClassVar[int]
+    lasting_keys: int
+    def __init__(self, lasting_keys: _Optional[int] = ...) -> None: ...

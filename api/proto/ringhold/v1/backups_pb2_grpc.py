@@ -6,8 +6,8 @@ from ringhold.api.proto.ringhold.v1 import backups_pb2 as ringhold_dot_api_dot_p
 
 
 class BackupsStub(object):
-    """Backups reads and restores the state of the cluster. It needs feature level 2. Restoring needs RIGHT_ADMIN, and all
-    other methods RIGHT_BACKUP. Every method can be repeated, at any node.
+    """Backups reads and restores the state of the cluster. It needs feature level 2. Restoring and changing the mode need
+    RIGHT_ADMIN, and all other methods RIGHT_BACKUP. Every method can be repeated, at any node.
     """
 
     def __init__(self, channel):
@@ -51,11 +51,46 @@ class BackupsStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RestoreRecordsRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RestoreRecordsResponse.FromString,
                 )
+        self.TakePoint = channel.unary_unary(
+                '/ringhold.v1.Backups/TakePoint',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.TakePointRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.TakePointResponse.FromString,
+                )
+        self.ReadJournal = channel.unary_unary(
+                '/ringhold.v1.Backups/ReadJournal',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ReadJournalRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ReadJournalResponse.FromString,
+                )
+        self.EndJournal = channel.unary_unary(
+                '/ringhold.v1.Backups/EndJournal',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.EndJournalRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.EndJournalResponse.FromString,
+                )
+        self.RecordPoint = channel.unary_unary(
+                '/ringhold.v1.Backups/RecordPoint',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RecordPointRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RecordPointResponse.FromString,
+                )
+        self.GetMode = channel.unary_unary(
+                '/ringhold.v1.Backups/GetMode',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.GetModeRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.GetModeResponse.FromString,
+                )
+        self.ChangeMode = channel.unary_unary(
+                '/ringhold.v1.Backups/ChangeMode',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ChangeModeRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ChangeModeResponse.FromString,
+                )
+        self.AdvanceStandby = channel.unary_unary(
+                '/ringhold.v1.Backups/AdvanceStandby',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.AdvanceStandbyRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.AdvanceStandbyResponse.FromString,
+                )
 
 
 class BackupsServicer(object):
-    """Backups reads and restores the state of the cluster. It needs feature level 2. Restoring needs RIGHT_ADMIN, and all
-    other methods RIGHT_BACKUP. Every method can be repeated, at any node.
+    """Backups reads and restores the state of the cluster. It needs feature level 2. Restoring and changing the mode need
+    RIGHT_ADMIN, and all other methods RIGHT_BACKUP. Every method can be repeated, at any node.
     """
 
     def BeginInstant(self, request, context):
@@ -110,6 +145,56 @@ class BackupsServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def TakePoint(self, request, context):
+        """TakePoint ends the current intervals of a journal at one instant, and renews its lease. It holds writes as
+        BeginInstant does, and fails with JOURNAL_LOST. This method and the following ones need feature level 3.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ReadJournal(self, request, context):
+        """ReadJournal returns the next records that have changed in an interval that has ended. It fails with JOURNAL_LOST.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def EndJournal(self, request, context):
+        """EndJournal frees the space of a journal. It succeeds if the journal has ended before.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RecordPoint(self, request, context):
+        """RecordPoint stores that a point is durable, for Cluster.Status and the metrics.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def GetMode(self, request, context):
+        """GetMode returns the mode of the last change, which may not have reached all partitions.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ChangeMode(self, request, context):
+        """ChangeMode returns when all partitions have the mode. It fails with MODE_CHANGED unless its step is the next one.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AdvanceStandby(self, request, context):
+        """AdvanceStandby is ChangeMode for a standby that stays one. It is not audited.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_BackupsServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -148,6 +233,41 @@ def add_BackupsServicer_to_server(servicer, server):
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RestoreRecordsRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RestoreRecordsResponse.SerializeToString,
             ),
+            'TakePoint': grpc.unary_unary_rpc_method_handler(
+                    servicer.TakePoint,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.TakePointRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.TakePointResponse.SerializeToString,
+            ),
+            'ReadJournal': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReadJournal,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ReadJournalRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ReadJournalResponse.SerializeToString,
+            ),
+            'EndJournal': grpc.unary_unary_rpc_method_handler(
+                    servicer.EndJournal,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.EndJournalRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.EndJournalResponse.SerializeToString,
+            ),
+            'RecordPoint': grpc.unary_unary_rpc_method_handler(
+                    servicer.RecordPoint,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RecordPointRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RecordPointResponse.SerializeToString,
+            ),
+            'GetMode': grpc.unary_unary_rpc_method_handler(
+                    servicer.GetMode,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.GetModeRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.GetModeResponse.SerializeToString,
+            ),
+            'ChangeMode': grpc.unary_unary_rpc_method_handler(
+                    servicer.ChangeMode,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ChangeModeRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ChangeModeResponse.SerializeToString,
+            ),
+            'AdvanceStandby': grpc.unary_unary_rpc_method_handler(
+                    servicer.AdvanceStandby,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.AdvanceStandbyRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.AdvanceStandbyResponse.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'ringhold.v1.Backups', rpc_method_handlers)
@@ -156,8 +276,8 @@ def add_BackupsServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Backups(object):
-    """Backups reads and restores the state of the cluster. It needs feature level 2. Restoring needs RIGHT_ADMIN, and all
-    other methods RIGHT_BACKUP. Every method can be repeated, at any node.
+    """Backups reads and restores the state of the cluster. It needs feature level 2. Restoring and changing the mode need
+    RIGHT_ADMIN, and all other methods RIGHT_BACKUP. Every method can be repeated, at any node.
     """
 
     @staticmethod
@@ -276,5 +396,124 @@ class Backups(object):
         return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Backups/RestoreRecords',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RestoreRecordsRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RestoreRecordsResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def TakePoint(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Backups/TakePoint',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.TakePointRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.TakePointResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ReadJournal(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Backups/ReadJournal',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ReadJournalRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ReadJournalResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def EndJournal(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Backups/EndJournal',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.EndJournalRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.EndJournalResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def RecordPoint(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Backups/RecordPoint',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RecordPointRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.RecordPointResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def GetMode(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Backups/GetMode',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.GetModeRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.GetModeResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def ChangeMode(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Backups/ChangeMode',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ChangeModeRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.ChangeModeResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def AdvanceStandby(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Backups/AdvanceStandby',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.AdvanceStandbyRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_backups__pb2.AdvanceStandbyResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

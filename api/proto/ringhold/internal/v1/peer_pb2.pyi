@@ -691,24 +691,32 @@ class HoldReply(_message.Message):
     def __init__(self, number: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class ReleaseRequest(_message.Message):
-    __slots__ = ("instant", "groups", "number", "lease_ms", "committed")
+    __slots__ = ("instant", "groups", "number", "lease_ms", "committed", "begins_journal", "kept_from")
     INSTANT_FIELD_NUMBER: _ClassVar[int]
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
     COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    BEGINS_JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    KEPT_FROM_FIELD_NUMBER: _ClassVar[int]
     instant: bytes
     groups: _containers.RepeatedScalarFieldContainer[int]
     number: int
     lease_ms: int
     committed: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, instant: _Optional[bytes] = ..., groups: _Optional[_Iterable[int]] = ..., number: _Optional[int] = ..., lease_ms: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    begins_journal: bool
+    kept_from: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, instant: _Optional[bytes] = ..., groups: _Optional[_Iterable[int]] = ..., number: _Optional[int] = ..., lease_ms: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ..., begins_journal: bool = ..., kept_from: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ReleaseReply(_message.Message):
-    __slots__ = ("part",)
+    __slots__ = ("part", "definition_ids", "ready_ids")
     PART_FIELD_NUMBER: _ClassVar[int]
+    DEFINITION_IDS_FIELD_NUMBER: _ClassVar[int]
+    READY_IDS_FIELD_NUMBER: _ClassVar[int]
     part: bytes
-    def __init__(self, part: _Optional[bytes] = ...) -> None: ...
+    definition_ids: _containers.RepeatedScalarFieldContainer[int]
+    ready_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, part: _Optional[bytes] = ..., definition_ids: _Optional[_Iterable[int]] = ..., ready_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class BackupRequest(_message.Message):
     __slots__ = ("group", "instant", "command")
@@ -721,18 +729,30 @@ class BackupRequest(_message.Message):
     def __init__(self, group: _Optional[int] = ..., instant: _Optional[bytes] = ..., command: _Optional[bytes] = ...) -> None: ...
 
 class BackupReply(_message.Message):
-    __slots__ = ("is_kept", "has_room")
+    __slots__ = ("is_kept", "has_room", "has_room_for_journal", "first_interval", "current_interval", "mode", "lasting_keys")
     IS_KEPT_FIELD_NUMBER: _ClassVar[int]
     HAS_ROOM_FIELD_NUMBER: _ClassVar[int]
+    HAS_ROOM_FOR_JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    FIRST_INTERVAL_FIELD_NUMBER: _ClassVar[int]
+    CURRENT_INTERVAL_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    LASTING_KEYS_FIELD_NUMBER: _ClassVar[int]
     is_kept: bool
     has_room: bool
-    def __init__(self, is_kept: bool = ..., has_room: bool = ...) -> None: ...
+    has_room_for_journal: bool
+    first_interval: int
+    current_interval: int
+    mode: bytes
+    lasting_keys: int
+    def __init__(self, is_kept: bool = ..., has_room: bool = ..., has_room_for_journal: bool = ..., first_interval: _Optional[int] = ..., current_interval: _Optional[int] = ..., mode: _Optional[bytes] = ..., lasting_keys: _Optional[int] = ...) -> None: ...
 
 class InstantPageRequest(_message.Message):
-    __slots__ = ("request",)
+    __slots__ = ("request", "interval")
     REQUEST_FIELD_NUMBER: _ClassVar[int]
+    INTERVAL_FIELD_NUMBER: _ClassVar[int]
     request: bytes
-    def __init__(self, request: _Optional[bytes] = ...) -> None: ...
+    interval: int
+    def __init__(self, request: _Optional[bytes] = ..., interval: _Optional[int] = ...) -> None: ...
 
 class InstantPageReply(_message.Message):
     __slots__ = ("page",)
@@ -782,7 +802,7 @@ class HashTagLoad(_message.Message):
     def __init__(self, tag: _Optional[bytes] = ..., operations_per_s: _Optional[float] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "healing", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "failed_indexes", "failed_rebuilds", "transactions", "load")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "healing", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "continuous_backup", "read_only_partitions", "failed_indexes", "failed_rebuilds", "transactions", "load")
     LED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -808,6 +828,8 @@ class DescribeReply(_message.Message):
     LAST_BACKUP_INDEX_FIELD_NUMBER: _ClassVar[int]
     UNFINISHED_RESTORES_FIELD_NUMBER: _ClassVar[int]
     ABANDONED_INSTANTS_FIELD_NUMBER: _ClassVar[int]
+    CONTINUOUS_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    READ_ONLY_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     FAILED_INDEXES_FIELD_NUMBER: _ClassVar[int]
     FAILED_REBUILDS_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONS_FIELD_NUMBER: _ClassVar[int]
@@ -837,11 +859,13 @@ class DescribeReply(_message.Message):
     last_backup_index: int
     unfinished_restores: _containers.RepeatedCompositeFieldContainer[UnfinishedRestore]
     abandoned_instants: _containers.RepeatedCompositeFieldContainer[AbandonedInstant]
+    continuous_backup: bytes
+    read_only_partitions: int
     failed_indexes: _containers.RepeatedScalarFieldContainer[str]
     failed_rebuilds: _containers.RepeatedScalarFieldContainer[str]
     transactions: TransactionCounts
     load: KeyLoad
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ...) -> None: ...
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ...) -> None: ...
 
 class UnfinishedRestore(_message.Message):
     __slots__ = ("description", "makes_copies")

@@ -61,7 +61,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records")
     APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
     APPLIED_TERM_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -86,6 +86,9 @@ class GroupState(_message.Message):
     SKIPPED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
     RESTORE_ID_FIELD_NUMBER: _ClassVar[int]
+    JOURNALS_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    LAST_POINT_MS_FIELD_NUMBER: _ClassVar[int]
     PREPARED_PARTS_FIELD_NUMBER: _ClassVar[int]
     PREPARED_BYTES_FIELD_NUMBER: _ClassVar[int]
     DECISIONS_FIELD_NUMBER: _ClassVar[int]
@@ -116,13 +119,16 @@ class GroupState(_message.Message):
     skipped_until: int
     last_backup: LastBackup
     restore_id: bytes
+    journals: _containers.RepeatedCompositeFieldContainer[Journal]
+    mode: GroupMode
+    last_point_ms: int
     prepared_parts: int
     prepared_bytes: int
     decisions: int
     claims: int
     has_unique_index: bool
     postponed_records: int
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ...) -> None: ...
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ...) -> None: ...
 
 class TransactionStep(_message.Message):
     __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")
@@ -323,6 +329,50 @@ class KeptInstant(_message.Message):
     swept_until: bytes
     def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., preserved_bytes: _Optional[int] = ..., has_ended: bool = ..., swept_until: _Optional[bytes] = ...) -> None: ...
 
+class Journal(_message.Message):
+    __slots__ = ("id", "marker", "first", "current", "current_bytes", "until_ms", "swept_until")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    MARKER_FIELD_NUMBER: _ClassVar[int]
+    FIRST_FIELD_NUMBER: _ClassVar[int]
+    CURRENT_FIELD_NUMBER: _ClassVar[int]
+    CURRENT_BYTES_FIELD_NUMBER: _ClassVar[int]
+    UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
+    SWEPT_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    id: bytes
+    marker: int
+    first: int
+    current: int
+    current_bytes: int
+    until_ms: int
+    swept_until: bytes
+    def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., first: _Optional[int] = ..., current: _Optional[int] = ..., current_bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., swept_until: _Optional[bytes] = ...) -> None: ...
+
+class GroupMode(_message.Message):
+    __slots__ = ("kind", "step", "position", "point_ms", "request_id", "cluster_id")
+    class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        KIND_UNSPECIFIED: _ClassVar[GroupMode.Kind]
+        KIND_NORMAL: _ClassVar[GroupMode.Kind]
+        KIND_FROZEN: _ClassVar[GroupMode.Kind]
+        KIND_STANDBY: _ClassVar[GroupMode.Kind]
+    KIND_UNSPECIFIED: GroupMode.Kind
+    KIND_NORMAL: GroupMode.Kind
+    KIND_FROZEN: GroupMode.Kind
+    KIND_STANDBY: GroupMode.Kind
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    POINT_MS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    kind: GroupMode.Kind
+    step: int
+    position: bytes
+    point_ms: int
+    request_id: bytes
+    cluster_id: str
+    def __init__(self, kind: _Optional[_Union[GroupMode.Kind, str]] = ..., step: _Optional[int] = ..., position: _Optional[bytes] = ..., point_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ..., cluster_id: _Optional[str] = ...) -> None: ...
+
 class LastBackup(_message.Message):
     __slots__ = ("name", "completed_at_ms", "records", "bytes", "index")
     NAME_FIELD_NUMBER: _ClassVar[int]
@@ -338,16 +388,20 @@ class LastBackup(_message.Message):
     def __init__(self, name: _Optional[str] = ..., completed_at_ms: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class BackupCommand(_message.Message):
-    __slots__ = ("instant", "barrier", "marker", "keep_ms", "end", "sweep", "revision_floor", "last_backup", "restore_id")
+    __slots__ = ("instant", "barrier", "marker", "keep_ms", "end", "sweep", "revision_floor", "last_backup", "end_journal", "last_point_ms", "mode", "restore_id")
     class Marker(_message.Message):
-        __slots__ = ("log_time_ms", "lease_ms", "committed")
+        __slots__ = ("log_time_ms", "lease_ms", "committed", "begins_journal", "kept_from")
         LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
         LEASE_MS_FIELD_NUMBER: _ClassVar[int]
         COMMITTED_FIELD_NUMBER: _ClassVar[int]
+        BEGINS_JOURNAL_FIELD_NUMBER: _ClassVar[int]
+        KEPT_FROM_FIELD_NUMBER: _ClassVar[int]
         log_time_ms: int
         lease_ms: int
         committed: _containers.RepeatedCompositeFieldContainer[CommittedPart]
-        def __init__(self, log_time_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., committed: _Optional[_Iterable[_Union[CommittedPart, _Mapping]]] = ...) -> None: ...
+        begins_journal: bool
+        kept_from: int
+        def __init__(self, log_time_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., committed: _Optional[_Iterable[_Union[CommittedPart, _Mapping]]] = ..., begins_journal: bool = ..., kept_from: _Optional[int] = ...) -> None: ...
     class Sweep(_message.Message):
         __slots__ = ("is_disk_full",)
         IS_DISK_FULL_FIELD_NUMBER: _ClassVar[int]
@@ -361,6 +415,9 @@ class BackupCommand(_message.Message):
     SWEEP_FIELD_NUMBER: _ClassVar[int]
     REVISION_FLOOR_FIELD_NUMBER: _ClassVar[int]
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    END_JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    LAST_POINT_MS_FIELD_NUMBER: _ClassVar[int]
+    MODE_FIELD_NUMBER: _ClassVar[int]
     RESTORE_ID_FIELD_NUMBER: _ClassVar[int]
     instant: bytes
     barrier: bool
@@ -370,8 +427,11 @@ class BackupCommand(_message.Message):
     sweep: BackupCommand.Sweep
     revision_floor: int
     last_backup: LastBackup
+    end_journal: bool
+    last_point_ms: int
+    mode: GroupMode
     restore_id: bytes
-    def __init__(self, instant: _Optional[bytes] = ..., barrier: bool = ..., marker: _Optional[_Union[BackupCommand.Marker, _Mapping]] = ..., keep_ms: _Optional[int] = ..., end: bool = ..., sweep: _Optional[_Union[BackupCommand.Sweep, _Mapping]] = ..., revision_floor: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, instant: _Optional[bytes] = ..., barrier: bool = ..., marker: _Optional[_Union[BackupCommand.Marker, _Mapping]] = ..., keep_ms: _Optional[int] = ..., end: bool = ..., sweep: _Optional[_Union[BackupCommand.Sweep, _Mapping]] = ..., revision_floor: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., end_journal: bool = ..., last_point_ms: _Optional[int] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., restore_id: _Optional[bytes] = ...) -> None: ...
 
 class Catalog(_message.Message):
     __slots__ = ("version", "entries")

@@ -1,0 +1,41 @@
+"""Which commands a frozen cluster and a standby refuse. See docs/internals/continuous-backup.md.
+
+Replicas check the mode when they apply a command, so no write that was under way can slip in behind a change of it.
+"""
+
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState
+from .history import KEEPING_HISTORY
+from .operations import CONDITIONAL, INDEX_RECORD, READING_KINDS, STANDBY_STEP, ParsedCommand, is_transaction
+
+READ_ONLY_MODES = (GroupMode.KIND_FROZEN, GroupMode.KIND_STANDBY)
+
+ALWAYS_ALLOWED = READING_KINDS | {*KEEPING_HISTORY, INDEX_RECORD, INDEX_RECORD | CONDITIONAL}
+"""Reads, watches, expiry and the builds of indexes go on in any mode."""
+
+
+def commit_mode(state: GroupState, mode: GroupMode) -> None:
+    """For the system group. Of two callers that have seen the same step, only one succeeds."""
+    if mode.step == state.mode.step + 1:
+        state.mode.CopyFrom(mode)
+        if mode.kind == GroupMode.KIND_STANDBY:  # nobody can follow it, so no alert should wait for a point
+            state.last_point_ms = 0
+
+
+def adopt_mode(state: GroupState, mode: GroupMode) -> None:
+    """For a partition, which gets the modes that the system group has committed, in any order."""
+    if mode.step > state.mode.step or mode.cluster_id != state.mode.cluster_id:
+        state.mode.CopyFrom(mode)
+
+
+def is_refused(mode: GroupMode, command: ParsedCommand) -> bool:
+    operations = command.operations
+    # Only the home of a transaction knows whether an earlier attempt has committed it (P3), so only the home refuses.
+    if not operations or command.step_kind == "prepare":
+        return False
+    first_kind, _, operand = operations[0]
+    if first_kind == STANDBY_STEP:
+        return (mode.kind, mode.step) != (GroupMode.KIND_STANDBY, int.from_bytes(operand, "big"))
+    if mode.kind not in READ_ONLY_MODES:
+        return False
+    may_write_elsewhere = command.step is not None and is_transaction(operations) and not command.step.is_read_only
+    return may_write_elsewhere or not ALWAYS_ALLOWED.issuperset([kind for kind, _, _ in operations])
