@@ -40,6 +40,9 @@ class RestorePosition(msgspec.Struct):
     is_deleting: bool = False
     writer: bytes = b""
     """Random bytes of the process that has saved the position."""
+    at_ms: int | None = None
+    point: str = ""
+    """The point that was chosen for `at_ms`. A later choice might be another one."""
 
     def has_passed(self, segment: int, key: bytes) -> bool:
         return segment < self.next_segment and key <= self.last_keys.get(segment, key)

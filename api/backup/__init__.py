@@ -9,6 +9,12 @@ Nothing is printed. Messages call the options what the commands of `ringhold bac
 
 from .chains import verify_backup
 from .contents import BackupManifest
+from .continuous.following import FollowOptions, follow_cluster, stop_following
+from .continuous.freezing import freeze_cluster, unfreeze_cluster
+from .continuous.keeping import keep_standby
+from .continuous.promoting import Promotion, promote_standby
+from .continuous.retention import ListedSeries, list_series, prunable_series, remove_series
+from .continuous.states import VerifiedPoints, verify_points
 from .creating import BackupOptions, create_backup
 from .destination import BackupDestination
 from .encryption import BackupKey
@@ -21,11 +27,13 @@ from .errors import (
     BackupTooNew,
     DestinationFailed,
     DestinationTaken,
+    FollowerSuperseded,
     InvalidBackupOptions,
     RestoreRefused,
     RestoreSuperseded,
     RestoreUnfinished,
     WrongBackupKey,
+    WrongMode,
 )
 from .restore_counts import RestoreCounts, RestoreIncomplete
 from .restore_options import RestoreOptions
@@ -49,8 +57,12 @@ __all__ = [
     "BackupTooNew",
     "DestinationFailed",
     "DestinationTaken",
+    "FollowOptions",
+    "FollowerSuperseded",
     "InvalidBackupOptions",
     "ListedBackup",
+    "ListedSeries",
+    "Promotion",
     "RestoreCounts",
     "RestoreIncomplete",
     "RestoreOptions",
@@ -58,12 +70,24 @@ __all__ = [
     "RestoreRefused",
     "RestoreSuperseded",
     "RestoreUnfinished",
+    "VerifiedPoints",
     "WrongBackupKey",
+    "WrongMode",
     "create_backup",
+    "follow_cluster",
+    "freeze_cluster",
+    "keep_standby",
     "list_backups",
+    "list_series",
     "plan_restore",
+    "promote_standby",
     "prunable_backups",
+    "prunable_series",
     "remove_backups",
+    "remove_series",
     "run_restore",
+    "stop_following",
+    "unfreeze_cluster",
     "verify_backup",
+    "verify_points",
 ]

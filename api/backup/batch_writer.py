@@ -1,7 +1,7 @@
 """Writes the batches of a restore in parts that the cluster can take now, and counts what became of each record."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from threading import Lock
 
@@ -43,34 +43,27 @@ class Tally:
         return self.records - sum(count for lifetime, count in self.by_lifetime_ms.items() if lifetime <= duration_ms)
 
 
-class BatchWriter:
-    """The threads of a restore share it."""
+class PartSizes:
+    """Divides batches into parts that the cluster can take now. Threads share it."""
 
-    def __init__(self, *, client: Client, plan: RestorePlan, patience: Patience) -> None:
-        self.tally = Tally()
-        self._client = client
-        self._plan = plan
+    def __init__(self, patience: Patience) -> None:
         self._patience = patience
         self._lock = Lock()
         self._part_records = float(BATCH_RECORDS)
 
-    def write(self, segment: int, batch: Sequence[ArchivedRecord]) -> None:
-        """Raises RingholdError."""
-        sent: set[bytes] = set()
+    def write(self, batch: Sequence[ArchivedRecord], write_part: Callable[[Sequence[ArchivedRecord]], None]) -> None:
+        """A part that has failed is written again, in smaller ones. Raises RingholdError."""
         while batch:
             pause_work(0)  # so that Ctrl-C does not wait for hundreds of small parts
-            batch = batch[self._patience.call(self._write_part, segment, batch, sent) :]
+            batch = batch[self._patience.call(self._write_first, batch, write_part) :]
 
-    def _write_part(self, segment: int, batch: Sequence[ArchivedRecord], sent: set[bytes]) -> int:
-        """Write the first records of a batch, and return their number. It counts them all, or none."""
+    def _write_first(
+        self, batch: Sequence[ArchivedRecord], write_part: Callable[[Sequence[ArchivedRecord]], None]
+    ) -> int:
+        """Write the first records of a batch, and return their number."""
         part = batch[: int(self._part_records)]
-        live = wanted = self._plan.selection.to_write(segment, part)
         try:
-            if self._plan.position.only_missing:
-                # An attempt without an answer may have written a record, which was missing all the same.
-                sent.update(each.key for each in missing_among(self._client, live))
-                wanted = [each for each in live if each.key in sent]
-            answer = self._send(wanted) if wanted else RestoreRecordsResponse()
+            write_part(part)
         except InvalidRequest as error:
             if len(part) == 1 or error.reason not in TOO_LARGE:
                 raise
@@ -79,9 +72,40 @@ class BatchWriter:
         except PASSING_ERRORS:
             self._shrink(len(part))  # a part that takes longer than the timeout would never succeed
             raise
-        ttls_ms = [each.ttl_ms for each in wanted if each.ttl_ms]
         with self._lock:
             self._part_records = min(self._part_records * GROWTH, BATCH_RECORDS)
+        return len(part)
+
+    def _shrink(self, failed_records: int) -> None:
+        with self._lock:
+            self._part_records = max(1, min(self._part_records, failed_records / SHRINKING))
+
+
+class BatchWriter:
+    """The threads of a restore share it."""
+
+    def __init__(self, *, client: Client, plan: RestorePlan, patience: Patience) -> None:
+        self.tally = Tally()
+        self._client = client
+        self._plan = plan
+        self._parts = PartSizes(patience)
+        self._lock = Lock()
+
+    def write(self, segment: int, batch: Sequence[ArchivedRecord]) -> None:
+        """Raises RingholdError."""
+        sent: set[bytes] = set()
+        self._parts.write(batch, lambda part: self._write_part(segment, part, sent))
+
+    def _write_part(self, segment: int, part: Sequence[ArchivedRecord], sent: set[bytes]) -> None:
+        """It counts all records, or none."""
+        live = wanted = self._plan.selection.to_write(segment, part)
+        if self._plan.position.only_missing:
+            # An attempt without an answer may have written a record, which was missing all the same.
+            sent.update(each.key for each in missing_among(self._client, live))
+            wanted = [each for each in live if each.key in sent]
+        answer = self._send(wanted) if wanted else RestoreRecordsResponse()
+        ttls_ms = [each.ttl_ms for each in wanted if each.ttl_ms]
+        with self._lock:
             tally = self.tally
             tally.records += answer.restored + answer.renumbered + answer.unchanged
             tally.renumbered += answer.renumbered
@@ -95,11 +119,6 @@ class BatchWriter:
             tally.rejected += len(answer.failures)
             for failure in answer.failures[: REJECTIONS_NAMED - len(tally.first_rejections)]:
                 tally.first_rejections.append(f"{format_key(failure.key)} was not restored: {failure.reason}")
-        return len(part)
-
-    def _shrink(self, failed_records: int) -> None:
-        with self._lock:
-            self._part_records = max(1, min(self._part_records, failed_records / SHRINKING))
 
     def _send(self, records: Sequence[BackupRecord]) -> RestoreRecordsResponse:
         """A node also rejects a record if those before it have too many entries, so only a rejection alone counts."""

@@ -37,6 +37,9 @@ class ChainLink(NamedTuple):
 class BackupChain:
     """A finished backup with all that it builds on. `links` begin with the newest, and `inventory` is that one's."""
 
+    point_name = ""
+    """The point of a continuous backup up to which changes are added; empty for none."""
+
     def __init__(self, destination: BackupDestination, backup: BackupFiles) -> None:
         """Raises BackupError."""
         self.inventory = backup.inventory()

@@ -23,6 +23,7 @@ MANIFEST = "manifest"
 INVENTORY = "inventory"
 BEGUN = "begun"
 PROGRESS = "progress"
+SERIES_HEAD = "series"
 CHUNK_SUFFIX = ".chunk"
 OWN_FILE = re.compile(rf"({MANIFEST}|{INVENTORY}|{BEGUN}|{PROGRESS}|[0-9]{{5}}-[0-9]{{6,}}\.chunk)(\.new)?")
 """All that a backup ever writes to its folder. Nothing else is removed there."""
@@ -45,7 +46,8 @@ class BackupManifest(msgspec.Struct, frozen=True):
     """What can be known of a backup without its key. A backup is finished when this file exists.
 
     The cluster had `records` at the instant. The chunks of this backup alone take `size` bytes. Version 0.2.0
-    recorded no `origin`, and ignores it.
+    recorded no `origin`, and ignores it, like the fields after it. `marker` orders the instants and points of one
+    cluster, and is 0 if unknown. `journal` names the journal that began with the instant, if any.
     """
 
     id: BackupId
@@ -55,6 +57,8 @@ class BackupManifest(msgspec.Struct, frozen=True):
     records: Amount = 0
     size: Amount = 0
     origin: BackupOrigin | None = None
+    marker: Amount = 0
+    journal: bytes = b""
 
     def __post_init__(self) -> None:
         if self.parent is not None and self.parent >= self.id:  # so a chain has no circle

@@ -63,6 +63,7 @@ SAVE_INTERVAL_S = 2.0
 ID_TIME = "%Y%m%d-%H%M%S-%f"
 HOW_TO_RESUME = f"the backup is unfinished: add --resume within {LEASE_S / 60:.0f} minutes to continue it"
 HOW_TO_FINISH = "let it end, resume it, or delete that record; or add --during-restore to back up what is there"
+IS_STANDBY = "the cluster is a standby, which can have half of a transaction until it is promoted"
 HOW_TO_TAKE_OVER = (
     "if this cluster replaces that one, restore it first, and then add --new-cluster once; otherwise use another place"
 )
@@ -74,7 +75,7 @@ class BackupOptions:
 
     `resume` continues the newest backup if it is unfinished. `bytes_per_s_max` limits what is read from the nodes.
     `new_cluster` allows a destination whose newest backup is of another cluster. `during_restore` allows a cluster in
-    which a restore is unfinished.
+    which a restore is unfinished, or a standby. With `begins_journal`, `follow_cluster` can continue from the backup.
     """
 
     incremental: bool = False
@@ -83,6 +84,7 @@ class BackupOptions:
     bytes_per_s_max: int | None = None
     new_cluster: bool = False
     during_restore: bool = False
+    begins_journal: bool = False
 
 
 class SegmentPosition(msgspec.Struct, frozen=True, array_like=True):
@@ -192,9 +194,13 @@ def begin_backup(
     parent = choose_parent(destination, options.chain_max, note) if options.incremental else None
     backup_id = next_id([each.id for each in destination.backups()])
     cluster_id = client.admin.topology().cluster_id
-    begun = begin_instant(client)
+    begun = begin_instant(client, begins_journal=options.begins_journal)
     begun_ms = now_ms()
     try:
+        if any(each.is_standby for each in begun.partitions):
+            if not options.during_restore:
+                raise RestoreUnfinished(f"{IS_STANDBY}; add --during-restore to back up what is there")
+            note(f"warning: {IS_STANDBY}")
         for problem in unfinished_restores(client, begun):
             if not options.during_restore:
                 raise RestoreUnfinished(f"{problem}; {HOW_TO_FINISH}")
@@ -210,7 +216,15 @@ def begin_backup(
             note(f"making a full backup: {parent.manifest.id} has another number of partitions")
             parent = None
         parent_id = None if parent is None else parent.manifest.id
-        manifest = BackupManifest(backup_id, parent_id, begun_ms, encrypted=destination.key is not None, origin=origin)
+        manifest = BackupManifest(
+            backup_id,
+            parent_id,
+            begun_ms,
+            encrypted=destination.key is not None,
+            origin=origin,
+            marker=begun.partitions[0].marker,
+            journal=begun.instant if options.begins_journal else b"",
+        )
         estimate, positions = sum(each.keys for each in begun.partitions), [SegmentPosition()] * len(begun.partitions)
         saved = SavedBackup(begun.instant, estimate, first_inventory(manifest, begun), positions)
         files = destination.backup(backup_id)
@@ -218,6 +232,9 @@ def begin_backup(
         files.write_document(PROGRESS, saved)
     except (BackupError, RingholdError, KeyboardInterrupt):
         LeasedInstant(client, begun.instant).end()
+        if options.begins_journal:
+            with suppress(RingholdError):  # its lease ends it
+                client.admin.backups.end_journal(begun.instant)
         raise
     return saved
 
@@ -277,20 +294,28 @@ def first_inventory(manifest: BackupManifest, begun: BeginInstantResponse) -> Ba
     """The inventory without its counts."""
     return BackupInventory(
         manifest=manifest,
-        indexes=tuple(
-            ArchivedIndex(
-                each.name,
-                each.prefix,
-                tuple(each.fields or each.partial_fields),
-                each.unique,
-                each.rules or FIRST_RULES,
-                each.filter or None,
-            )
-            for each in begun.definitions
-        ),
-        access=AccessRules().changed(map(operation_of, ChangeAccessRequest.FromString(begun.access).operations)),
+        indexes=indexes_at(begun),
+        access=access_at(begun),
         segments=tuple(BackupSegment(clock_ms=each.log_time_ms, revision=each.revision) for each in begun.partitions),
     )
+
+
+def indexes_at(begun: BeginInstantResponse) -> tuple[ArchivedIndex, ...]:
+    return tuple(
+        ArchivedIndex(
+            each.name,
+            each.prefix,
+            tuple(each.fields or each.partial_fields),
+            each.unique,
+            each.rules or FIRST_RULES,
+            each.filter or None,
+        )
+        for each in begun.definitions
+    )
+
+
+def access_at(begun: BeginInstantResponse) -> AccessRules:
+    return AccessRules().changed(map(operation_of, ChangeAccessRequest.FromString(begun.access).operations))
 
 
 class BackupWriter:

@@ -16,6 +16,7 @@ from .contents import (
     MANIFEST,
     OWN_FILE,
     PROGRESS,
+    SERIES_HEAD,
     BackupInventory,
     BackupManifest,
     Document,
@@ -30,7 +31,7 @@ URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]+)://([^/]*)(.*)", re.DOTALL)
 MISTYPED_URL = re.compile(r"""[\s"']*((s3[an]?|gs|gcs|az|azure|b2|minio|https?|sftp|file):|s3;?//)""", re.IGNORECASE)
 """Other tools write `s3:bucket`, and `Path` turns `s3://` into `s3:/`. Such a folder is lost with its machine."""
 
-NEVER_ENCRYPTED = (MANIFEST, BEGUN)
+NEVER_ENCRYPTED = (MANIFEST, BEGUN, SERIES_HEAD)
 """`list` and `prune` need no key."""
 
 
@@ -96,8 +97,8 @@ class BackupDestination:
         raise BackupNotFound(f"backup {unfinished.id} in {self} is unfinished: it has no manifest")
 
 
-class BackupFiles:
-    """Reads and writes the files of one backup. The methods raise the errors of `unwrap`, and DestinationFailed."""
+class FolderFiles:
+    """Reads and writes the files in one folder. The methods raise the errors of `unwrap`, and DestinationFailed."""
 
     def __init__(self, *, store: BackupStore, backup_id: str, key: BackupKey | None) -> None:
         self.id = backup_id
@@ -130,6 +131,10 @@ class BackupFiles:
 
     def write_document(self, name: str, document: msgspec.Struct) -> None:
         self.write(name, msgspec.json.encode(document))
+
+
+class BackupFiles(FolderFiles):
+    """The files of one backup."""
 
     def manifest(self, name: str = MANIFEST) -> BackupManifest | None:
         """None if the backup is unfinished. The file BEGUN has the same form."""

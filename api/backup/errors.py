@@ -43,6 +43,14 @@ class RestoreSuperseded(BackupError):
     """A restore has stopped, because another one has taken over its position, or somebody has deleted it."""
 
 
+class FollowerSuperseded(BackupError):
+    """A continuous backup has stopped, because another process writes to its destination now."""
+
+
+class WrongMode(BackupError):
+    """The cluster is a standby and must not be one, or the reverse."""
+
+
 class RestoreUnfinished(BackupError):
     """No backup was made, because the cluster has only a part of the records of a restore."""
 

@@ -21,16 +21,19 @@ BEGIN_TIMEOUT_S = 60.0
 """All partitions must answer within one hold, which takes a cluster under heavy load many attempts."""
 
 
-def begin_instant(client: Client) -> BeginInstantResponse:
+def begin_instant(client: Client, *, begins_journal: bool = False) -> BeginInstantResponse:
     """Raises RingholdError."""
-    return client.admin.backups.begin(LEASE_S, timeout=BEGIN_TIMEOUT_S)
+    return client.admin.backups.begin(LEASE_S, begins_journal=begins_journal, timeout=BEGIN_TIMEOUT_S)
 
 
 def records_in_page(page: ReadInstantResponse) -> list[ArchivedRecord]:
-    """Raises RingholdError."""
+    """In a page of a journal, a deleted record has the version 0. Raises RingholdError."""
     records = []
     try:
         for key, row in zip(page.keys[:], page.rows[:], strict=True):
+            if not row:
+                records.append(ArchivedRecord(key))
+                continue
             kind, version, create_version, size = HEAD.unpack_from(row)
             start = HEAD_BYTES + size
             if kind == PLAIN_KIND and start <= len(row):

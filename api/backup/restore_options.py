@@ -1,10 +1,12 @@
 """What a restore can be asked to do, and which options go together."""
 
 from dataclasses import dataclass
-from typing import get_args
+from datetime import datetime
+from typing import Literal, get_args
 
 from .._internal.arguments import Text, to_bytes
 from .._internal.restore_positions import POSITION_PREFIX, TtlMode
+from .continuous.moments import time_ms_of
 from .errors import InvalidBackupOptions
 
 
@@ -13,6 +15,8 @@ class RestoreOptions:
     """By default the newest backup is restored whole, and the cluster must have no records."""
 
     backup_id: str | None = None
+    at: datetime | Literal["latest"] | None = None
+    """Restores the last point or backup up to this time, which needs a zone. `backup_id` is then the base."""
     prefix: Text = b""
     """Restores only these keys, and no users. The cluster may have other keys."""
     to_prefix: Text = b""
@@ -34,6 +38,8 @@ class RestoreOptions:
 def check_options(options: RestoreOptions) -> None:
     """Raises InvalidBackupOptions."""
     to_prefix = to_bytes("to_prefix", options.to_prefix)
+    if options.at is not None:
+        time_ms_of(options.at)
     if options.overwrite and options.only_missing:
         raise InvalidBackupOptions("--overwrite deletes the records that --only-missing keeps: choose one")
     if to_prefix and to_bytes("prefix", options.prefix).startswith(to_prefix):

@@ -16,6 +16,9 @@ from ..errors import Reason, format_key
 from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, holders_of
 from .chains import BackupChain
 from .contents import ArchivedIndex, ArchivedRecord
+from .continuous.moments import time_ms_of
+from .continuous.series import point_named
+from .continuous.states import PointChain, chain_at, note_later_points
 from .destination import BackupDestination
 from .errors import RestoreRefused
 from .patience import Patience
@@ -90,6 +93,7 @@ class RestorePlanner:
         self._prefix = to_bytes("prefix", options.prefix)
         self._to_prefix = to_bytes("to_prefix", options.to_prefix)
         self._target = self._to_prefix or self._prefix
+        self._at_ms = None if options.at is None else time_ms_of(options.at)
         self._warned: set[str] = set()
 
     def plan(self, destination: BackupDestination) -> RestorePlan:
@@ -99,8 +103,9 @@ class RestorePlanner:
         caller = self._check_caller()
         level = self._check_cluster()
         saved = self._saved_position()
-        chain = BackupChain(destination, destination.finished(saved.backup_id if saved else options.backup_id))
-        position = self._with_options(saved or RestorePosition(chain.inventory.manifest.id, []))
+        chain = self._choose_chain(destination, saved)
+        first = RestorePosition(chain.inventory.manifest.id, [], at_ms=self._at_ms, point=chain.point_name)
+        position = self._with_options(saved or first)
         is_resumed = saved is not None and not saved.is_deleting
         keeps_records = is_resumed or position.only_missing
         if not keeps_records and not options.overwrite and call(has_records, client, self._target):
@@ -151,6 +156,17 @@ class RestorePlanner:
             declared=declared,
         )
 
+    def _choose_chain(self, destination: BackupDestination, saved: RestorePosition | None) -> BackupChain:
+        backup_id = saved.backup_id if saved else self._options.backup_id
+        if saved is not None and saved.point:
+            return PointChain(destination, point_named(destination, saved.point).read(), backup_id)
+        if saved is None and self._at_ms is not None:
+            return chain_at(destination, self._at_ms, backup_id, self._events.note)
+        chain = BackupChain(destination, destination.finished(backup_id))
+        if backup_id is None:
+            note_later_points(destination, chain.inventory.manifest, self._events.note)
+        return chain
+
     def _check_caller(self) -> str:
         """Returns the user of the client. The nodes check the same, but only after `overwrite` has deleted records."""
         caller = self._patience.call(self._client.whoami)
@@ -166,6 +182,8 @@ class RestorePlanner:
                 f"a restore needs feature level {RESTORE_FEATURE_LEVEL}: run `ringhold cluster upgrade`"
             )
         for problem in status.problems:
+            if problem.reason in ("FROZEN", "STANDBY", "STANDBY_INCOMPLETE"):
+                raise RestoreRefused(f"{problem.message}. Promote or unfreeze it before a restore")
             if (
                 problem.reason == Reason.DISK_FULL and status.health == "NOT_SERVING"
             ):  # it would serve only the deletion
@@ -190,6 +208,7 @@ class RestorePlanner:
             saved.prefix = self._target  # 0.2.0 has not saved it
         is_same_restore = (
             options.backup_id in (None, saved.backup_id)
+            and self._at_ms in (None, saved.at_ms)
             and options.ttl in (None, saved.ttl)
             and (self._prefix, self._to_prefix) == (saved.prefix, saved.to_prefix)
             and not (options.overwrite and saved.only_missing)

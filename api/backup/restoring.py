@@ -80,7 +80,7 @@ class BackupRestorer:
         if plan.options.overwrite and not plan.is_resumed:
             self._delete()
         # The id is the same in each attempt, also after one that ended before it could save its position.
-        restore_id = sha256(plan.position.backup_id.encode()).digest()[:REQUEST_ID_BYTES]
+        restore_id = sha256((plan.position.backup_id + plan.position.point).encode()).digest()[:REQUEST_ID_BYTES]
         call(admin.backups.prepare_restore, plan.selection.revisions, restore_id)
         call(self._save_position)
         self._declare_indexes()

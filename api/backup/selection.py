@@ -50,19 +50,8 @@ class Selection:
 
     def batches(self, records: Iterable[ArchivedRecord]) -> Iterator[list[ArchivedRecord]]:
         """The selected records. The position of another restore would pass for an unfinished one in this cluster."""
-        batch: list[ArchivedRecord] = []
-        size = 0
-        for record in records:
-            if not record.key.startswith(self.prefix) or position_in(record.key, record.value):
-                continue
-            batch.append(record)
-            size += size_of(record)
-            if len(batch) == BATCH_RECORDS or size >= BATCH_BYTES:
-                yield batch
-                batch = []
-                size = 0
-        if batch:
-            yield batch
+        under_prefix = (each for each in records if each.key.startswith(self.prefix))
+        return in_batches(each for each in under_prefix if not position_in(each.key, each.value))
 
     def target_key(self, key: bytes) -> bytes:
         return self.to_prefix + key.removeprefix(self.prefix) if self.to_prefix else key
@@ -94,6 +83,20 @@ class Selection:
                 record.indexes.add(name=entry_prefix + name, value=value)
             records.append(record)
         return records
+
+
+def in_batches(records: Iterable[ArchivedRecord]) -> Iterator[list[ArchivedRecord]]:
+    batch: list[ArchivedRecord] = []
+    size = 0
+    for record in records:
+        batch.append(record)
+        size += size_of(record)
+        if len(batch) == BATCH_RECORDS or size >= BATCH_BYTES:
+            yield batch
+            batch = []
+            size = 0
+    if batch:
+        yield batch
 
 
 def size_of(record: ArchivedRecord) -> int:

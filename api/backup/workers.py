@@ -7,6 +7,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from itertools import islice
 from threading import Event, Lock
+from typing import TypeVar
 
 from .errors import InvalidBackupOptions
 
@@ -14,6 +15,8 @@ SEGMENTS_IN_FLIGHT = 6
 """Higher: more memory, and more load on the nodes at a time. Lower: the command and the nodes wait for each other."""
 
 TICK_S = 0.2
+
+Piece = TypeVar("Piece")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,8 +63,8 @@ class SegmentWorkers:
         if self._is_abandoned.wait(wait_s):
             raise WorkAbandoned
 
-    def run(self, work: Callable[[int], None], segments: Iterable[int], tick: Callable[[], None]) -> None:
-        """Call `work` for each segment, and `tick` in this thread at least every TICK_S.
+    def run(self, work: Callable[[Piece], None], segments: Iterable[Piece], tick: Callable[[], None]) -> None:
+        """Call `work` for each segment or batch, and `tick` in this thread at least every TICK_S.
 
         Raises the first error of either. By then no thread works, so nothing is written after this call.
         """

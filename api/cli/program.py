@@ -16,11 +16,11 @@ import typer
 from .commands import (
     access,
     aggregates,
-    backups,
     bench,
     bulk,
     changes,
     cluster,
+    continuous_backups,
     indexes,
     patch_matches,
     patches,
@@ -62,7 +62,9 @@ class Program:
             bulk,
         )
         for_records = (module.app for module in with_records)
-        for_clusters = (module.app for module in (cluster, top, usage, changes, access, backups, scrub, bench))
+        for_clusters = (
+            module.app for module in (cluster, top, usage, changes, access, continuous_backups, scrub, bench)
+        )
         self._parts = (*for_records, shell, *for_clusters, *further)
         self._parsers: dict[str | None, Any] = {}
         self.app = application(*self._parts)

@@ -1,9 +1,11 @@
 """The commands of `ringhold backup`, which run api/backup with a progress bar. See docs/operate/backup.md."""
 
+import signal
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from datetime import datetime
 from enum import StrEnum
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Literal, NamedTuple
 
 import typer
 
@@ -11,7 +13,7 @@ from ..._internal.durations import parse_duration
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode, UsageError, error_message, exit_code_of, print_note
 from ..options import ClientOptions, Output, as_bytes
-from ..output import OutputFormat, count_text, show, size_text
+from ..output import OutputFormat, show, size_text
 from ..views import backups as views
 from .records import confirm_or_fail
 
@@ -28,6 +30,9 @@ KeyFile = Annotated[
     ),
 ]
 ChosenBackup = Annotated[str | None, option("--id ID", "The backup. Default: the newest finished one.")]
+Moment = Annotated[
+    str | None, option("--at TIME", "The last point up to a time such as 2026-01-31T14:30:00+01:00, or `latest`.")
+]
 RateLimit = Annotated[int | None, option("--bytes-per-s-max N", "Limit the bytes of records per second.", min=1)]
 
 
@@ -59,6 +64,10 @@ class RestoreFlags(NamedTuple):
     """The flags that become `RestoreOptions`."""
 
     backup_id: ChosenBackup = None
+    at: Moment = None
+    follow: Annotated[
+        bool, option("--follow", "Make the cluster a standby, and keep applying the points of a continuous backup.")
+    ] = False
     prefix: Annotated[str | None, option("--prefix P", "Restore only the keys that start with P, and no users.")] = None
     to_prefix: Annotated[
         str | None, option("--to-prefix Q", "Restore copies beside the records, with Q in place of P in their keys.")
@@ -109,29 +118,31 @@ def create_backup(options: ClientOptions, place: Destination, *, flags: CreateFl
 def verify_backup(
     place: Destination, backup_id: ChosenBackup = None, key_file: KeyFile = None, output: Output = OutputFormat.TABLE
 ) -> None:
-    """Read and check a backup, with those that it builds on. It needs no cluster."""
+    """Read and check a backup, with those that it builds on and the points that follow it. It needs no cluster."""
     from ... import backup
 
     with opened(place, key_file) as destination, shown_events() as events:
-        inventories = backup.verify_backup(destination, backup_id, events)
-    show(output, views.verified_view([each.manifest for each in inventories]))
+        verified = backup.verify_points(destination, backup_id, events)
+    show(output, views.verified_view(verified))
 
 
 @group.subcommand(
     "list", "ringhold backup list /var/backups/ringhold", "ringhold backup list s3://backups/shop -o json"
 )
 def list_backups(place: Destination, output: Output = OutputFormat.TABLE) -> None:
-    """Show the backups in DEST, the oldest first. It needs neither a cluster nor the key."""
+    """Show the backups and points in DEST, the oldest first. It needs neither a cluster nor the key."""
     from ... import backup
 
     with opened(place, None) as destination:
-        show(output, views.backups_view(backup.list_backups(destination), f"{destination} has no backup."))
+        backups = backup.list_backups(destination)
+        show(output, views.backups_view(backups, backup.list_series(destination), f"{destination} has no backup."))
 
 
 @group.subcommand(
     "restore",
     "ringhold backup restore /var/backups/ringhold --ttl elapsed",
     "ringhold backup restore /var/backups/ringhold --prefix order/ --only-missing",
+    "ringhold backup restore /var/backups/ringhold --at 2026-01-31T14:30:00Z",
     "ringhold backup restore s3://backups/shop --key-file backup.key --prefix order/ --overwrite",
 )
 def restore_backup(
@@ -158,6 +169,7 @@ def restore_backup(
         raise UsageError("--to-prefix is empty; omit it to restore the records under their own keys")
     wanted = backup.RestoreOptions(
         backup_id=flags.backup_id,
+        at=None if flags.at is None else moment_of(flags.at),
         prefix=as_bytes(flags.prefix or ""),
         to_prefix=as_bytes(flags.to_prefix or ""),
         overwrite=flags.overwrite,
@@ -168,6 +180,14 @@ def restore_backup(
         bytes_per_s_max=flags.bytes_per_s_max,
         retry_for_s=parse_duration(flags.retry_for).total_seconds(),
     )
+    if flags.follow:
+        if dry_run:
+            raise UsageError("--follow has no --dry-run; use --at latest in its place")
+        if flags.overwrite and not yes:
+            confirm_or_fail("This will replace all records of the cluster. Continue?", "nothing was restored")
+        with opened(place, key_file) as destination, options.connect() as client, until_stopped() as events:
+            backup.keep_standby(client, destination, wanted, events)
+        return
     with opened(place, key_file) as destination, options.connect() as client:
         with shown_events() as events:
             plan = backup.plan_restore(client, destination, wanted, events)
@@ -206,7 +226,8 @@ def prune_backups(
     """Remove old backups, if you confirm it. It needs neither a cluster nor the key.
 
     A backup stays as long as a kept increment builds on it, and until a newer one was read and found intact. An
-    unfinished one is removed when nothing has been written to it for an hour.
+    unfinished one is removed when nothing has been written to it for an hour. Points stay as long as a backup
+    before them does.
     """
     from ... import backup
 
@@ -216,22 +237,33 @@ def prune_backups(
             found = backup.prunable_backups(
                 destination, keep=keep, keep_within=within, all_clusters=all_clusters, events=events
             )
-        if found and not dry_run:
+        series = backup.prunable_series(destination, found)
+        if (found or series) and not dry_run:
             if not yes:
-                what = f"{count_text(len(found), 'backup')} with {size_text(sum(each.size for each in found))}"
+                what = f"{views.pruned_text(found, series)} with {size_text(views.pruned_size(found, series))}"
                 confirm_or_fail(f"Remove {what} from {destination}?", "nothing was removed")
             backup.remove_backups(destination, found)
-    show(output, views.pruned_view(found, is_dry_run=dry_run))
+            backup.remove_series(destination, series)
+    show(output, views.pruned_view(found, series, is_dry_run=dry_run))
 
 
 @contextmanager
 def opened(place: str, key_file: str | None) -> "Iterator[BackupDestination]":
-    """Yields the destination, and turns the errors of api/backup into CommandFailed."""
+    """Yields the destination, within `backup_errors`."""
+    from ... import backup
+
+    with backup_errors():
+        key = None if key_file is None else backup.BackupKey.from_file(key_file)
+        yield backup.BackupDestination(place, key, note=print_note)
+
+
+@contextmanager
+def backup_errors() -> Iterator[None]:
+    """Turns the errors of api/backup into CommandFailed."""
     from ... import backup
 
     try:
-        key = None if key_file is None else backup.BackupKey.from_file(key_file)
-        yield backup.BackupDestination(place, key, note=print_note)
+        yield
     except backup.BackupStopped as stopped:
         message = f"{error_message(stopped.error)}; {stopped.advice}"
         raise CommandFailed(message, exit_code_of(stopped.error)) from stopped
@@ -250,3 +282,21 @@ def shown_events() -> "Iterator[BackupEvents]":
 
     with running_bulk(), backup_progress() as progress:
         yield BackupEvents(progress=progress, note=print_note)
+
+
+@contextmanager
+def until_stopped() -> "Iterator[BackupEvents]":
+    """For a command without an end of its own, to which Ctrl-C and SIGTERM are no failure."""
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        with suppress(KeyboardInterrupt), shown_events() as events:
+            yield events
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+def moment_of(text: str) -> datetime | Literal["latest"]:
+    from ...backup.continuous.moments import parse_moment
+
+    with backup_errors():
+        return parse_moment(text)

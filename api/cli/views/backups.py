@@ -17,11 +17,12 @@ from ..output import (
     styled,
     tab_separated,
 )
+from .points import moment_text, series_json, series_lines
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from ...backup import BackupManifest, ListedBackup, RestoreCounts, RestorePlan
+    from ...backup import BackupManifest, ListedBackup, ListedSeries, RestoreCounts, RestorePlan, VerifiedPoints
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -52,12 +53,15 @@ def backup_view(manifest: "BackupManifest") -> OutputView:
     return id_view(manifest, sentence, manifest_json(manifest))
 
 
-def verified_view(chain: Sequence["BackupManifest"]) -> OutputView:
-    """`chain` begins with the backup that was asked for."""
+def verified_view(verified: "VerifiedPoints") -> OutputView:
+    chain = [each.manifest for each in verified.inventories]
     manifest, read = chain[0], sum(each.size for each in chain)
     sentence = f"backup {manifest.id} is intact: {count_text(manifest.records, 'record')}, {size_text(read)}"
     sentence += f" in a chain of {len(chain)} backups" if len(chain) > 1 else ""
-    return id_view(manifest, sentence, {**manifest_json(manifest), "chain": [each.id for each in chain]})
+    if verified.points:
+        sentence += f", with {count_text(verified.points, 'point')} up to {moment_text(verified.last_ms)}"
+    fields = {**manifest_json(manifest), "chain": [each.id for each in chain], "points": verified.points}
+    return id_view(manifest, sentence, fields)
 
 
 def plan_text(plan: "RestorePlan") -> str:
@@ -107,7 +111,8 @@ def restored_view(plan: "RestorePlan", counts: "RestoreCounts") -> OutputView:
         "deleted again meanwhile, which --only-missing brings back": counts.vanished,
     }
     done = "restored" if counts.is_complete else "incompletely restored"
-    lines = [f"{done} backup {counts.manifest.id}: {', '.join(parts)}{remarks_text(remarks)}"]
+    as_of = "" if plan.position.at_ms is None else f" as of {moment_text(counts.manifest.created_ms)}"
+    lines = [f"{done} backup {counts.manifest.id}{as_of}: {', '.join(parts)}{remarks_text(remarks)}"]
     lines += counts.failed_indexes.values()
     lines += ttl_lines(plan, counts.with_ttl)
     lines += [f"added {each}" for each in access_lines(plan)]
@@ -117,6 +122,7 @@ def restored_view(plan: "RestorePlan", counts: "RestoreCounts") -> OutputView:
 
 
 def summary_view(plan: "RestorePlan", records: int, lines: Sequence[str], fields: Json) -> OutputView:
+    as_of = moment_text(plan.chain.inventory.manifest.created_ms)
     added = {
         "roles": [each.name for each in plan.access if isinstance(each, Role)],
         "users": [each.name for each in plan.access if isinstance(each, User)],
@@ -124,7 +130,7 @@ def summary_view(plan: "RestorePlan", records: int, lines: Sequence[str], fields
     }
     return OutputView(
         table=lambda: stacked(*map(styled, lines)),
-        json=lambda: {**fields, "ttl": plan.selection.ttl, "added": added},
+        json=lambda: {**fields, "as_of": as_of, "ttl": plan.selection.ttl, "added": added},
         plain=lambda: tab_separated([[str(records)]]),
     )
 
@@ -176,9 +182,9 @@ def changes_of_cluster(backups: Sequence["ListedBackup"]) -> list[str]:
     ]
 
 
-def backups_view(backups: Sequence["ListedBackup"], if_none: str) -> OutputView:
+def backups_view(backups: Sequence["ListedBackup"], series: Sequence["ListedSeries"], if_none: str) -> OutputView:
     def table() -> "RenderableType":
-        if not backups:
+        if not backups and not series:
             return styled(if_none)
         shown = borderless_table("backup", "state", "increment of", "encrypted", figures=("records", "size"))
         for each in backups:
@@ -187,21 +193,38 @@ def backups_view(backups: Sequence["ListedBackup"], if_none: str) -> OutputView:
         return stacked(
             shown,
             *map(styled, changes_of_cluster(backups)),
+            *map(styled, series_lines(series)),
             *(styled(each.problem, "red") for each in backups if each.problem),
+            *(styled(each.problem, "red") for each in series if each.problem),
         )
 
     return OutputView(
         table=table,
-        json=lambda: {"backups": list(map(listed_json, backups))},
+        json=lambda: {"backups": list(map(listed_json, backups)), "series": list(map(series_json, series))},
         plain=lambda: tab_separated(map(listed_row, backups)),
     )
 
 
-def pruned_view(backups: Sequence["ListedBackup"], *, is_dry_run: bool) -> OutputView:
-    size, ids = sum(each.size for each in backups), [each.id for each in backups]
-    sentence = f"{'would remove' if is_dry_run else 'removed'} {count_text(len(ids), 'backup')}, {size_text(size)}"
+def pruned_size(backups: Sequence["ListedBackup"], series: Sequence["ListedSeries"]) -> int:
+    return sum(each.size for each in backups) + sum(each.size for each in series)
+
+
+def pruned_text(backups: Sequence["ListedBackup"], series: Sequence["ListedSeries"]) -> str:
+    points = f" and {count_text(sum(each.points for each in series), 'point')}" if series else ""
+    return count_text(len(backups), "backup") + points
+
+
+def pruned_view(backups: Sequence["ListedBackup"], series: Sequence["ListedSeries"], *, is_dry_run: bool) -> OutputView:
+    size = pruned_size(backups, series)
+    ids = [each.id for each in backups]
+    sentence = f"{'would remove' if is_dry_run else 'removed'} {pruned_text(backups, series)}, {size_text(size)}"
     return OutputView(
         table=lambda: stacked(*map(styled, ids), styled(sentence)),
-        json=lambda: {"removed": ids, "bytes": size, "dry_run": is_dry_run},
+        json=lambda: {
+            "removed": ids,
+            "removed_series": [each.id for each in series],
+            "bytes": size,
+            "dry_run": is_dry_run,
+        },
         plain=lambda: tab_separated([each] for each in ids),
     )

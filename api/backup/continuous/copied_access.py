@@ -1,0 +1,60 @@
+"""Which changes give a standby the users, roles and tokens of its source, beside its own."""
+
+from typing import NamedTuple
+
+from ..._internal.access_rules import AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
+from ...client import AccessList
+from .modes import CopiedAccess
+
+
+class AccessPlan(NamedTuple):
+    """The rules are valid after each of the `operations`. In the end the standby has `copied` from its source."""
+
+    operations: list[AccessOperation]
+    copied: CopiedAccess
+    problems: list[str]
+
+
+def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, caller: str) -> AccessPlan:
+    """What was `copied` follows the source, except for the user `caller`, who must not be locked out.
+
+    Two different users or roles of one name are not merged, because the tokens of one would get the other's rights.
+    """
+    if source.users and not caller:
+        problem = "the source has users, which are not copied until the standby has an administrator of its own"
+        return AccessPlan([], copied, [problem])
+    roles = {each.name: each for each in present.roles}
+    users = {each.name: {*each.roles} for each in present.users}
+    tokens = {each.id: (each.user, each.expires_at_ms, each.description) for each in present.tokens}
+    changeable_users = copied.users - {caller}
+
+    wanted_roles = [each for each in source.roles if each.name in copied.roles or roles.get(each.name, each) == each]
+    role_names = frozenset(each.name for each in wanted_roles)
+    other_roles = {each.name for each in source.roles} - role_names
+    wanted_users = [
+        each
+        for each in source.users
+        if other_roles.isdisjoint(each.roles)
+        and (each.name in changeable_users or users.get(each.name, {*each.roles}) == {*each.roles})
+    ]
+    user_names = frozenset(each.name for each in wanted_users)
+    wanted_tokens = [each for each in source.tokens if each.user in user_names]
+    token_ids = frozenset(each.id for each in wanted_tokens)
+
+    roles_of_own_users = {role for name in users.keys() - changeable_users for role in users[name]}
+    operations: list[AccessOperation] = [
+        *map(RevokeToken, sorted(copied.tokens - token_ids)),
+        *map(DeleteUser, sorted(changeable_users - user_names)),
+        *(each for each in wanted_roles if roles.get(each.name) != each),
+        *(each for each in wanted_users if users.get(each.name) != {*each.roles}),
+        *(each for each in wanted_tokens if tokens.get(each.id) != (each.user, each.expires_at_ms, each.description)),
+        *map(DeleteRole, sorted(copied.roles - role_names - roles_of_own_users)),
+    ]
+    left_out = [f"role {name}" for name in sorted(other_roles)]
+    left_out += [f"user {each.name}" for each in source.users if each.name not in user_names]
+    problems = [f"{each} is not copied, because it would have other rights in the standby" for each in left_out]
+    return AccessPlan(operations, CopiedAccess(user_names, role_names, token_ids), problems)
+
+
+def united(one: CopiedAccess, other: CopiedAccess) -> CopiedAccess:
+    return CopiedAccess(one.users | other.users, one.roles | other.roles, one.tokens | other.tokens)

@@ -1,0 +1,70 @@
+"""Gives a standby the declared indexes of its source.
+
+It gets an index when that is ready in the source. All records of the point fit it then (P15), which those of an
+earlier point need not. So indexes are dropped before the records of a point are written, and created afterwards.
+"""
+
+from collections.abc import Callable, Iterable
+
+from ...client import Client
+from ...errors import ChangeRefused, Conflict, InvalidRequest
+from ..admissibility import definition_of
+from ..contents import ArchivedIndex
+from ..patience import Patience
+from .points import BackupPoint
+
+
+def ready_indexes(point: BackupPoint) -> list[ArchivedIndex]:
+    return [each for each in point.indexes if each.name not in point.unready]
+
+
+class CopiedIndexes:
+    """Its methods raise RingholdError."""
+
+    def __init__(self, *, client: Client, patience: Patience, note: Callable[[str], object]) -> None:
+        self._client = client
+        self._call = patience.call
+        self._note = note
+        self._failed: dict[ArchivedIndex, str] = {}
+        """These are built only once by each process, or the standby would do little else."""
+
+    def drop_others(self, point: BackupPoint, check_in_charge: Callable[[], object]) -> None:
+        wanted = set(map(definition_of, ready_indexes(point)))
+        for index in self._call(self._client.list_indexes):
+            if definition_of(index) not in wanted or index.state == "DROPPING":
+                check_in_charge()
+                self._note(f"dropping index {index.name!r}, which is not ready in the source with this definition")
+                self._call(self._client.drop_index, index.name)
+
+    def create_missing(self, wanted: Iterable[ArchivedIndex], check_in_charge: Callable[[], object]) -> list[str]:
+        """Returns why some are missing. It waits for unique ones, whose build would fail on half of the next point."""
+        states = {each.name: each.state for each in self._call(self._client.list_indexes)}
+        problems = []
+        for index in wanted:
+            state = states.get(index.name)
+            if state == "READY" or (state == "BUILDING" and not index.unique):
+                continue
+            if index not in self._failed:
+                check_in_charge()
+                if problem := self.create(index, wait=index.unique or state == "FAILED"):
+                    self._failed[index] = problem
+            if index in self._failed:
+                problems.append(self._failed[index])
+        return problems
+
+    def create(self, index: ArchivedIndex, *, wait: bool) -> str:
+        """Returns why the index can't be declared or built; empty if it can."""
+        try:
+            self._call(
+                self._client.create_index,
+                index.name,
+                prefix=index.prefix,
+                fields=index.fields,
+                unique=index.unique,
+                filter=index.filter,
+                rules=index.rules,
+                wait=wait,
+            )
+        except (Conflict, ChangeRefused, InvalidRequest) as error:
+            return f"index {index.name!r} is not as in the source: {error.message}"
+        return ""

@@ -1,0 +1,339 @@
+"""Follows a cluster: takes a point from time to time, and stores the records that have changed since the last one.
+
+It keeps nothing but its files, so any process on any machine can continue. See docs/internals/continuous-backup.md.
+"""
+
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from math import inf
+from threading import Event, Lock
+from typing import NamedTuple
+
+from ...client import Client
+from ...errors import Reason, RingholdError
+from ...proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ClusterMode
+from ..chains import newest_of_each_key
+from ..contents import BEGUN, RECORD_ENCODER, SERIES_HEAD, ArchivedRecord, BackupManifest, encode_chunk
+from ..creating import CHUNK_BYTES, IS_STANDBY, BackupOptions, access_at, create_backup, indexes_at, next_id, now_ms
+from ..destination import BackupDestination
+from ..errors import (
+    BackupDamaged,
+    BackupNotFound,
+    BackupStopped,
+    FollowerSuperseded,
+    InvalidBackupOptions,
+    WrongBackupKey,
+    WrongMode,
+)
+from ..instants import BEGIN_TIMEOUT_S, records_in_page
+from ..origins import readable_manifests
+from ..patience import Patience
+from ..workers import BackupEvents, SegmentWorkers, pause_work
+from .moments import time_text
+from .points import SERIES_PREFIX, BackupPoint, PointSegment, SeriesHead, changes_name
+from .series import PointFile, SeriesFiles, newest_points, series_ids, series_named
+from .states import base_for
+
+EVERY_S_MIN = 0.1
+LAG_S_MAX = 3600.0
+"""The longest lease that nodes give."""
+
+MODE_POLL_S = 0.5
+"""How soon a frozen cluster gets its last point, whose time is part of the pause of a move."""
+
+SERIES_FILES = 900
+"""A series ends with the point that reaches so many files. A standby lists it each second, and S3 pages by 1,000."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FollowOptions:
+    """A point is taken `every_s`. The nodes keep the changes for `lag_s_max` after the last one.
+
+    The other fields are those of BackupOptions, for the backups at the beginning and after a gap.
+    """
+
+    every_s: float = 10.0
+    lag_s_max: float = LAG_S_MAX
+    chain_max: int = 30
+    bytes_per_s_max: int | None = None
+    new_cluster: bool = False
+
+
+class Stored(NamedTuple):
+    """The last instant of a journal that the destination has: the `point`, or else the `base`."""
+
+    cluster_id: str
+    base: str
+    base_marker: int
+    journal: bytes
+    point: str | None
+    marker: int
+    created_ms: int
+    intervals: Sequence[int]
+
+
+def follow_cluster(
+    client: Client,
+    destination: BackupDestination,
+    options: FollowOptions | None = None,
+    events: BackupEvents | None = None,
+    stop: Event | None = None,
+) -> None:
+    """Store all changes of the cluster, until `stop` is set. It waits for a cluster with a fault, however long.
+
+    Raises BackupError and RingholdError.
+    """
+    options = options or FollowOptions()
+    if not 1 <= options.lag_s_max <= LAG_S_MAX:
+        raise InvalidBackupOptions("--lag-max is from 1s to 1h")
+    if not EVERY_S_MIN <= options.every_s <= options.lag_s_max / 2:
+        raise InvalidBackupOptions("--every is at least 100ms, and at most half of --lag-max")
+    stop = stop or Event()
+    follower = Follower(client=client, destination=destination, options=options, events=events or BackupEvents())
+    while not stop.is_set():
+        began = time.monotonic()
+        point = follower.store_point()
+        while (left_s := began + options.every_s - time.monotonic()) > 0 and not stop.wait(min(left_s, MODE_POLL_S)):
+            if follower.is_frozen_since(point):
+                break
+
+
+def stop_following(client: Client, destination: BackupDestination) -> None:
+    """Tell the cluster that nobody follows it to this destination any longer. Raises BackupError and RingholdError."""
+    stored = last_stored(destination)
+    if stored is None or stored.cluster_id != client.admin.topology().cluster_id:
+        raise BackupNotFound(f"{destination} has no continuous backup of this cluster")
+    client.admin.backups.end_journal(stored.journal)
+    client.admin.backups.record_point(0)
+
+
+def last_stored(destination: BackupDestination) -> Stored | None:
+    """Raises BackupError."""
+    base = next((each for each in readable_manifests(destination) if each.journal), None)
+    if (newest := next(newest_points(destination), None)) is not None:
+        point = newest.read()
+        if base is None or base.id <= point.base:
+            base_for(destination, point)  # without one, no further point could be restored
+            return stored_point(point)
+    return None if base is None else stored_base(destination, base)
+
+
+def stored_point(point: BackupPoint) -> Stored:
+    return Stored(
+        cluster_id=point.cluster_id,
+        base=point.base,
+        base_marker=point.base_marker,
+        journal=point.journal,
+        point=point.name,
+        marker=point.marker,
+        created_ms=point.created_ms,
+        intervals=[each.interval for each in point.segments],
+    )
+
+
+def stored_base(destination: BackupDestination, base: BackupManifest) -> Stored:
+    return Stored(
+        cluster_id=base.origin.cluster_id if base.origin else "",
+        base=base.id,
+        base_marker=base.marker,
+        journal=base.journal,
+        point=None,
+        marker=base.marker,
+        created_ms=base.created_ms,
+        intervals=[0] * len(destination.backup(base.id).inventory().segments),
+    )
+
+
+class Follower:
+    """Its methods raise BackupError and RingholdError."""
+
+    def __init__(
+        self, *, client: Client, destination: BackupDestination, options: FollowOptions, events: BackupEvents
+    ) -> None:
+        self._client = client
+        self._calls = client.admin.backups
+        self._destination = destination
+        self._options = options
+        self._events = events
+        self._patience = Patience(inf, events.note)
+        self._stored: Stored | None = None
+        self._series: SeriesFiles | None = None
+        self._points_in_series = 0
+        self._room_in_series = 0
+
+    def is_frozen_since(self, point: BackupPoint) -> bool:
+        mode = self._patience.call(self._calls.mode)
+        return mode.kind == ClusterMode.KIND_FROZEN and mode.step != point.frozen_step
+
+    def store_point(self) -> BackupPoint:
+        """Returns when the point is durable. If the cluster lacks the changes since the last one, a backup is made."""
+        self._check_is_only_one()
+        stored = self._stored or self._find_start(lost=None)
+        while True:
+            try:
+                point = self._point_after(stored)
+                break
+            except RingholdError as error:
+                if error.reason != Reason.JOURNAL_LOST:
+                    raise
+                self._check_is_only_one()
+                stored = self._find_start(lost=stored)
+        self._stored = stored_point(point)
+        self._patience.call(self._calls.record_point, point.created_ms)
+        self._events.progress(f"last point {time_text(point.created_ms)}", 0, 0)
+        return point
+
+    def _check_is_only_one(self) -> None:
+        if self._series is not None and (newest := max(series_ids(self._destination), default="")) != self._series.id:
+            if newest < self._series.id:  # as if a volume was unmounted
+                raise BackupDamaged(f"{self._series.id} has vanished from {self._destination}")
+            raise FollowerSuperseded(f"another process follows to {self._destination} now, so this one has stopped")
+
+    def _find_start(self, *, lost: Stored | None) -> Stored:
+        """The instant to continue from. A follower that is just being replaced may have stored one after `lost`."""
+        call = self._patience.call
+        note = self._events.note
+        if call(self._calls.mode).kind == ClusterMode.KIND_STANDBY:
+            raise WrongMode(IS_STANDBY)
+        self._room_in_series = 0
+        try:
+            stored = last_stored(self._destination)
+        except (BackupDamaged, WrongBackupKey) as error:
+            if isinstance(error, WrongBackupKey) and self._destination.key is None:
+                raise  # a forgotten key must not lead to points that anybody can read
+            note(f"warning: the points can't be continued, which leaves a gap: {error}")
+            stored = None
+        if stored is not None and stored != lost and stored.cluster_id == call(self._client.admin.topology).cluster_id:
+            note(f"continuing from {time_text(stored.created_ms)}")
+            return stored
+        if lost is not None:
+            note("warning: the cluster no longer has the changes since the last point, so a backup is made")
+            call(self._calls.end_journal, lost.journal)
+        base = call(self._make_base)
+        if lost is not None:
+            note(f"warning: there is a gap from {time_text(lost.created_ms)} to {time_text(base.created_ms)}")
+        note(f"continuing from the new backup {base.id}")
+        return stored_base(self._destination, base)
+
+    def _make_base(self) -> BackupManifest:
+        while True:
+            options = BackupOptions(
+                incremental=True,
+                chain_max=self._options.chain_max,
+                resume=self._has_unfinished_base(),
+                bytes_per_s_max=self._options.bytes_per_s_max,
+                new_cluster=self._options.new_cluster,
+                begins_journal=True,
+            )
+            try:
+                base = create_backup(self._client, self._destination, options, self._events)
+            except BackupStopped as stopped:
+                raise stopped.error from stopped  # `Patience` repeats it if the fault may pass
+            if base.journal:  # else a scheduled backup has begun just before the resuming
+                return base
+
+    def _has_unfinished_base(self) -> bool:
+        newest = next(reversed(self._destination.backups()), None)
+        try:
+            begun = None if newest is None or newest.manifest() else newest.manifest(BEGUN)
+        except BackupDamaged:  # then it can't be resumed
+            return False
+        return begun is not None and bool(begun.journal)
+
+    def _point_after(self, stored: Stored) -> BackupPoint:
+        taken = self._patience.call(
+            self._calls.take_point, stored.journal, stored.intervals, self._options.lag_s_max, timeout=BEGIN_TIMEOUT_S
+        )
+        created_ms = now_ms()  # after the instant, so that `--at` never gives a write that began after its time
+        if any(each.is_standby for each in taken.partitions):
+            raise WrongMode(IS_STANDBY)
+        series = self._series_after(stored)
+        writer = ChangesWriter(series, self._points_in_series)
+
+        def copy_changes(partition: int) -> None:
+            intervals = reversed(range(stored.intervals[partition], taken.partitions[partition].interval))
+            for record in newest_of_each_key([self._read(stored.journal, partition, each) for each in intervals]):
+                writer.add(record)
+
+        SegmentWorkers(None).run(copy_changes, range(len(taken.partitions)), self._patience.report)
+        writer.flush()
+        file = PointFile(series, self._points_in_series, created_ms, writer.chunks)
+        point = describe_point(file.name, stored, taken, round(self._options.every_s * 1000))
+        series.write_document(file.file_name, point)
+        self._points_in_series += 1
+        self._room_in_series -= 1 + writer.chunks
+        return point
+
+    def _series_after(self, stored: Stored) -> SeriesFiles:
+        if self._series is None or self._room_in_series <= 0:
+            known = [each.removeprefix(SERIES_PREFIX) for each in series_ids(self._destination)]
+            self._series = series_named(self._destination, SERIES_PREFIX + next_id(known))
+            head = SeriesHead(stored.cluster_id, stored.base, stored.point, stored.marker)
+            self._series.write_document(SERIES_HEAD, head)
+            self._points_in_series = 0
+            self._room_in_series = SERIES_FILES
+        return self._series
+
+    def _read(self, journal: bytes, partition: int, interval: int) -> Iterator[ArchivedRecord]:
+        after = b""
+        while True:
+            pause_work(0)  # so that Ctrl-C does not wait for a long interval
+            page = self._patience.call(self._calls.read_journal, journal, partition, interval, after)
+            yield from records_in_page(page)
+            if not (after := page.next_after):
+                return
+
+
+class ChangesWriter:
+    """Collects the changes of all partitions, so that a small point is one file of them. Threads share it."""
+
+    def __init__(self, series: SeriesFiles, point: int) -> None:
+        self.chunks = 0
+        self._series = series
+        self._point = point
+        self._lock = Lock()
+        self._records: list[bytes] = []
+        self._size = 0
+
+    def add(self, record: ArchivedRecord) -> None:
+        encoded = RECORD_ENCODER.encode(record)
+        with self._lock:
+            self._records.append(encoded)
+            self._size += len(encoded)
+            full = self._take_chunk() if self._size >= CHUNK_BYTES else None
+        if full is not None:
+            self._series.write(*full)
+
+    def flush(self) -> None:
+        """Call it when the threads have ended."""
+        if self._records:
+            self._series.write(*self._take_chunk())
+
+    def _take_chunk(self) -> tuple[str, bytes]:
+        chunk = changes_name(self._point, self.chunks), encode_chunk(self._records)
+        self.chunks += 1
+        self._records = []
+        self._size = 0
+        return chunk
+
+
+def describe_point(name: str, before: Stored, taken: BeginInstantResponse, every_ms: int) -> BackupPoint:
+    return BackupPoint(
+        name=name,
+        cluster_id=before.cluster_id,
+        base=before.base,
+        base_marker=before.base_marker,
+        journal=before.journal,
+        previous=before.point,
+        since=before.marker,
+        marker=taken.partitions[0].marker,
+        every_ms=every_ms,
+        frozen_step=min(each.frozen_step for each in taken.partitions),
+        indexes=indexes_at(taken),
+        unready=tuple(each.name for each in taken.definitions if each.is_unready),
+        access=access_at(taken),
+        segments=tuple(
+            PointSegment(each.log_time_ms, each.revision, each.lasting_keys, each.interval) for each in taken.partitions
+        ),
+    )

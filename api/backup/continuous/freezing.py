@@ -1,0 +1,67 @@
+"""Stops the writes of a cluster for a planned move, and lets them go on again."""
+
+import time
+
+from ...client import Client
+from ...errors import RingholdError
+from ...proto.ringhold.v1.backups_pb2 import ClusterMode
+from ..creating import now_ms
+from ..destination import BackupDestination
+from ..errors import BackupError, BackupInterrupted, BackupNotFound, BackupStopped, WrongMode
+from .modes import next_mode
+from .moments import time_text
+from .points import BackupPoint
+from .series import newest_points
+
+POLL_S = 0.1
+OVERDUE_MS_MAX = 60_000
+"""If a point is so late, the follower has probably stopped, and writes would pause in vain."""
+
+HOW_TO_GO_ON = "the cluster may refuse writes now: freeze it again, or run `ringhold backup unfreeze`"
+
+
+def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float = 60.0) -> int:
+    """Make the cluster refuse writes, and wait until its follower has stored all that it has acknowledged.
+
+    Returns the time of that point in ms since the Unix epoch. Raises BackupError and RingholdError.
+    """
+    frozen = next_mode(mode_unless_standby(client), ClusterMode.KIND_FROZEN)
+    cluster_id = client.admin.topology().cluster_id
+    last = newest_point_of(cluster_id, destination)
+    if now_ms() > last.created_ms + last.every_ms + OVERDUE_MS_MAX:
+        raise BackupError(f"the last point is from {time_text(last.created_ms)}: start `ringhold backup follow` first")
+    give_up_at = time.monotonic() + wait_s
+    try:
+        client.admin.backups.change_mode(frozen)
+        while (last := newest_point_of(cluster_id, destination)).frozen_step != frozen.step:
+            if time.monotonic() >= give_up_at:
+                raise BackupError(f"`ringhold backup follow` has not stored the last point within {wait_s:g} s")
+            time.sleep(POLL_S)
+        if client.admin.backups.mode() != frozen:
+            raise WrongMode("another command has changed the mode of the cluster meanwhile")
+    except RingholdError as error:
+        raise BackupStopped(error, HOW_TO_GO_ON) from error
+    except KeyboardInterrupt as error:
+        raise BackupInterrupted(f"interrupted; {HOW_TO_GO_ON}") from error
+    except BackupError as error:
+        raise type(error)(f"{error}; {HOW_TO_GO_ON}") from error
+    return last.created_ms
+
+
+def unfreeze_cluster(client: Client) -> None:
+    """Let a frozen cluster take writes again. Raises WrongMode and RingholdError."""
+    client.admin.backups.change_mode(next_mode(mode_unless_standby(client), ClusterMode.KIND_NORMAL))
+
+
+def mode_unless_standby(client: Client) -> ClusterMode:
+    mode = client.admin.backups.mode()
+    if mode.kind == ClusterMode.KIND_STANDBY:
+        raise WrongMode("this cluster is a standby, which only `ringhold backup promote` ends")
+    return mode
+
+
+def newest_point_of(cluster_id: str, destination: BackupDestination) -> BackupPoint:
+    newest = next(newest_points(destination), None)
+    if newest is None or (point := newest.read()).cluster_id != cluster_id:
+        raise BackupNotFound(f"this cluster is not followed to {destination}: start `ringhold backup follow` first")
+    return point

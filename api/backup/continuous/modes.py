@@ -1,0 +1,67 @@
+"""The mode of a cluster from the side of a client, with the position that a standby keeps in it."""
+
+import secrets
+
+import msgspec
+
+from ..._internal.restore_positions import TtlMode
+from ..._internal.wire.commands import REQUEST_ID_BYTES
+from ...proto.ringhold.v1.backups_pb2 import ClusterMode
+from ..errors import RestoreRefused
+
+
+class WholePoint(msgspec.Struct, frozen=True):
+    """A point that a standby has received whole. The fields are those of BackupPoint, and `lasting` is their sum."""
+
+    name: str
+    journal: bytes
+    marker: int
+    created_ms: int
+    lasting: int
+    is_frozen: bool
+    unready: tuple[str, ...]
+
+
+class CopiedAccess(msgspec.Struct, frozen=True):
+    """The names of the users and roles, and the ids of the tokens, that a standby has from its source."""
+
+    users: frozenset[str] = frozenset()
+    roles: frozenset[str] = frozenset()
+    tokens: frozenset[str] = frozenset()
+
+
+class StandbyPosition(msgspec.Struct, kw_only=True):
+    """How far the cluster `cluster_id` has followed the cluster `source_id`. It outlasts the promotion."""
+
+    source_id: str
+    cluster_id: str
+    ttl: TtlMode = "remaining"
+    with_users: bool = True
+    whole: WholePoint | None = None
+    """None if nothing is known of its records, so that all must be compared."""
+    begun_marker: int = 0
+    """Unless 0, some records are those of later points than `whole`, up to this marker."""
+    revision_floor: int = 0
+    access: CopiedAccess = CopiedAccess()
+    problems: list[str] = []
+    """Why its indexes or users are not those of the source."""
+    is_promoting: bool = False
+
+
+def position_of(mode: ClusterMode) -> StandbyPosition | None:
+    """None if the cluster has never been a standby. Raises RestoreRefused."""
+    try:
+        return msgspec.msgpack.decode(mode.position, type=StandbyPosition) if mode.position else None
+    except (ValueError, RecursionError) as error:
+        raise RestoreRefused(f"another program has made this cluster a standby: {error}") from error
+
+
+def next_mode(present: ClusterMode, kind: "ClusterMode.Kind", position: StandbyPosition | None = None) -> ClusterMode:
+    """Without a position, the present one stays."""
+    return ClusterMode(
+        kind=kind,
+        step=present.step + 1,
+        position=present.position if position is None else msgspec.msgpack.encode(position),
+        point_ms=position.whole.created_ms if position and position.whole else 0,
+        request_id=secrets.token_bytes(REQUEST_ID_BYTES),
+    )

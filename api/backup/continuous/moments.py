@@ -1,0 +1,46 @@
+"""The times by which people name points. No order depends on them (P7)."""
+
+import re
+from datetime import UTC, datetime, timedelta
+from typing import Literal
+
+from ..contents import TIME_MS_MAX
+from ..errors import InvalidBackupOptions
+
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+LATEST_MS = TIME_MS_MAX
+
+MOMENT = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?) ?(Z|UTC|[+-]\d\d(?::?[0-5]\d)?)", re.ASCII)
+"""Python would also read `14.30` as 14:00:00.3."""
+
+
+def parse_moment(text: str) -> datetime | Literal["latest"]:
+    """Without a zone, a wrong guess would restore another hour. Raises InvalidBackupOptions.
+
+    >>> [time_text(time_ms_of(parse_moment(each))) for each in ("2026-01-31 14:30+01:00", "2026-01-31 13:30:00 UTC")]
+    ['2026-01-31T13:30:00.000Z', '2026-01-31T13:30:00.000Z']
+    """
+    if text == "latest":
+        return "latest"
+    problem = f"--at is `latest`, or a time with its zone such as 2026-01-31T14:30:00+01:00, not {text!r}"
+    found = MOMENT.fullmatch(text.strip().upper())
+    if found is None:
+        raise InvalidBackupOptions(problem)
+    try:
+        return datetime.fromisoformat(found[1] + found[2].replace("UTC", "Z"))
+    except ValueError as error:
+        raise InvalidBackupOptions(f"{problem}: {error}") from error
+
+
+def time_ms_of(at: object) -> int:
+    """Raises InvalidBackupOptions."""
+    if at == "latest":
+        return LATEST_MS
+    if not isinstance(at, datetime) or at.utcoffset() is None:
+        raise InvalidBackupOptions(f'at is "latest" or a datetime with a zone, not {at!r}')
+    return max(0, min(LATEST_MS, (at - EPOCH) // timedelta(milliseconds=1)))
+
+
+def time_text(time_ms: int) -> str:
+    """As `--at` takes it."""
+    return (EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds").replace("+00:00", "Z")

@@ -1,0 +1,162 @@
+"""Ends a standby at a whole point, and makes it a normal cluster: `ringhold backup promote`."""
+
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal
+
+from ...client import Client
+from ...errors import Reason, RingholdError
+from ...proto.ringhold.v1.backups_pb2 import ClusterMode
+from ..destination import BackupDestination
+from ..errors import (
+    BackupError,
+    BackupInterrupted,
+    BackupNotFound,
+    BackupStopped,
+    InvalidBackupOptions,
+    RestoreRefused,
+    WrongMode,
+)
+from ..patience import Patience
+from ..restore_options import RestoreOptions
+from ..workers import BackupEvents
+from .modes import CopiedAccess, next_mode, position_of
+from .moments import LATEST_MS, time_ms_of, time_text
+from .points import BackupPoint
+from .standby import Standby
+from .states import check_none_missing, points_around
+
+BUILD_POLL_S = 0.2
+HOW_TO_CONTINUE = "the promotion is unfinished: repeat the command"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Promotion:
+    """The cluster has the state that its source had at `point_ms`, or 0 if it was forced without a whole point.
+
+    If the source `was_frozen` then, it had acknowledged no later write. `problems` say what is not as in the source.
+    """
+
+    point_ms: int
+    was_frozen: bool
+    problems: tuple[str, ...]
+
+
+def promote_standby(
+    client: Client,
+    destination: BackupDestination | None,
+    events: BackupEvents | None = None,
+    *,
+    at: datetime | Literal["latest"] = "latest",
+    force: bool = False,
+) -> Promotion:
+    """Apply the last point up to `at`, and let the cluster take writes. Check `problems` in the result.
+
+    Without a destination, it stays at its last point. With `force` it does so even if it has a part of the next.
+    Raises BackupError and RingholdError.
+    """
+    events = events or BackupEvents()
+    at_ms = time_ms_of(at)
+    if destination is None and at_ms != LATEST_MS:
+        raise InvalidBackupOptions("--at needs the destination")
+    if destination is not None and force:
+        raise InvalidBackupOptions("--force promotes the standby as it is: omit the destination")
+    point = None if destination is None else last_point(destination, at_ms)
+    patience = Patience(RestoreOptions().retry_for_s, events.note)
+    standby = take_over(client, patience, events, point, must_be_whole=point is None and not force)
+    try:
+        if destination is not None and point is not None:
+            catch_up(standby, destination, point, may_be_later=at_ms == LATEST_MS)
+        return finish(client, standby, point, patience, events)
+    except RingholdError as error:
+        raise BackupStopped(error, HOW_TO_CONTINUE) from error
+    except KeyboardInterrupt as error:
+        raise BackupInterrupted(f"interrupted; {HOW_TO_CONTINUE}") from error
+
+
+def last_point(destination: BackupDestination, at_ms: int) -> BackupPoint:
+    last, following = points_around(destination, at_ms)
+    if last is None:
+        raise BackupNotFound(f"{destination} has no point{'' if following is None else ' that early'}")
+    check_none_missing(destination, last, following, last.created_ms, at_ms)
+    return last.read()
+
+
+def take_over(
+    client: Client, patience: Patience, events: BackupEvents, point: BackupPoint | None, *, must_be_whole: bool
+) -> Standby:
+    """Stop the process that keeps the standby current, wherever it runs."""
+    calls = client.admin.backups
+    while True:
+        mode = patience.call(calls.mode)
+        position = position_of(mode)
+        if position is None or mode.kind == ClusterMode.KIND_FROZEN:
+            raise WrongMode("this cluster is not a standby")
+        if mode.kind == ClusterMode.KIND_NORMAL:
+            patience.call(calls.change_mode, next_mode(mode, mode.kind))  # that may not have reached all partitions
+            as_of = f" as of {time_text(position.whole.created_ms)}" if position.whole else ""
+            raise WrongMode(f"this cluster takes writes already: it was promoted{as_of}, and gets no later point")
+        if point is not None and point.cluster_id != position.source_id:
+            raise RestoreRefused(f"{point.name} is of another cluster than the source of this standby")
+        standby = Standby(
+            client=client, mode=mode, position=position, patience=patience, options=RestoreOptions(), events=events
+        )
+        if must_be_whole and (position.whole is None or position.begun_marker):
+            raise RestoreRefused(
+                "the standby has only a part of a point: name the destination, or add --force to promote it as it is"
+            )
+        position.is_promoting = True
+        try:
+            standby.save()
+        except RingholdError as error:
+            if error.reason != Reason.MODE_CHANGED:
+                raise
+        else:
+            return standby
+
+
+def catch_up(standby: Standby, destination: BackupDestination, point: BackupPoint, *, may_be_later: bool) -> None:
+    """A point that the standby has already is applied again, for the indexes and users that may have changed there."""
+    whole = standby.position.whole
+    if may_be_later and whole is not None and standby.has(point) and whole.marker > point.marker:
+        return
+    try:
+        standby.apply(point, standby.read_changes(destination, point))
+    except BackupError as error:
+        standby.position.is_promoting = False
+        with suppress(RingholdError):  # then `restore --follow` asks for the promotion to be repeated
+            standby.save()
+        raise type(error)(f"{error}; the cluster stays a standby, and `restore --follow` has stopped") from error
+
+
+def finish(
+    client: Client, standby: Standby, point: BackupPoint | None, patience: Patience, events: BackupEvents
+) -> Promotion:
+    position = standby.position
+    problems = list(position.problems)
+    if position.begun_marker:
+        position.whole = None
+    whole = position.whole
+    if whole is None:
+        problems.append("the cluster has no whole point: records may be missing, and transactions incomplete")
+    building = {each.name for each in patience.call(client.list_indexes) if each.state != "READY"}
+    if point is not None and whole is not None and point.name == whole.name:
+        for index in (each for each in point.indexes if each.name in point.unready):
+            began = f"index {index.name!r} was not ready in the source, and is being built"
+            events.note(f"warning: {standby.indexes.create(index, wait=False) or began}")
+    elif whole is not None:
+        problems += [f"index {name!r} was not ready in the source: create it again" for name in whole.unready]
+    position.access = CopiedAccess()  # each follower of this cluster will read the mode twice a second
+    standby.change_mode(ClusterMode.KIND_NORMAL)
+    if building:
+        events.note("the cluster takes writes; waiting for its indexes")
+    while building:
+        time.sleep(BUILD_POLL_S)
+        indexes = [each for each in patience.call(client.list_indexes) if each.name in building]
+        problems += [f"index {each.name!r} has failed" for each in indexes if each.state == "FAILED"]
+        building = {each.name for each in indexes if each.state not in ("READY", "FAILED")}
+    return Promotion(
+        point_ms=whole.created_ms if whole else 0, was_frozen=bool(whole and whole.is_frozen), problems=tuple(problems)
+    )

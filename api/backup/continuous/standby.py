@@ -1,0 +1,217 @@
+"""Brings a standby from one point to another. See docs/internals/continuous-backup.md.
+
+Each step of its mode takes the standby away from every other process, and from the late batches of this one.
+"""
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+
+from ..._internal.wire.changes import OPERATIONS_MAX
+from ...client import Client
+from ...errors import ChangeRefused, InvalidRequest
+from ...proto.ringhold.v1.backups_pb2 import ClusterMode, ReadInstantResponse
+from ..admissibility import LimitCheck
+from ..contents import ArchivedRecord
+from ..destination import BackupDestination
+from ..errors import BackupDamaged, BackupError, RestoreRefused
+from ..instants import LeasedInstant, begin_instant
+from ..patience import Patience
+from ..restore_options import RestoreOptions
+from ..selection import Selection, in_batches
+from ..workers import BackupEvents
+from .copied_access import plan_access, united
+from .copied_indexes import CopiedIndexes, ready_indexes
+from .copied_records import RecordCopier, changes_from_instant
+from .modes import StandbyPosition, WholePoint, next_mode
+from .moments import time_text
+from .points import BackupPoint
+from .spool import Spool
+from .states import PointChain, add_changes
+
+VERSIONS_AHEAD = 2**36
+"""The revisions of a standby are at least so far above those of its source. So after a promotion, new versions also
+exceed those that the source has given out since the last point. Raising a revision ends watches, so it must be rare."""
+
+PROBLEMS_MAX = 20
+
+
+class Standby:
+    """`mode` is the one that it has last seen. Its methods raise BackupError and RingholdError."""
+
+    def __init__(
+        self,
+        *,
+        client: Client,
+        mode: ClusterMode,
+        position: StandbyPosition,
+        patience: Patience,
+        options: RestoreOptions,
+        events: BackupEvents,
+    ) -> None:
+        self.mode = mode
+        self.position = position
+        self.indexes = CopiedIndexes(client=client, patience=patience, note=events.note)
+        self._client = client
+        self._calls = client.admin.backups
+        self._patience = patience
+        self._options = options
+        self._events = events
+        topology = patience.call(client.admin.topology)
+        self._partitions = len(topology.partitions)
+        if position.cluster_id != topology.cluster_id:  # `ringhold recover` may have lost records
+            position.cluster_id = topology.cluster_id
+            position.whole = None
+            position.revision_floor = 0
+
+    def change_mode(self, kind: "ClusterMode.Kind") -> None:
+        mode = next_mode(self.mode, kind, self.position)
+        self._patience.call(self._calls.change_mode, mode)
+        self.mode = mode
+
+    def save(self) -> int:
+        """Store the position with the next step, and return that."""
+        mode = next_mode(self.mode, ClusterMode.KIND_STANDBY, self.position)
+        lasting = self._patience.call(self._calls.advance_standby, mode)
+        self.mode = mode
+        whole = self.position.whole
+        if whole is not None and not self.position.begun_marker and lasting != whole.lasting:
+            self.position.whole = None
+            self.save()
+            raise BackupError(
+                f"the standby has {lasting} records without a TTL instead of {whole.lasting}: repeat the command, "
+                "which compares all records"
+            )
+        return mode.step
+
+    def has(self, point: BackupPoint) -> bool:
+        """Whether it is whole at this point, or at a later one."""
+        whole = self.position.whole
+        if whole is None or self.position.begun_marker:
+            return False
+        return whole.journal == point.journal and whole.marker >= point.marker
+
+    def read_changes(self, destination: BackupDestination, point: BackupPoint) -> Spool | PointChain:
+        """The changes since the last whole point, or else the whole state. It checks all files, and changes nothing."""
+        position = self.position
+        if point.cluster_id != position.source_id:
+            raise RestoreRefused(
+                f"{point.name} is of cluster {point.cluster_id}, and this is a standby of {position.source_id}. To "
+                "replace all its records, run `ringhold backup restore --follow --overwrite`"
+            )
+        whole = position.whole
+        if whole and whole.journal == point.journal and point.marker >= max(whole.marker, position.begun_marker):
+            with suppress(BackupDamaged):  # a later backup may lead past the file; otherwise the chain names it
+                changes = Spool(self._partitions)
+                if point.marker > whole.marker:
+                    add_changes(destination, point, whole.marker, changes)
+                return changes
+        chain = PointChain(destination, point, None)
+        selection = self._selection(point)
+        limits = LimitCheck()
+        for segment, records in chain.verified_segments(self._events):
+            for batch in in_batches(records):
+                limits.observe(selection.to_write(segment, batch))
+        self._patience.call(limits.ask, self._client)
+        if whole is not None:
+            self._events.note(f"no intact points lead on from {time_text(whole.created_ms)}: comparing all records")
+        return chain
+
+    def apply(self, point: BackupPoint, changes: Spool | PointChain) -> None:
+        """Every part can be repeated, also for a later point."""
+        position = self.position
+        position.begun_marker = point.marker
+        if isinstance(changes, PointChain):
+            position.whole = None
+        self.save()
+        self._raise_revisions(point)
+        problems = self._copy_access(point) if position.with_users else []
+        self.indexes.drop_others(point, self.save)
+        if isinstance(changes, PointChain):
+            self._copy_state(point, changes)
+        else:
+            self._copy(point, changes, changes.count, lambda: None)
+        problems += self.indexes.create_missing(ready_indexes(point), self.save)
+        for problem in problems[:PROBLEMS_MAX]:
+            if problem not in position.problems:
+                self._events.note(f"warning: {problem}")
+        position.problems = problems[:PROBLEMS_MAX]
+        position.begun_marker = 0
+        position.whole = WholePoint(
+            name=point.name,
+            journal=point.journal,
+            marker=point.marker,
+            created_ms=point.created_ms,
+            lasting=sum(each.lasting for each in point.segments),
+            is_frozen=bool(point.frozen_step),
+            unready=point.unready[:PROBLEMS_MAX],
+        )
+        self.save()
+
+    def _selection(self, point: BackupPoint) -> Selection:
+        return Selection(inventory=point.as_inventory(), prefix=b"", to_prefix=b"", ttl=self.position.ttl)
+
+    def _raise_revisions(self, point: BackupPoint) -> None:
+        highest = max(each.revision for each in point.segments)
+        if self.position.revision_floor < highest + VERSIONS_AHEAD:
+            floor = highest + 2 * VERSIONS_AHEAD
+            self._patience.call(self._calls.prepare_restore, [floor])
+            self._patience.call(self._calls.prepare_restore, [0])  # no later restore may use the skipped versions
+            self.position.revision_floor = floor
+
+    def _copy_state(self, point: BackupPoint, chain: PointChain) -> None:
+        call = self._patience.call
+        own = call(begin_instant, self._client)
+        instant = LeasedInstant(self._client, own.instant)
+        is_empty = not any(each.keys for each in own.partitions)
+
+        def keep() -> None:
+            if not is_empty:
+                call(instant.keep)
+
+        def read(partition: int, after: bytes) -> ReadInstantResponse:
+            keep()
+            return call(self._calls.read, own.instant, partition, after)
+
+        try:
+            if is_empty:
+                instant.end()  # it would preserve a row for each record
+                # These need no build then. A unique index of 0.2.0 may have duplicates, and must not keep them out.
+                self.indexes.create_missing([each for each in ready_indexes(point) if not each.unique], self.save)
+            self._copy(point, changes_from_instant(own, chain, read), chain.inventory.manifest.records, keep)
+        finally:
+            instant.end()
+
+    def _copy(
+        self, point: BackupPoint, changes: Iterable[ArchivedRecord], total: int, keep: Callable[[], None]
+    ) -> None:
+        def tick(written: int) -> None:
+            keep()
+            self._patience.report()
+            self._events.progress(f"applying {time_text(point.created_ms)}", written, total)
+
+        copier = RecordCopier(
+            client=self._client,
+            selection=self._selection(point),
+            patience=self._patience,
+            bytes_per_s_max=self._options.bytes_per_s_max,
+            tick=tick,
+        )
+        copier.copy(changes, self.mode.step, self.save)
+
+    def _copy_access(self, point: BackupPoint) -> list[str]:
+        """Returns why some users are missing. That must not keep records from being copied."""
+        call = self._patience.call
+        admin = self._client.admin
+        position = self.position
+        plan = plan_access(point.access, call(admin.list_access), position.access, call(self._client.whoami).user)
+        if plan.operations:
+            # Saved first: after a crash, a token that passed for the standby's own would never be revoked.
+            position.access = united(position.access, plan.copied)
+            self.save()
+        try:
+            for first in range(0, len(plan.operations), OPERATIONS_MAX):
+                call(admin.change_access, *plan.operations[first : first + OPERATIONS_MAX])
+        except (ChangeRefused, InvalidRequest) as error:
+            return [f"the users are not those of the source: {error.message}"]
+        position.access = plan.copied
+        return plan.problems

@@ -1,0 +1,345 @@
+"""`backup follow`, `restore --at`, standbys and moves, with real nodes and without faults. See test_point_proofs.py."""
+
+import json
+import os
+import shutil
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from threading import Event
+
+import pytest
+from support.backups import TTL_S, assert_same_records, fill, flip_bit, index_contents
+from support.command_line import runner_for
+from support.nodes import metrics_of, node_processes, running_nodes, wait_until
+from support.transcripts import check_commands, check_transcript
+
+from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, ReadOnly, RingholdError, Set
+from ringhold.api import backup
+from ringhold.api.backup.continuous import copied_records, following
+from ringhold.api.backup.continuous.moments import time_text
+from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
+
+PAGES = Path(__file__).resolve().parents[2] / "docs" / "operate"
+KEY = backup.BackupKey(bytes(32))
+
+
+@contextmanager
+def one_node(folder, partitions, engine):
+    with running_nodes(node_processes(folder, 1, ["--partitions", str(partitions), "--engine", engine])) as (node,):
+        yield node
+
+
+class Pair:
+    """A source and a target. Points are stored and applied only when a test says so."""
+
+    def __init__(self, folder, nodes, source, target):
+        self.folder = folder
+        self.nodes = nodes
+        self.source = source
+        self.target = target
+        self.destination = backup.BackupDestination(folder, KEY)
+        self.notes = []
+        self.events = backup.BackupEvents(note=self.notes.append)
+        self.restart_follower()
+
+    def restart_follower(self, **options):
+        self.follower = following.Follower(
+            client=self.source,
+            destination=self.destination,
+            options=backup.FollowOptions(**options),
+            events=self.events,
+        )
+
+    def point(self):
+        return self.follower.store_point()
+
+    def apply(self, **options):
+        stop = Event()
+        stop.set()
+        backup.keep_standby(self.target, self.destination, backup.RestoreOptions(**options), self.events, stop)
+
+    def copy(self):
+        point = self.point()
+        self.apply()
+        self.assert_equal()
+        return point
+
+    def assert_equal(self):
+        assert_same_records(list(self.source.scan()), self.target)
+        wait_until(lambda: all(each.state == "READY" for each in self.target.list_indexes()), "the indexes are built")
+        assert index_contents(self.target) == index_contents(self.source)
+
+    def plan(self, point, **options):
+        wanted = backup.RestoreOptions(at=moment(point), overwrite=True, **options)
+        return backup.plan_restore(self.target, self.destination, wanted, self.events)
+
+    def changes_of(self, point):
+        series, name = point.name.split("/")
+        return self.folder / series / f"{name[:6]}-000000.changes"
+
+
+def moment(point):
+    return datetime.fromisoformat(time_text(point.created_ms))
+
+
+@pytest.fixture
+def pair(tmp_path):
+    (old,) = node_processes(tmp_path / "old", 1, ["--replication-factor", "1", "--partitions", "4"])
+    (new,) = node_processes(
+        tmp_path / "new", 1, ["--replication-factor", "1", "--partitions", "8", "--engine", "rocksdb"]
+    )
+    with running_nodes([old, new]), Client(old.grpc, timeout=60) as source, Client(new.grpc, timeout=60) as target:
+        fill(source, 60)
+        yield Pair(tmp_path / "backups", (old, new), source, target)
+
+
+def change_in_every_way(client):
+    client.touch("user/000001", 5 * TTL_S)
+    client.touch("user/000004", None)
+    client.set("user/000005", client.get("user/000005").value, indexes={"tag": "other"})
+    client.patch("user/000008", {"age": 99})
+    client.delete_range(start="user/000020", end="user/000025")
+    client.increment("counter")
+    client.transact().then(*[Set(f"part/{number}", "x") for number in range(8)]).commit()
+    client.set("user/000030", "{}", ttl=0.01)
+    wait_until(lambda: not client.exists("user/000030"), "the record has expired")
+
+
+def set_names(client, names):
+    client.transact().then(
+        *[Set(f"name/{number}", json.dumps({"name": name})) for number, name in enumerate(names)]
+    ).commit()
+
+
+def test_each_point_is_restored(pair):
+    """Also from a scheduled backup between two points, after a new follower, and after a restore into the source."""
+    source = pair.source
+    states = [(pair.point(), list(source.scan()))]
+    change_in_every_way(source)
+    states.append((pair.point(), list(source.scan())))
+    source.set("before", "the backup")
+    scheduled = backup.create_backup(source, pair.destination)
+    source.delete("before")
+    pair.restart_follower()
+    states.append((pair.point(), list(source.scan())))
+    undo = backup.RestoreOptions(at=moment(states[0][0]), prefix="user/", overwrite=True)
+    backup.run_restore(source, backup.plan_restore(source, pair.destination, undo))
+    states.append((pair.point(), list(source.scan())))
+    for number, (point, records) in enumerate(states):
+        counts = backup.run_restore(pair.target, pair.plan(point))
+        assert counts.manifest.id == (point.base if number < 2 else scheduled.id)
+        assert_same_records(records, pair.target, with_versions=number == 0)
+    assert backup.verify_points(pair.destination).points == 2
+    assert source.admin.status().continuous_backup.last_point_ms == states[-1][0].created_ms
+
+    pruned = backup.prunable_backups(pair.destination)
+    assert backup.prunable_series(pair.destination, pruned) == []
+    assert backup.prunable_series(pair.destination, abandoned_after=timedelta()) == []
+    series = backup.prunable_series(pair.destination, pruned, abandoned_after=timedelta())
+    backup.remove_backups(pair.destination, pruned)
+    backup.remove_series(pair.destination, series)
+    assert [(each.points, each.problem) for each in backup.list_series(pair.destination)] == [(2, "")]
+    assert pair.plan(states[2][0]).records == len(states[2][1])
+    with pytest.raises(backup.BackupNotFound, match="no state as early"):
+        pair.plan(states[1][0])
+
+
+def test_a_standby_follows_and_is_promoted(pair):
+    """With swapped unique values and changed indexes. No other write gets in, and no late batch after the promotion."""
+    source, target = pair.source, pair.target
+    source.create_index("by_name", prefix="name/", fields=["name"], unique=True)
+    set_names(source, "abcde")
+    pair.copy()
+    change_in_every_way(source)
+    set_names(source, "bcaef")
+    source.drop_index("by_age")
+    source.create_index("by_age", prefix="user/", fields=["id"])
+    point = pair.copy()
+    for write in (
+        lambda: target.set("k", "v"),
+        lambda: target.touch("empty", 1),
+        lambda: target.patch("user/000001", {"age": 1}),
+        lambda: target.delete_range(prefix="user/"),
+        lambda: target.delete_matches("tag", "a"),
+        lambda: set_names(target, "vwxyz"),
+    ):
+        with pytest.raises(ReadOnly):
+            write()
+    assert all(isinstance(each, ReadOnly) for each in target.batch([Set("k", "v")] * 200))
+    assert None not in target.get_many([f"part/{number}" for number in range(8)], atomic=True)
+    status = target.admin.status()
+    assert (status.health, status.continuous_backup.standby_point_ms) == ("HEALTHY", point.created_ms)
+    assert "\nringhold_read_only_partitions 8" in metrics_of(pair.nodes[1])
+    with pytest.raises(backup.RestoreUnfinished, match="is a standby"):
+        backup.create_backup(target, backup.BackupDestination(pair.folder / "other"))
+    step = target.admin.backups.mode().step
+
+    source.set("last", "")
+    point = pair.point()
+    promotion = backup.promote_standby(target, pair.destination)
+    assert promotion == backup.Promotion(point_ms=point.created_ms, was_frozen=False, problems=())
+    with pytest.raises(ReadOnly):
+        target.admin.backups.restore([BackupRecord(key=b"last")], standby_step=step)
+    with pytest.raises(backup.WrongMode, match="was promoted"):
+        pair.apply(overwrite=True)
+    pair.assert_equal()
+    assert target.set("last", "") > max(source.set("last", "") for _ in range(3))
+    with pytest.raises(DuplicateValue):
+        target.set("name/9", '{"name": "a"}')
+
+
+@pytest.mark.long
+def test_bad_files_are_named_before_anything_changes(pair):
+    """Damaged, missing and foreign ones. A standby gets past them with the next backup."""
+    pair.copy()
+    before = list(pair.target.scan())
+    points = []
+    for number in range(3):
+        pair.source.delete(f"user/00000{number}")
+        points.append(pair.point())
+    changes = pair.changes_of(points[1])
+    for path in (changes, pair.folder / points[1].name):
+        content = path.read_bytes()
+        for harm in (flip_bit, Path.unlink, lambda path: shutil.copy(pair.changes_of(points[0]), path)):
+            harm(path)
+            for attempt in (
+                pair.apply,
+                lambda: backup.promote_standby(pair.target, pair.destination),
+                lambda: backup.verify_points(pair.destination),
+                lambda: backup.plan_restore(pair.source, pair.destination, backup.RestoreOptions(at="latest")),
+            ):
+                with pytest.raises(backup.BackupDamaged, match=path.name):
+                    attempt()
+            path.write_bytes(content)
+    (pair.folder / points[1].name).unlink()
+    assert "point 000002" in backup.list_series(pair.destination)[0].problem
+    with pytest.raises(backup.BackupDamaged, match=f"point 000002 .* --at {time_text(points[0].created_ms)}"):
+        backup.plan_restore(pair.source, pair.destination, backup.RestoreOptions(at=moment(points[1])))
+    assert_same_records(before, pair.target)
+    backup.create_backup(pair.source, pair.destination)
+    pair.copy()
+
+
+@pytest.mark.long
+def test_a_follower_that_is_too_late_reports_the_gap(pair):
+    """It makes an increment, with which the standby compares its records. A second follower takes over."""
+    first = pair.copy()
+    replaced = pair.follower
+    pair.restart_follower(lag_s_max=1)
+    change_in_every_way(pair.source)
+    pair.point()
+    with pytest.raises(backup.FollowerSuperseded):
+        replaced.store_point()
+    pair.source.delete("empty")
+
+    def is_lost():
+        try:
+            pair.source.admin.backups.read_journal(first.journal, 0, 0)
+        except RingholdError as error:
+            return error.reason == "JOURNAL_LOST"
+
+    wait_until(is_lost, "the lease is over")
+    pair.restart_follower()
+    point = pair.copy()
+    assert pair.destination.backup(point.base).manifest().parent == first.base
+    assert any("there is a gap" in each for each in pair.notes)
+
+
+@pytest.mark.long
+def test_a_promotion_ends_at_a_whole_point(pair, monkeypatch):
+    """After an interruption it needs the destination. It can go back to before a mistake."""
+    good = pair.copy()
+    before = list(pair.source.scan())
+    change_in_every_way(pair.source)
+    pair.point()
+    copy = copied_records.RecordCopier.copy
+
+    def copy_half(self, changes, *steps):
+        copy(self, list(changes)[::2], *steps)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(copied_records.RecordCopier, "copy", copy_half)
+        with pytest.raises(KeyboardInterrupt):
+            pair.apply()
+    with pytest.raises(backup.RestoreRefused, match="only a part of a point"):
+        backup.promote_standby(pair.target, None)
+    assert backup.promote_standby(pair.target, pair.destination, at=moment(good)).point_ms == good.created_ms
+    assert_same_records(before, pair.target)
+
+
+@pytest.mark.long
+def test_users_follow_the_source(pair, monkeypatch, capsysbinary):
+    """A deleted user loses the standby too, whose own administrator stays."""
+    old, new = pair.nodes
+
+    def create_admin(node, name, *flags):
+        run = runner_for([node.grpc], monkeypatch, capsysbinary)
+        return run("user", "create", name, "--role", "admin", "-o", "plain", *flags).out.decode().strip()
+
+    token = create_admin(old, "root")
+    token_file = pair.folder.with_name("root.token")
+    token_file.write_text(token)
+    leaver = create_admin(old, "leaver", "--token-file", str(token_file))
+    with Client(old.grpc, token=token, timeout=60) as pair.source:
+        pair.restart_follower()
+        pair.point()
+        with pytest.raises(backup.RestoreRefused, match="lock you out"):
+            pair.apply()
+        with (
+            Client(new.grpc, token=create_admin(new, "rescue")) as pair.target,
+            Client(new.grpc, token=leaver) as other,
+        ):
+            pair.apply()
+            assert other.exists("empty")
+            pair.source.admin.change_access(DeleteUser("leaver"))
+            pair.point()
+            assert backup.promote_standby(pair.target, pair.destination).problems == ()
+            assert [each.name for each in pair.target.admin.list_access().users] == ["rescue", "root"]
+            with pytest.raises(AccessDenied):
+                other.exists("empty")
+
+
+@pytest.mark.long
+def test_mistakes_change_nothing(pair):
+    """A standby in the wrong cluster, a time without a zone, and a freeze without a follower."""
+    source, destination = pair.source, pair.destination
+    with pytest.raises(backup.BackupNotFound, match="not followed"):
+        backup.freeze_cluster(source, destination)
+    pair.point()
+    with pytest.raises(backup.RestoreRefused, match="is the source"):
+        backup.keep_standby(source, destination, backup.RestoreOptions(overwrite=True))
+    with pytest.raises(backup.WrongMode, match="not a standby"):
+        backup.promote_standby(source, destination)
+    with pytest.raises(backup.InvalidBackupOptions, match="with a zone"):
+        backup.plan_restore(source, destination, backup.RestoreOptions(at=datetime.now(UTC).replace(tzinfo=None)))
+    pair.target.set("own", "")
+    with pytest.raises(backup.RestoreRefused, match="not empty"):
+        pair.apply()
+    assert pair.target.delete("own")
+    with pytest.raises(backup.BackupError, match=r"has not stored the last point.*unfreeze"):
+        backup.freeze_cluster(source, destination, wait_s=0.1)
+    assert [each.reason for each in source.admin.status().problems] == ["FROZEN"]
+    backup.unfreeze_cluster(source)
+    assert source.delete("empty")
+
+
+@pytest.mark.long
+def test_the_page_on_following(tmp_path):
+    with one_node(tmp_path / "old", 4, "sqlite") as node:
+        check_transcript(PAGES / "continuous-backup.md", node, tmp_path)
+
+
+@pytest.mark.long
+def test_the_runbook_of_a_move(tmp_path):
+    """From 32 partitions on sqlite to 128 on rocksdb, and back."""
+    with one_node(tmp_path / "old", 32, "sqlite") as old, one_node(tmp_path / "new", 128, "rocksdb") as new:
+        with Client(old.grpc, timeout=60) as client:
+            fill(client, 300)
+            before = list(client.scan(prefix="user/"))
+            check_commands(
+                (PAGES / "standby.md").read_text(), tmp_path, {**os.environ, "OLD": old.grpc, "NEW": new.grpc}
+            )
+            after = list(client.scan(prefix="user/"))
+        assert [(each.key, each.version) for each in after] == [(each.key, each.version) for each in before]
