@@ -1,5 +1,6 @@
 """The faults of a cluster in namespaces. Each lasts as long as its context."""
 
+import re
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -9,7 +10,7 @@ from functools import partial
 from signal import SIGCONT, SIGSTOP
 from typing import TypeAlias
 
-from support.nodes import NodeProcess, wait_until
+from support.nodes import NodeProcess, metrics_of, wait_until
 
 from .disk import FAILING_SYNC, SLOW_SYNC, filled, sync_fault
 from .network import Host, Network, routing_rules, rules_for_port
@@ -18,6 +19,8 @@ GRPC_PORT = 50051
 HTTP_PORT = 50052
 WEBSOCKETS = 3
 """Between two nodes. Under load, that for Raft messages sends the most packets."""
+LEADERSHIP_TIMEOUT_S = 90.0
+"""After earlier faults, leaderships return only when the hold-down of the links has ended."""
 
 
 @dataclass(frozen=True)
@@ -89,6 +92,23 @@ def websocket_rules(cluster: Cluster, count: int, *action: str) -> list[tuple[st
 def cut_port(cluster: Cluster, port: int) -> AbstractContextManager[None]:
     """Nothing passes on this port between one node and the others. Clients reach it."""
     return routing_rules(port_rules(cluster, port, "blackhole"))
+
+
+def is_leading(node: NodeProcess) -> bool:
+    return re.search(r"^ringhold_partitions_led [1-9]", metrics_of(node), re.MULTILINE) is not None
+
+
+@contextmanager
+def cut_grpc(cluster: Cluster) -> Iterator[None]:
+    """The gRPC port is cut between one node and the others, at least until that node has lost its leaderships.
+
+    The port carries only empty tethers, so nothing happens until a ping fails, which takes longer than a short fault.
+    """
+    node = cluster.first.node
+    wait_until(lambda: is_leading(node), "the node leads a partition", LEADERSHIP_TIMEOUT_S)
+    with cut_port(cluster, GRPC_PORT):
+        yield
+        wait_until(lambda: not is_leading(node), "the node has lost its leaderships")
 
 
 def silence_raft(cluster: Cluster) -> AbstractContextManager[None]:
@@ -179,12 +199,12 @@ def change_address(cluster: Cluster) -> Iterator[None]:
 
 
 LINK_FAULTS: Mapping[str, Fault] = {
+    "cut-grpc": cut_grpc,
     "cut-link": cut_link,
     "cut-outgoing": cut_outgoing,
     "isolate": isolate,
     "silence": silence,
     "bridge": bridge,
-    "cut-grpc": partial(cut_port, port=GRPC_PORT),
     "cut-http": partial(cut_port, port=HTTP_PORT),
     "silence-raft": silence_raft,
     "cut-gossip": cut_gossip,

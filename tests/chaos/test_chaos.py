@@ -10,7 +10,7 @@ from chaos.network import why_unavailable
 from simulation.history import History, Read
 from support.skips import skip_without
 
-FAULTS = ("silence-raft", "cut-grpc", "isolate", "cut-outgoing", "pause", "failing-sync", "full-disk")
+FAULTS = ("cut-grpc", "silence-raft", "isolate", "cut-outgoing", "pause", "failing-sync", "full-disk")
 SECONDS = "2"
 STRANGERS_S = "10"
 
