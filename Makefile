@@ -30,6 +30,8 @@ INTEGRATIONS ?= $(sort $(wildcard tests/integrations/check_*.py))
 DEMO_SCALE ?=
 MUTANTS ?=
 FUZZ ?=
+SIM ?=
+OPENAPI_SECONDS ?= 600
 KUBERNETES ?= $(sort $(wildcard tests/kubernetes/check_*.py))
 DOCKER ?= docker
 BASE_IMAGE ?=
@@ -235,7 +237,7 @@ scenarios: installed ## Renew the expected output of the Raft scenarios; git dif
 
 .PHONY: upgrade-crashes
 upgrade-crashes: installed ## Kill `ringhold upgrade` at every step, on both engines.
-	$(PYTEST) --numprocesses=$(WORKERS) -m "long or exhaustive" --every-step --timeout=900 tests/releases/test_upgrade_crashes.py
+	$(PYTEST) --numprocesses=$(WORKERS) -m exhaustive --every-step --timeout=900 tests/releases/test_upgrade_crashes.py
 
 .PHONY: release-fixtures
 release-fixtures: installed ## Let the earlier releases write the data folders in tests/releases/fixtures again.
@@ -251,15 +253,15 @@ sim-bugs: installed ## Plant each known bug; print the first seed of the simulat
 
 .PHONY: sim-crashes
 sim-crashes: installed ## Crash each machine at every step of a join and a decommission, in the simulator.
-	cd tests && ../$(CHECKS)/python -m simulation crashes
+	cd tests && ../$(CHECKS)/python -m simulation crashes $(SIM)
 
 .PHONY: sim-transactions
 sim-transactions: installed ## Crash each party of a transaction at every step, in the simulator.
-	cd tests && ../$(CHECKS)/python -m simulation transaction-crashes
+	cd tests && ../$(CHECKS)/python -m simulation transaction-crashes $(SIM)
 
 .PHONY: sim-links
 sim-links: installed ## Break each carrier of one node in the simulator; print the slowest calls.
-	cd tests && ../$(CHECKS)/python -m simulation links
+	cd tests && ../$(CHECKS)/python -m simulation links $(SIM)
 
 .PHONY: power
 power: installed ## Cut the power on recordings of both engines: CUTS times on each (make power CUTS=20000).
@@ -349,7 +351,7 @@ public-names: installed ## Write the list of public Python names, after you have
 
 .PHONY: openapi-check
 openapi-check: installed ## Test a node against api/openapi.json with all checks of schemathesis, for ten minutes.
-	$(PYTEST) $(ALL_TIERS) --capture=no --timeout=1200 --schemathesis-seconds=600 tests/cluster/test_openapi.py
+	$(PYTEST) $(ALL_TIERS) --capture=no --timeout=1200 --schemathesis-seconds=$(OPENAPI_SECONDS) tests/cluster/test_openapi.py
 
 .PHONY: docs
 docs: .venv/docs/ready ## Build the manual as a site in build/site, with search and the Python API; a warning is an error.

@@ -37,6 +37,7 @@ def main() -> int:
     parser.add_argument("--limits", type=names_in, help=f"those that shrink, likewise; some of {','.join(LIMITS)}")
     parser.add_argument("--faults-s", type=float, help="how long the faults last, likewise; 0 for none")
     parser.add_argument("--hosts", type=int, default=HOSTS, help=f"large: of {NODES_PER_HOST} nodes (default: {HOSTS})")
+    parser.add_argument("--every", type=int, default=1, metavar="N", help="crashes: only every N-th (default: all)")
     parser.add_argument("--trace", action="store_true", help="print every event of every run")
     parser.add_argument("--processes", type=int, help="parallel processes (default: one per processor)")
     arguments = parser.parse_args()
@@ -96,7 +97,7 @@ def run_crashes(arguments: argparse.Namespace) -> int:
     """Print the violations of each crash. Returns 1 if there are any."""
     result, steps = run_crash()
     print(*result.violations, sep="\n", end="")
-    todo = [fate for crash in crashes(steps) for fate in variants(crash)]
+    todo = [fate for crash in crashes(steps) for fate in variants(crash)][:: arguments.every]
     began, failed = time.monotonic(), len(result.violations)
     with WorkerPool(arguments.processes or processes_for(len(todo))) as pool:
         for crash, violations in pool.map(violations_of, todo):
@@ -113,7 +114,8 @@ def run_transaction_crashes(arguments: argparse.Namespace) -> int:
     for shape in SHAPES:
         plain = run_transaction_crash(shape)
         print(*(f"{shape}: {each}\n" for each in plain.run.violations), sep="", end="")
-        todo, locks_s = list(all_crashes(shape, plain)), []
+        todo = list(all_crashes(shape, plain))[:: arguments.every]
+        locks_s = []
         failed += len(plain.run.violations)
         with WorkerPool(arguments.processes or processes_for(len(todo))) as pool:
             for crash, violations, lock_s in pool.map(outcome_of, todo):
