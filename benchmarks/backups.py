@@ -60,7 +60,10 @@ class CommandRun:
 
 def resident_bytes(pid: int) -> int:
     """0 if the process has ended. Unlike smaps, this file costs the process nothing."""
-    found = re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
+    try:
+        found = re.search(r"VmRSS:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())
+    except FileNotFoundError:
+        return 0
     return int(found[1]) * KIB if found else 0
 
 

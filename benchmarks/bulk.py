@@ -66,9 +66,11 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             report.figures.append(Figure(name, title, found, "records/s", target, is_at_least=True))
 
 
-def running_cluster(stack: ExitStack, folder: Path, engine: str, nodes: int = NODES) -> Cluster:
-    """A cluster with the default settings."""
-    cluster = stack.enter_context(Cluster(folder, engine, nodes=nodes))
+def running_cluster(
+    stack: ExitStack, folder: Path, engine: str, nodes: int = NODES, flags: Iterable[str] = ()
+) -> Cluster:
+    """A cluster with the default settings, except for `flags`."""
+    cluster = stack.enter_context(Cluster(folder, engine, nodes=nodes, options=list(flags)))
     cluster.wait_until_ready()
     return cluster
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from ringhold.api.limits import MIB
 from ringhold.node.config import PARTITIONS_DEFAULT
 
-from . import backups, instructions, memory, overload
+from . import backups, continuous_backups, instructions, memory, overload
 from .__main__ import RESULTS, add_shared_options, run_and_publish, with_shared_options
 from .counted_program import OPERATIONS
 from .errors import BenchmarkFailed
@@ -44,6 +44,7 @@ BUDGET_MIB = 512
 SHOWN_FACTS = ("MB of the largest node", "Set of a new indexed value", *FILTER_FACTS)
 """The beginnings of the titles of the facts that the page shows. The printed report has all."""
 SHORTCUT_ROUNDS = 9
+FOLLOW_ROUNDS = 5
 HEADLINE_LOOKUPS = ("unique_16", "equality_16")
 SCALING_RUN_S = 2.0
 """The system counts CPU time in steps of 10 ms, and one of nine nodes gets little of it."""
@@ -340,6 +341,15 @@ def backup_memory_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     write(PAGE, {"backup-memory": table(header, backups.memory_rows(records))}, origin(machine))
 
 
+def follow_stage(_plan: Plan, machine: Mapping[str, str]) -> None:
+    write(PAGE, {"follow": table(["", backups.ENGINE], continuous_backups.follow_rows(FOLLOW_ROUNDS))}, origin(machine))
+
+
+def move_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    rows = continuous_backups.move_rows(plan.stored or backups.RECORDS)
+    write(PAGE, {"move": table(["32 partitions on sqlite to 128 on rocksdb", ""], rows)}, origin(machine))
+
+
 STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
     "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
     "filters": (filters_stage, {"mongod", "pymongo"}),
@@ -349,6 +359,8 @@ STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]]
     "large": (large_stage, {"rocksdict"}),
     "backup": (backup_stage, {"rocksdict"}),
     "backup-memory": (backup_memory_stage, {"rocksdict"}),
+    "follow": (follow_stage, {"rocksdict"}),
+    "move": (move_stage, {"rocksdict"}),
     "shortcuts": (shortcuts_stage, {"h2load"}),
     "rates": (rates_stage, {"h2load", "rocksdict"}),
     "lifecycle": (lifecycle_stage, {"h2load", "rocksdict"}),

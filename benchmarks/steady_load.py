@@ -51,18 +51,19 @@ class SteadyLoad:
     rng: random.Random = field(default_factory=lambda: random.Random(1))
     latencies: Latencies = field(default_factory=Latencies)
     clock: Callable[[], float] = time.perf_counter
+    sets_share: float = SETS_SHARE
     _tasks: set[asyncio.Task[None]] = field(default_factory=set)
 
-    async def saturation_rate_per_s(self, seconds: float) -> float:
+    async def saturation_rate_per_s(self, seconds: float, latencies: Latencies | None = None) -> float:
         """Operations per second of CALLERS callers without pauses."""
         until = self.clock() + seconds
-        counts = await asyncio.gather(*(self._call_until(until) for _ in range(CALLERS)))
+        counts = await asyncio.gather(*(self._call_until(until, latencies or Latencies()) for _ in range(CALLERS)))
         return sum(counts) / seconds
 
-    async def _call_until(self, until: float) -> int:
+    async def _call_until(self, until: float, latencies: Latencies) -> int:
         count = 0
         while self.clock() < until:
-            await self._operation(self.clock(), Latencies())
+            await self._operation(self.clock(), latencies)
             count += 1
         return count
 
@@ -89,7 +90,7 @@ class SteadyLoad:
     async def _operation(self, due: float, latencies: Latencies) -> None:
         key = key_of(self.rng.randrange(self.records))
         try:
-            if self.rng.random() < SETS_SHARE:
+            if self.rng.random() < self.sets_share:
                 await self.client.set(key, VALUE)
             else:
                 await self.client.get(key)

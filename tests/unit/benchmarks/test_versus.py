@@ -141,7 +141,7 @@ def test_other_tables_do_not_repeat_the_rates_of_the_comparison() -> None:
 def test_pages_have_the_sections_of_the_stages() -> None:
     """No stage measures for minutes and then finds no place for its table."""
     names = ("comparison", "secured", "large", "declared", "rates", "failover", "memory", "overload", "shortcuts")
-    names += ("transactions", "backup", "backup-memory", "lookups", "scaling", "filters")
+    names += ("transactions", "backup", "backup-memory", "follow", "move", "lookups", "scaling", "filters")
     counted = dict.fromkeys(("instructions", "metrics"), "@new")
     assert manual.with_sections(manual.METHOD_PAGE.read_text(), counted).count("@new") == len(counted)
     assert manual.with_sections(manual.PAGE.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
