@@ -21,7 +21,7 @@ from ..statemachine.backup_commands import INSTANT_BYTES
 from ..statemachine.instants import INSTANTS_MAX
 from ..statemachine.journals import JOURNALS_MAX
 from .calls import BackupPeers, decode_reply, for_groups
-from .leader import committed_by_group
+from .leader import STRETCHES, committed_by_group
 
 PAUSE_HOLDS_MAX = 4
 """After a failed attempt, writes run for at least as long as a hold, and at most this many times as long."""
@@ -40,6 +40,11 @@ class WantedInstant:
     lease_ms: int
     begins_journal: bool = False
     kept_from: Mapping[int, int] | None = None
+
+    def stretch_after(self, failures: int) -> int:
+        """For `HoldRequest.stretch`."""
+        is_continuous = self.begins_journal or self.kept_from is not None
+        return STRETCHES[min(failures, len(STRETCHES) - 1)] if is_continuous else 0
 
     def check_possible(self, group: int, reply: BackupReply) -> None:
         """Raises RingholdError."""
@@ -80,13 +85,15 @@ class InstantCoordinator:
             while True:
                 instant = wanted.id + context.rng.randbytes(INSTANT_BYTES - len(wanted.id))
                 led = await self._find_leaders(instant, wanted, deadline)
+                stretch = wanted.stretch_after(failures)
                 try:
-                    holds = await self._hold(led)
+                    holds = await self._hold(led, stretch)
                     attempted.append(instant)
                     return await self._mark(instant, led, holds, wanted, deadline)
                 except PEER_ERRORS as error:
                     failures += 1
                     pause_s = self._hold_s_max * context.rng.uniform(1, min(1 + failures, PAUSE_HOLDS_MAX))
+                    pause_s = max(pause_s, self._hold_s_max * stretch)
                     if context.clock.now() + pause_s + self._hold_s_max >= deadline:
                         message = f"the partitions could not be held all at once in {failures} attempts: {error}"
                         raise error_for(Reason.NO_QUORUM, message) from error
@@ -126,13 +133,13 @@ class InstantCoordinator:
             led.setdefault(leader, []).append(group)
         return led
 
-    async def _hold(self, led: Mapping[str, Sequence[int]]) -> dict[str, HoldReply]:
+    async def _hold(self, led: Mapping[str, Sequence[int]], stretch: int) -> dict[str, HoldReply]:
         """Returns the answer of each node. If one fails, the others are released. Raises PEER_ERRORS."""
         holds: dict[str, HoldReply] = {}
 
         async def hold(node: str) -> None:
-            request = Request(hold=HoldRequest(groups=led[node]))
-            holds[node] = (await self._peers.call(node, led[node][0], request, self._hold_s_max)).hold
+            request = Request(hold=HoldRequest(groups=led[node], stretch=stretch))
+            holds[node] = (await self._peers.call(node, led[node][0], request, self._hold_s_max * (stretch or 1))).hold
 
         async def release(node: str) -> None:
             request = Request(release=ReleaseRequest(groups=led[node], number=holds[node].number))

@@ -42,6 +42,10 @@ from .pages import after_damage
 HOLD_S_MAX = 0.2
 """It leaves room for a late timer within the 250 ms that a write may be held. It grows with the timeouts."""
 
+STRETCHES = (1, 3, 9)
+"""The factors for the holds of a continuous backup, by the attempts that have failed. A hold must outlast a commit, so
+with the usual one a cluster would get no point for as long as it is overloaded."""
+
 COMMITTED_PARTS_MAX = 32_768
 """In the reply of one node, so that it fits into a frame."""
 
@@ -64,13 +68,14 @@ class BackupLeader:
         unique = self._context.rng.randbytes(INSTANT_BYTES)
         barrier = self._checked(encode_backup_command(BackupCommand(instant=unique, barrier=True)))
         barriers, holds = [], []
+        hold_s_max = self.hold_s_max * min(sent.hold.stretch or 1, STRETCHES[-1])
         try:
             for group in groups:
                 if group in self._holds.by_group:
                     raise Overloaded(Reason.OVERLOADED, "another instant is being taken", {"retry_after_ms": "250"})
                 barriers.append(self._propose(group, barrier))
-                holds.append(self._holds.begin(group, number, self.hold_s_max))
-            async with answered_within(self.hold_s_max):
+                holds.append(self._holds.begin(group, number, hold_s_max))
+            async with answered_within(hold_s_max):
                 for hold, applied in zip(holds, await asyncio.gather(*barriers), strict=True):
                     hold.log_time_ms = applied.log_time_ms
             committed = self._committed_parts(groups)

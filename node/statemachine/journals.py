@@ -126,8 +126,11 @@ class Journals:
     def _end_interval(self, journal: Journal, marker: BackupCommand.Marker) -> None:
         journal.first = max(journal.first, min(marker.kept_from, journal.current))
         journal.until_ms = self._state.log_time_ms + marker.lease_ms
+        if journal.first == journal.current:
+            journal.earlier_bytes = 0
         if journal.current_bytes:  # so nobody needs to read or sweep a partition without changes
             journal.current += 1
+            journal.earlier_bytes += journal.current_bytes
             journal.current_bytes = 0
         if journal.current - journal.first > INTERVALS_MAX:
             end(journal)
@@ -164,7 +167,8 @@ def has_dropped_rows(journal: Journal) -> bool:
 
 
 def is_over(journal: Journal, log_time_ms: int, is_disk_full: bool) -> bool:
-    return journal.until_ms <= log_time_ms or (is_disk_full and journal.current_bytes >= instants.FULL_DISK_BYTES_MAX)
+    is_large = journal.earlier_bytes + journal.current_bytes >= instants.FULL_DISK_BYTES_MAX
+    return journal.until_ms <= log_time_ms or (is_disk_full and is_large)
 
 
 def lasting_keys(state: GroupState) -> int:

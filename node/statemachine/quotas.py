@@ -18,6 +18,7 @@ from .operations import (
     PATCH_KINDS,
     REFUSE,
     SET,
+    STANDBY_STEP,
     Addition,
     Command,
     Operation,
@@ -58,6 +59,8 @@ class FullQuotas:
         larger, whichever conditions hold. Patches are left to their rehearsal. Raises Damaged.
         """
         checked = list(operations)
+        if checked and checked[0][0] == STANDBY_STEP:  # its source has acknowledged these writes
+            return checked, list(additions)
         by_position = {addition[0]: addition for addition in additions}
         for position, operation in enumerate(operations):
             kind, key, rest = operation

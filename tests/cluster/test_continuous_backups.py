@@ -16,9 +16,11 @@ from support.transcripts import check_commands, check_transcript
 
 from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, ReadOnly, RingholdError, Set
 from ringhold.api import backup
-from ringhold.api.backup.continuous import copied_records, following
+from ringhold.api._internal.restore_positions import RestorePosition, position_key
+from ringhold.api.backup.continuous import copied_records, following, promoting
+from ringhold.api.backup.continuous.modes import next_mode
 from ringhold.api.backup.continuous.moments import time_text
-from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
+from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, ClusterMode
 
 PAGES = Path(__file__).resolve().parents[2] / "docs" / "operate"
 KEY = backup.BackupKey(bytes(32))
@@ -314,6 +316,8 @@ def test_mistakes_change_nothing(pair):
         backup.promote_standby(source, destination)
     with pytest.raises(backup.InvalidBackupOptions, match="with a zone"):
         backup.plan_restore(source, destination, backup.RestoreOptions(at=datetime.now(UTC).replace(tzinfo=None)))
+    with pytest.raises(backup.InvalidBackupOptions, match="in the future"):
+        backup.plan_restore(source, destination, backup.RestoreOptions(at=datetime.now(UTC) + timedelta(hours=1)))
     pair.target.set("own", "")
     with pytest.raises(backup.RestoreRefused, match="not empty"):
         pair.apply()
@@ -323,6 +327,89 @@ def test_mistakes_change_nothing(pair):
     assert [each.reason for each in source.admin.status().problems] == ["FROZEN"]
     backup.unfreeze_cluster(source)
     assert source.delete("empty")
+
+
+@pytest.mark.long
+def test_a_promotion_is_never_undone(pair):
+    """Not even if the promoted cluster is frozen, and its former source has begun another journal."""
+    pair.copy()
+    backup.promote_standby(pair.target, pair.destination)
+    backup.stop_following(pair.source, pair.destination)
+    pair.point()
+    calls = pair.target.admin.backups
+    calls.change_mode(next_mode(calls.mode(), ClusterMode.KIND_FROZEN))
+    with pytest.raises(backup.WrongMode, match="was promoted"):
+        pair.apply(overwrite=True)
+
+
+@pytest.mark.long
+def test_a_promotion_hides_no_loss(pair, monkeypatch):
+    """A later backup than the last point, a restore into the source, and an index that the standby has lost."""
+    first = pair.copy()
+    monkeypatch.setattr(promoting, "LATE_POINT_MS_MAX", -first.every_ms)
+    later = backup.create_backup(pair.source, pair.destination)
+    with pytest.raises(backup.RestoreRefused, match=f"{later.id} is later"):
+        backup.promote_standby(pair.target, pair.destination)
+    backup.remove_backups(pair.destination, backup.prunable_backups(pair.destination))
+    pair.restart_follower()
+    pair.source.set(position_key(b""), RestorePosition(later.id, []).encode())
+    assert pair.point().journal == first.journal
+    with pytest.raises(backup.RestoreRefused, match="the source lacked records"):
+        backup.promote_standby(pair.target, pair.destination)
+    pair.source.delete(position_key(b""))
+    pair.copy()
+    pair.target.drop_index("by_age")
+    (problem,) = backup.promote_standby(pair.target, None).problems
+    assert "indexes are not those of the source" in problem
+
+
+@pytest.mark.long
+def test_a_standby_takes_all_that_its_source_has_taken(pair):
+    """Past a damaged backup, beyond its own quota, and with more new unique values than one write can have."""
+    for field in "ab":
+        pair.source.create_index(f"by_{field}", prefix="many/", fields=[field], unique=True)
+    pair.point()
+    damaged = backup.create_backup(pair.source, pair.destination)
+    flip_bit(next((pair.folder / damaged.id).glob("*.chunk")))
+    pair.target.admin.set_quota("user/", 1)
+    pair.copy()
+    wait_until(lambda: pair.target.admin.quotas()[0].is_full, "the quota is used up")
+    pair.source.set("user/new", "{}")
+    pair.source.set("many/1", json.dumps({"a": list(range(600))}))
+    pair.source.patch("many/1", {"b": list(range(600))})
+    pair.copy()
+
+
+@pytest.mark.long
+def test_failing_followers_use_up_nothing(pair, monkeypatch):
+    """Neither the journals of the cluster with new keys, nor the intervals of one with a destination that fails."""
+    for number in range(5):
+        pair.destination = backup.BackupDestination(pair.folder, backup.BackupKey(bytes([number]) * 32))
+        pair.restart_follower()
+        last = pair.point()
+
+    def refuse(*_):
+        raise backup.DestinationFailed("it is full")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(pair.destination.store, "write", refuse)
+        for _ in range(70):
+            pair.source.increment("counter")
+            pair.restart_follower()
+            with pytest.raises(backup.DestinationFailed):
+                pair.point()
+    pair.restart_follower()
+    assert pair.point().previous == last.name
+
+
+@pytest.mark.long
+def test_a_lock_outlasts_a_short_freeze(pair):
+    calls = pair.source.admin.backups
+    with pair.source.lock("job", ttl=9) as lock:
+        calls.change_mode(next_mode(calls.mode(), ClusterMode.KIND_FROZEN))
+        wait_until(lambda: isinstance(lock._renewal_error, ReadOnly), "a renewal is refused")
+        backup.unfreeze_cluster(pair.source)
+        wait_until(lambda: pair.source.get(lock.key).ttl_s > 7, "the lock is renewed")
 
 
 @pytest.mark.long

@@ -2,7 +2,7 @@
 
 from typing import NamedTuple
 
-from ..._internal.access_rules import AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
+from ..._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
 from ...client import AccessList
 from .modes import CopiedAccess
 
@@ -53,7 +53,18 @@ def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, 
     left_out = [f"role {name}" for name in sorted(other_roles)]
     left_out += [f"user {each.name}" for each in source.users if each.name not in user_names]
     problems = [f"{each} is not copied, because it would have other rights in the standby" for each in left_out]
-    return AccessPlan(operations, CopiedAccess(user_names, role_names, token_ids), problems)
+    own_users = users.keys() - copied.users
+    own_roles = roles.keys() - copied.roles
+    return AccessPlan(operations, CopiedAccess(user_names - own_users, role_names - own_roles, token_ids), problems)
+
+
+def all_as_copied(present: AccessList, caller: str) -> CopiedAccess:
+    """For a cluster that has handed its users to its source by a move, and gets them back as they are now."""
+    return CopiedAccess(
+        frozenset(each.name for each in present.users),
+        frozenset(each.name for each in present.roles) - {ADMIN_ROLE.name},
+        frozenset(each.id for each in present.tokens if each.user != caller),
+    )
 
 
 def united(one: CopiedAccess, other: CopiedAccess) -> CopiedAccess:

@@ -5,9 +5,12 @@ earlier point need not. So indexes are dropped before the records of a point are
 """
 
 from collections.abc import Callable, Iterable
+from hashlib import sha256
 
-from ...client import Client
-from ...errors import ChangeRefused, Conflict, InvalidRequest
+import msgspec
+
+from ...client import Client, DeclaredIndex
+from ...errors import ChangeRefused, Conflict, InvalidRequest, format_key
 from ..admissibility import definition_of
 from ..contents import ArchivedIndex
 from ..patience import Patience
@@ -16,6 +19,11 @@ from .points import BackupPoint
 
 def ready_indexes(point: BackupPoint) -> list[ArchivedIndex]:
     return [each for each in point.indexes if each.name not in point.unready]
+
+
+def digest_of(indexes: Iterable[ArchivedIndex | DeclaredIndex]) -> bytes:
+    described = {each.name: (each.prefix, each.fields, each.unique, each.rules, each.filter) for each in indexes}
+    return sha256(msgspec.json.encode(described, order="sorted")).digest()
 
 
 class CopiedIndexes:
@@ -34,6 +42,13 @@ class CopiedIndexes:
             if definition_of(index) not in wanted or index.state == "DROPPING":
                 check_in_charge()
                 self._note(f"dropping index {index.name!r}, which is not ready in the source with this definition")
+                self._call(self._client.drop_index, index.name)
+
+    def drop_unique_on(self, key: bytes) -> None:
+        """A build claims the values of one index at a time, so it takes a record that is too much for a write."""
+        for index in self._call(self._client.list_indexes):
+            if index.unique and key.startswith(index.prefix):
+                self._note(f"building index {index.name!r} anew, because it rejects {format_key(key)}")
                 self._call(self._client.drop_index, index.name)
 
     def create_missing(self, wanted: Iterable[ArchivedIndex], check_in_charge: Callable[[], object]) -> list[str]:

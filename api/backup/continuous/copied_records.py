@@ -18,6 +18,7 @@ from ..instants import records_in_page
 from ..patience import Patience
 from ..selection import Selection, in_batches, size_of
 from ..workers import SegmentWorkers
+from .copied_indexes import CopiedIndexes
 from .spool import Spool
 from .states import is_live
 
@@ -31,6 +32,7 @@ class RecordCopier:
         client: Client,
         selection: Selection,
         patience: Patience,
+        indexes: CopiedIndexes,
         bytes_per_s_max: int | None,
         tick: Callable[[int], None],
     ) -> None:
@@ -39,6 +41,7 @@ class RecordCopier:
         self._parts = PartSizes(patience)
         self._bytes_per_s_max = bytes_per_s_max
         self._tick = tick
+        self._indexes = indexes
         self._written = 0
 
     def copy(self, changes: Iterable[ArchivedRecord], step: int, next_step: Callable[[], int]) -> None:
@@ -57,6 +60,9 @@ class RecordCopier:
         last_step = next_step()
 
         def write_alone(part: Sequence[ArchivedRecord]) -> None:
+            if not self._send(part, last_step):
+                return
+            self._indexes.drop_unique_on(part[0].key)
             for failure in self._send(part, last_step):
                 raise BackupError(f"the standby rejects {format_key(failure.key)}: {failure.reason}")
 
@@ -81,14 +87,20 @@ class RecordCopier:
         return refused
 
     def _send(self, part: Sequence[ArchivedRecord], step: int) -> Sequence[RestoreFailure]:
-        segments = self._selection.inventory.segments
-        live: list[BackupRecord] = []
-        for segment, records in groupby(part, lambda each: partition_of(each.key, len(segments))):
-            clock_ms = segments[segment].clock_ms
-            live += self._selection.to_write(segment, [each for each in records if is_live(each, clock_ms)])
+        live = live_among(part, self._selection)
         live_keys = {each.key for each in live}
         deleted = [BackupRecord(key=each.key) for each in part if each.key not in live_keys]
         return self._calls.restore([*deleted, *live], overwrite=True, standby_step=step).failures
+
+
+def live_among(changes: Iterable[ArchivedRecord], selection: Selection) -> list[BackupRecord]:
+    """The records to send for changes in any segments. The other changes are deletions."""
+    segments = selection.inventory.segments
+    live: list[BackupRecord] = []
+    for segment, records in groupby(changes, lambda each: partition_of(each.key, len(segments))):
+        clock_ms = segments[segment].clock_ms
+        live += selection.to_write(segment, [each for each in records if is_live(each, clock_ms)])
+    return live
 
 
 def changes_from_instant(

@@ -5,7 +5,9 @@ It keeps nothing but its files, so any process on any machine can continue. See 
 
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from itertools import islice
 from math import inf
 from threading import Event, Lock
 from typing import NamedTuple
@@ -23,6 +25,7 @@ from ..errors import (
     BackupStopped,
     FollowerSuperseded,
     InvalidBackupOptions,
+    RestoreUnfinished,
     WrongBackupKey,
     WrongMode,
 )
@@ -30,10 +33,11 @@ from ..instants import BEGIN_TIMEOUT_S, records_in_page
 from ..origins import readable_manifests
 from ..patience import Patience
 from ..workers import BackupEvents, SegmentWorkers, pause_work
+from .modes import moved_from
 from .moments import time_text
 from .points import SERIES_PREFIX, BackupPoint, PointSegment, SeriesHead, changes_name
 from .series import PointFile, SeriesFiles, newest_points, series_ids, series_named
-from .states import base_for
+from .states import is_in_journal
 
 EVERY_S_MIN = 0.1
 LAG_S_MAX = 3600.0
@@ -41,6 +45,11 @@ LAG_S_MAX = 3600.0
 
 MODE_POLL_S = 0.5
 """How soon a frozen cluster gets its last point, whose time is part of the pause of a move."""
+
+NOT_A_STANDBY = f"{IS_STANDBY}, so it can't be followed: name its source with --endpoints"
+
+ENDED_JOURNALS_MAX = 4
+"""A cluster keeps no more."""
 
 SERIES_FILES = 900
 """A series ends with the point that reaches so many files. A standby lists it each second, and S3 pages by 1,000."""
@@ -101,11 +110,23 @@ def follow_cluster(
 
 def stop_following(client: Client, destination: BackupDestination) -> None:
     """Tell the cluster that nobody follows it to this destination any longer. Raises BackupError and RingholdError."""
-    stored = last_stored(destination)
-    if stored is None or stored.cluster_id != client.admin.topology().cluster_id:
+    if not end_journals(client, destination):
         raise BackupNotFound(f"{destination} has no continuous backup of this cluster")
-    client.admin.backups.end_journal(stored.journal)
     client.admin.backups.record_point(0)
+
+
+def end_journals(client: Client, destination: BackupDestination) -> bool:
+    """End those that the cluster may keep for a destination, and return whether there are any. It needs no key."""
+    cluster_id = client.admin.topology().cluster_id
+    own = (each for each in readable_manifests(destination) if each.origin and each.origin.cluster_id == cluster_id)
+    journals = set(islice((each.journal for each in own if each.journal), ENDED_JOURNALS_MAX))
+    for series_id in series_ids(destination)[-1:]:  # its base may be pruned
+        with suppress(BackupDamaged):  # then its lease ends it
+            if (head := series_named(destination, series_id).head()).cluster_id == cluster_id:
+                journals.add(head.journal)
+    for journal in journals:
+        client.admin.backups.end_journal(journal)
+    return bool(journals)
 
 
 def last_stored(destination: BackupDestination) -> Stored | None:
@@ -114,7 +135,8 @@ def last_stored(destination: BackupDestination) -> Stored | None:
     if (newest := next(newest_points(destination), None)) is not None:
         point = newest.read()
         if base is None or base.id <= point.base:
-            base_for(destination, point)  # without one, no further point could be restored
+            if not any(is_in_journal(each, point) for each in readable_manifests(destination)):
+                raise BackupDamaged(f"backup {point.base} is missing, without which no point can be restored")
             return stored_point(point)
     return None if base is None else stored_base(destination, base)
 
@@ -158,6 +180,7 @@ class Follower:
         self._events = events
         self._patience = Patience(inf, events.note)
         self._stored: Stored | None = None
+        self._moved_from: tuple[str, int] | None = None
         self._series: SeriesFiles | None = None
         self._points_in_series = 0
         self._room_in_series = 0
@@ -194,9 +217,12 @@ class Follower:
         """The instant to continue from. A follower that is just being replaced may have stored one after `lost`."""
         call = self._patience.call
         note = self._events.note
-        if call(self._calls.mode).kind == ClusterMode.KIND_STANDBY:
-            raise WrongMode(IS_STANDBY)
+        mode = call(self._calls.mode)
+        if mode.kind == ClusterMode.KIND_STANDBY:
+            raise WrongMode(NOT_A_STANDBY)
+        self._moved_from = moved_from(mode)
         self._room_in_series = 0
+        is_unreadable = False
         try:
             stored = last_stored(self._destination)
         except (BackupDamaged, WrongBackupKey) as error:
@@ -204,12 +230,14 @@ class Follower:
                 raise  # a forgotten key must not lead to points that anybody can read
             note(f"warning: the points can't be continued, which leaves a gap: {error}")
             stored = None
+            is_unreadable = True
         if stored is not None and stored != lost and stored.cluster_id == call(self._client.admin.topology).cluster_id:
             note(f"continuing from {time_text(stored.created_ms)}")
             return stored
         if lost is not None:
             note("warning: the cluster no longer has the changes since the last point, so a backup is made")
-            call(self._calls.end_journal, lost.journal)
+        if lost is not None or is_unreadable:
+            call(end_journals, self._client, self._destination)
         base = call(self._make_base)
         if lost is not None:
             note(f"warning: there is a gap from {time_text(lost.created_ms)} to {time_text(base.created_ms)}")
@@ -229,7 +257,16 @@ class Follower:
             try:
                 base = create_backup(self._client, self._destination, options, self._events)
             except BackupStopped as stopped:
-                raise stopped.error from stopped  # `Patience` repeats it if the fault may pass
+                if stopped.error.reason != Reason.INSTANT_LOST:
+                    raise stopped.error from stopped  # `Patience` repeats it if the fault may pass
+                # A scheduled `create --resume` may have finished the backup, and ended its instant.
+                finished = self._destination.backups()[-1].manifest()
+                if finished is None:
+                    raise
+                base = finished
+            except RestoreUnfinished as error:
+                problem = str(error).partition("; ")[0]
+                raise RestoreUnfinished(f"{problem}; follow it again when that has ended") from error
             if base.journal:  # else a scheduled backup has begun just before the resuming
                 return base
 
@@ -242,13 +279,14 @@ class Follower:
         return begun is not None and bool(begun.journal)
 
     def _point_after(self, stored: Stored) -> BackupPoint:
+        # First, or a follower that is restarted for a failing destination would use up the intervals of its journal.
+        series = self._series_after(stored)
         taken = self._patience.call(
             self._calls.take_point, stored.journal, stored.intervals, self._options.lag_s_max, timeout=BEGIN_TIMEOUT_S
         )
         created_ms = now_ms()  # after the instant, so that `--at` never gives a write that began after its time
         if any(each.is_standby for each in taken.partitions):
-            raise WrongMode(IS_STANDBY)
-        series = self._series_after(stored)
+            raise WrongMode(NOT_A_STANDBY)
         writer = ChangesWriter(series, self._points_in_series)
 
         def copy_changes(partition: int) -> None:
@@ -259,7 +297,7 @@ class Follower:
         SegmentWorkers(None).run(copy_changes, range(len(taken.partitions)), self._patience.report)
         writer.flush()
         file = PointFile(series, self._points_in_series, created_ms, writer.chunks)
-        point = describe_point(file.name, stored, taken, round(self._options.every_s * 1000))
+        point = describe_point(file.name, stored, taken, round(self._options.every_s * 1000), self._moved_from)
         series.write_document(file.file_name, point)
         self._points_in_series += 1
         self._room_in_series -= 1 + writer.chunks
@@ -269,7 +307,7 @@ class Follower:
         if self._series is None or self._room_in_series <= 0:
             known = [each.removeprefix(SERIES_PREFIX) for each in series_ids(self._destination)]
             self._series = series_named(self._destination, SERIES_PREFIX + next_id(known))
-            head = SeriesHead(stored.cluster_id, stored.base, stored.point, stored.marker)
+            head = SeriesHead(stored.cluster_id, stored.base, stored.journal, stored.point, stored.marker)
             self._series.write_document(SERIES_HEAD, head)
             self._points_in_series = 0
             self._room_in_series = SERIES_FILES
@@ -318,7 +356,9 @@ class ChangesWriter:
         return chunk
 
 
-def describe_point(name: str, before: Stored, taken: BeginInstantResponse, every_ms: int) -> BackupPoint:
+def describe_point(
+    name: str, before: Stored, taken: BeginInstantResponse, every_ms: int, moved: tuple[str, int] | None
+) -> BackupPoint:
     return BackupPoint(
         name=name,
         cluster_id=before.cluster_id,
@@ -330,6 +370,7 @@ def describe_point(name: str, before: Stored, taken: BeginInstantResponse, every
         marker=taken.partitions[0].marker,
         every_ms=every_ms,
         frozen_step=min(each.frozen_step for each in taken.partitions),
+        moved_from=moved,
         indexes=indexes_at(taken),
         unready=tuple(each.name for each in taken.definitions if each.is_unready),
         access=access_at(taken),

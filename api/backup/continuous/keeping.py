@@ -13,6 +13,7 @@ from ..restore_options import RestoreOptions, check_options
 from ..restored_access import missing_access
 from ..saved_positions import has_records
 from ..workers import BackupEvents
+from .copied_access import all_as_copied
 from .modes import StandbyPosition, next_mode, position_of
 from .moments import time_text
 from .points import BackupPoint
@@ -85,11 +86,17 @@ def begin_standby(
     if cluster_id == point.cluster_id:
         raise RestoreRefused(f"this cluster is the source of {destination}: name the standby with --endpoints")
     is_new = mode.kind != ClusterMode.KIND_STANDBY
-    position = position_to_continue(mode, point, options)
+    # It has been frozen since it moved to its source, which therefore has all its writes.
+    goes_back = mode.kind == ClusterMode.KIND_FROZEN and point.moved_from == (cluster_id, mode.step)
+    position = position_to_continue(mode, point, options, goes_back=goes_back)
     if is_new and not options.overwrite and call(has_records, client, b""):
         raise RestoreRefused(NOT_EMPTY)
     if is_new and options.with_users:
-        call(missing_access, client, point.access, call(client.whoami).user)
+        caller = call(client.whoami).user
+        if goes_back and any(each.name == caller for each in point.access.users):
+            position.access = all_as_copied(call(client.admin.list_access), caller)
+        else:
+            call(missing_access, client, point.access, caller)
     standby = Standby(client=client, mode=mode, position=position, patience=patience, options=options, events=events)
     changes = None if standby.has(point) else standby.read_changes(destination, point)
     try:
@@ -108,13 +115,13 @@ def begin_standby(
     return standby
 
 
-def position_to_continue(mode: ClusterMode, point: BackupPoint, options: RestoreOptions) -> StandbyPosition:
+def position_to_continue(
+    mode: ClusterMode, point: BackupPoint, options: RestoreOptions, *, goes_back: bool
+) -> StandbyPosition:
     """A supervisor may start the command again after a promotion, with --overwrite. That must not undo it."""
     position = position_of(mode)
-    if position is not None and mode.kind == ClusterMode.KIND_NORMAL:
-        raise WrongMode("this cluster was promoted: freeze it before it becomes a standby again, or start a new one")
-    if position is not None and mode.kind == ClusterMode.KIND_FROZEN and was_at(position, point):
-        raise WrongMode("this cluster was promoted from these very points, and has taken writes that they lack")
+    if position is not None and mode.kind != ClusterMode.KIND_STANDBY and not goes_back:
+        raise WrongMode("this cluster was promoted, and may have writes that the points lack: start a new standby")
     if position is None or mode.kind != ClusterMode.KIND_STANDBY:
         position = StandbyPosition(source_id=point.cluster_id, cluster_id="")
     if position.is_promoting:
@@ -125,7 +132,3 @@ def position_to_continue(mode: ClusterMode, point: BackupPoint, options: Restore
     position.ttl = options.ttl or position.ttl
     position.with_users = options.with_users and position.with_users
     return position
-
-
-def was_at(position: StandbyPosition, point: BackupPoint) -> bool:
-    return position.whole is not None and position.whole.journal == point.journal

@@ -11,14 +11,15 @@ from ..errors import RestoreRefused
 
 
 class WholePoint(msgspec.Struct, frozen=True):
-    """A point that a standby has received whole. The fields are those of BackupPoint, and `lasting` is their sum."""
+    """A point that a standby has received whole. See BackupPoint; `lasting` is the sum of its segments."""
 
     name: str
     journal: bytes
     marker: int
     created_ms: int
     lasting: int
-    is_frozen: bool
+    frozen_step: int
+    indexes_digest: bytes
     unready: tuple[str, ...]
 
 
@@ -54,6 +55,14 @@ def position_of(mode: ClusterMode) -> StandbyPosition | None:
         return msgspec.msgpack.decode(mode.position, type=StandbyPosition) if mode.position else None
     except (ValueError, RecursionError) as error:
         raise RestoreRefused(f"another program has made this cluster a standby: {error}") from error
+
+
+def moved_from(mode: ClusterMode) -> tuple[str, int] | None:
+    """See `BackupPoint.moved_from`."""
+    position = position_of(mode)
+    if position is None or position.whole is None or not position.whole.frozen_step:
+        return None
+    return position.source_id, position.whole.frozen_step
 
 
 def next_mode(present: ClusterMode, kind: "ClusterMode.Kind", position: StandbyPosition | None = None) -> ClusterMode:

@@ -1,6 +1,7 @@
 """The times by which people name points. No order depends on them (P7)."""
 
 import re
+import time
 from datetime import UTC, datetime, timedelta
 from typing import Literal
 
@@ -9,6 +10,8 @@ from ..errors import InvalidBackupOptions
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 LATEST_MS = TIME_MS_MAX
+AHEAD_S_MAX = 60.0
+"""Room for clocks that differ. A later time has a wrong day or zone, and would restore the very mistake."""
 
 MOMENT = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?) ?(Z|UTC|[+-]\d\d(?::?[0-5]\d)?)", re.ASCII)
 """Python would also read `14.30` as 14:00:00.3."""
@@ -38,7 +41,9 @@ def time_ms_of(at: object) -> int:
         return LATEST_MS
     if not isinstance(at, datetime) or at.utcoffset() is None:
         raise InvalidBackupOptions(f'at is "latest" or a datetime with a zone, not {at!r}')
-    return max(0, min(LATEST_MS, (at - EPOCH) // timedelta(milliseconds=1)))
+    if at.timestamp() > time.time() + AHEAD_S_MAX:
+        raise InvalidBackupOptions(f"{at.isoformat()} is in the future: check its zone, or use --at latest")
+    return max(0, (at - EPOCH) // timedelta(milliseconds=1))
 
 
 def time_text(time_ms: int) -> str:

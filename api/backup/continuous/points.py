@@ -42,6 +42,7 @@ class SeriesHead(msgspec.Struct, frozen=True):
 
     cluster_id: str
     base: BackupId
+    journal: bytes
     previous: PointName | None
     since: Amount
 
@@ -73,6 +74,8 @@ class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     """When the next point was due."""
     frozen_step: Amount
     """Unless 0, all partitions were frozen, by the change of the mode with this step."""
+    moved_from: tuple[str, Amount] | None
+    """If a planned move has led to this cluster: the id of the old one, and the step of its freeze."""
     indexes: tuple[ArchivedIndex, ...]
     unready: tuple[str, ...]
     """The indexes that were being built or had failed."""

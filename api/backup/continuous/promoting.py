@@ -1,11 +1,13 @@
 """Ends a standby at a whole point, and makes it a normal cluster: `ringhold backup promote`."""
 
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
+from ..._internal.restore_positions import POSITION_PREFIX, position_in
 from ...client import Client
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
@@ -19,16 +21,21 @@ from ..errors import (
     RestoreRefused,
     WrongMode,
 )
-from ..patience import Patience
+from ..origins import readable_manifests
+from ..patience import PASSING_ERRORS, Patience
 from ..restore_options import RestoreOptions
 from ..workers import BackupEvents
+from .copied_indexes import digest_of
 from .modes import CopiedAccess, next_mode, position_of
 from .moments import LATEST_MS, time_ms_of, time_text
 from .points import BackupPoint
 from .standby import Standby
-from .states import check_none_missing, points_around
+from .states import check_none_missing, point_after, points_around
 
 BUILD_POLL_S = 0.2
+LATE_POINT_MS_MAX = 5_000
+"""A backup that was made before the next point was so late has no more than any failover loses."""
+
 HOW_TO_CONTINUE = "the promotion is unfinished: repeat the command"
 
 
@@ -67,8 +74,11 @@ def promote_standby(
     patience = Patience(RestoreOptions().retry_for_s, events.note)
     standby = take_over(client, patience, events, point, must_be_whole=point is None and not force)
     try:
-        if destination is not None and point is not None:
-            catch_up(standby, destination, point, may_be_later=at_ms == LATEST_MS)
+        with undone_by_errors(standby):
+            if destination is not None and point is not None:
+                catch_up(standby, destination, point, may_be_later=at_ms == LATEST_MS)
+            if not force:
+                patience.call(check_no_restore, client)
         return finish(client, standby, point, patience, events)
     except RingholdError as error:
         raise BackupStopped(error, HOW_TO_CONTINUE) from error
@@ -79,9 +89,18 @@ def promote_standby(
 def last_point(destination: BackupDestination, at_ms: int) -> BackupPoint:
     last, following = points_around(destination, at_ms)
     if last is None:
-        raise BackupNotFound(f"{destination} has no point{'' if following is None else ' that early'}")
+        before = "" if following is None else f" before {time_text(following.created_ms)}"
+        raise BackupNotFound(f"{destination} has no point{before}")
     check_none_missing(destination, last, following, last.created_ms, at_ms)
-    return last.read()
+    point = last.read()
+    newest = next(readable_manifests(destination), None) if at_ms == LATEST_MS else None
+    is_later = newest is not None and point_after(newest, last) is None
+    if newest and is_later and newest.created_ms > point.created_ms + point.every_ms + LATE_POINT_MS_MAX:
+        raise RestoreRefused(
+            f"backup {newest.id} is later than the last point: restore it into a new cluster, or give up its writes "
+            f"with --at {time_text(point.created_ms)}"
+        )
+    return point
 
 
 def take_over(
@@ -97,7 +116,8 @@ def take_over(
         if mode.kind == ClusterMode.KIND_NORMAL:
             patience.call(calls.change_mode, next_mode(mode, mode.kind))  # that may not have reached all partitions
             as_of = f" as of {time_text(position.whole.created_ms)}" if position.whole else ""
-            raise WrongMode(f"this cluster takes writes already: it was promoted{as_of}, and gets no later point")
+            done = f"this cluster takes writes already: it was promoted{as_of}, and gets no later point"
+            raise WrongMode("; ".join([done, *position.problems]))
         if point is not None and point.cluster_id != position.source_id:
             raise RestoreRefused(f"{point.name} is of another cluster than the source of this standby")
         standby = Standby(
@@ -122,12 +142,31 @@ def catch_up(standby: Standby, destination: BackupDestination, point: BackupPoin
     whole = standby.position.whole
     if may_be_later and whole is not None and standby.has(point) and whole.marker > point.marker:
         return
+    standby.apply(point, standby.read_changes(destination, point))
+
+
+def check_no_restore(client: Client) -> None:
+    """A standby also gets the position of a restore into its source."""
+    for record in client.scan(prefix=POSITION_PREFIX):
+        if (restore := position_in(record.key, record.value)) is not None and not restore.to_prefix:
+            raise RestoreRefused(
+                f"at this point the source lacked records, because its restore of {restore.describe()} was unfinished: "
+                "choose another with --at, or promote with --as-is --force and resume that restore"
+            )
+
+
+@contextmanager
+def undone_by_errors(standby: Standby) -> Iterator[None]:
+    """After a promotion has failed, `restore --follow` can go on."""
     try:
-        standby.apply(point, standby.read_changes(destination, point))
-    except BackupError as error:
-        standby.position.is_promoting = False
-        with suppress(RingholdError):  # then `restore --follow` asks for the promotion to be repeated
-            standby.save()
+        yield
+    except (BackupError, RingholdError) as error:
+        if not isinstance(error, PASSING_ERRORS):  # the cluster has failed for minutes then
+            standby.position.is_promoting = False
+            with suppress(RingholdError):  # then `restore --follow` asks for the promotion to be repeated
+                standby.save()
+        if isinstance(error, RingholdError):
+            raise
         raise type(error)(f"{error}; the cluster stays a standby, and `restore --follow` has stopped") from error
 
 
@@ -141,13 +180,17 @@ def finish(
     whole = position.whole
     if whole is None:
         problems.append("the cluster has no whole point: records may be missing, and transactions incomplete")
-    building = {each.name for each in patience.call(client.list_indexes) if each.state != "READY"}
+    declared = [each for each in patience.call(client.list_indexes) if each.state != "DROPPING"]
+    if whole is not None and digest_of(declared) != whole.indexes_digest:
+        problems.append("the declared indexes are not those of the source: see `ringhold index list`")
+    building = {each.name for each in declared if each.state != "READY"}
     if point is not None and whole is not None and point.name == whole.name:
         for index in (each for each in point.indexes if each.name in point.unready):
             began = f"index {index.name!r} was not ready in the source, and is being built"
             events.note(f"warning: {standby.indexes.create(index, wait=False) or began}")
     elif whole is not None:
         problems += [f"index {name!r} was not ready in the source: create it again" for name in whole.unready]
+    position.problems = problems
     position.access = CopiedAccess()  # each follower of this cluster will read the mode twice a second
     standby.change_mode(ClusterMode.KIND_NORMAL)
     if building:
@@ -158,5 +201,7 @@ def finish(
         problems += [f"index {each.name!r} has failed" for each in indexes if each.state == "FAILED"]
         building = {each.name for each in indexes if each.state not in ("READY", "FAILED")}
     return Promotion(
-        point_ms=whole.created_ms if whole else 0, was_frozen=bool(whole and whole.is_frozen), problems=tuple(problems)
+        point_ms=whole.created_ms if whole else 0,
+        was_frozen=bool(whole and whole.frozen_step),
+        problems=tuple(problems),
     )

@@ -15,18 +15,19 @@ from ..contents import ArchivedRecord
 from ..destination import BackupDestination
 from ..errors import BackupDamaged, BackupError, RestoreRefused
 from ..instants import LeasedInstant, begin_instant
+from ..origins import readable_manifests
 from ..patience import Patience
 from ..restore_options import RestoreOptions
 from ..selection import Selection, in_batches
 from ..workers import BackupEvents
 from .copied_access import plan_access, united
-from .copied_indexes import CopiedIndexes, ready_indexes
-from .copied_records import RecordCopier, changes_from_instant
+from .copied_indexes import CopiedIndexes, digest_of, ready_indexes
+from .copied_records import RecordCopier, changes_from_instant, live_among
 from .modes import StandbyPosition, WholePoint, next_mode
 from .moments import time_text
 from .points import BackupPoint
 from .spool import Spool
-from .states import PointChain, add_changes
+from .states import PointChain, add_changes, can_be_base
 
 VERSIONS_AHEAD = 2**36
 """The revisions of a standby are at least so far above those of its source. So after a promotion, new versions also
@@ -104,17 +105,36 @@ class Standby:
                 changes = Spool(self._partitions)
                 if point.marker > whole.marker:
                     add_changes(destination, point, whole.marker, changes)
+                self._check_limits(point, changes)
                 return changes
-        chain = PointChain(destination, point, None)
-        selection = self._selection(point)
-        limits = LimitCheck()
-        for segment, records in chain.verified_segments(self._events):
-            for batch in in_batches(records):
-                limits.observe(selection.to_write(segment, batch))
-        self._patience.call(limits.ask, self._client)
+        chain = self._read_state(destination, point)
         if whole is not None:
             self._events.note(f"no intact points lead on from {time_text(whole.created_ms)}: comparing all records")
         return chain
+
+    def _read_state(self, destination: BackupDestination, point: BackupPoint) -> PointChain:
+        """If a chain of backups is damaged, the newest intact one before it serves, with more points."""
+        chain = PointChain(destination, point, None)
+        try:
+            return self._verified(point, chain)
+        except BackupDamaged as error:
+            self._events.note(f"warning: looking for an earlier backup: {error}")
+            for earlier in readable_manifests(destination):
+                if earlier.id < chain.inventory.manifest.id and can_be_base(earlier, point):
+                    with suppress(BackupDamaged):  # the first damage is reported
+                        return self._verified(point, PointChain(destination, point, earlier.id))
+            raise
+
+    def _verified(self, point: BackupPoint, chain: PointChain) -> PointChain:
+        self._check_limits(point, (each for _, records in chain.verified_segments(self._events) for each in records))
+        return chain
+
+    def _check_limits(self, point: BackupPoint, records: Iterable[ArchivedRecord]) -> None:
+        selection = self._selection(point)
+        limits = LimitCheck()
+        for batch in in_batches(records):
+            limits.observe(live_among(batch, selection))
+        self._patience.call(limits.ask, self._client)
 
     def apply(self, point: BackupPoint, changes: Spool | PointChain) -> None:
         """Every part can be repeated, also for a later point."""
@@ -142,7 +162,8 @@ class Standby:
             marker=point.marker,
             created_ms=point.created_ms,
             lasting=sum(each.lasting for each in point.segments),
-            is_frozen=bool(point.frozen_step),
+            frozen_step=point.frozen_step,
+            indexes_digest=digest_of(ready_indexes(point)),
             unready=point.unready[:PROBLEMS_MAX],
         )
         self.save()
@@ -195,6 +216,7 @@ class Standby:
             patience=self._patience,
             bytes_per_s_max=self._options.bytes_per_s_max,
             tick=tick,
+            indexes=self.indexes,
         )
         copier.copy(changes, self.mode.step, self.save)
 

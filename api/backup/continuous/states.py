@@ -82,9 +82,14 @@ def add_changes(destination: BackupDestination, last: BackupPoint, marker: int, 
     return count
 
 
-def can_be_base(manifest: BackupManifest, point: BackupPoint) -> bool:
+def is_in_journal(manifest: BackupManifest, point: BackupPoint) -> bool:
+    """Whether a backup was made since the journal of a point began."""
     is_of_cluster = manifest.origin is not None and manifest.origin.cluster_id == point.cluster_id
-    return is_of_cluster and manifest.id >= point.base and point.base_marker <= manifest.marker < point.marker
+    return is_of_cluster and manifest.id >= point.base and point.base_marker <= manifest.marker
+
+
+def can_be_base(manifest: BackupManifest, point: BackupPoint) -> bool:
+    return is_in_journal(manifest, point) and manifest.marker < point.marker
 
 
 def base_for(destination: BackupDestination, point: BackupPoint) -> BackupManifest:

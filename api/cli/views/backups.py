@@ -67,7 +67,8 @@ def verified_view(verified: "VerifiedPoints") -> OutputView:
 def plan_text(plan: "RestorePlan") -> str:
     manifest = plan.chain.inventory.manifest
     steps = [f"delete {count_text(plan.deleted, 'record')}"] if plan.deleted else []
-    steps += [f"restore {count_text(plan.records, 'record')} as of {created_text(manifest)} from backup {manifest.id}"]
+    as_of = created_text(manifest) if plan.position.at_ms is None else moment_text(manifest.created_ms)
+    steps += [f"restore {count_text(plan.records, 'record')} as of {as_of} from backup {manifest.id}"]
     if plan.selection.to_prefix:
         steps[-1] += f" under {format_key(plan.selection.to_prefix)}"
     steps += [f"add {len(plan.access)} of its users, roles and tokens"] if plan.access else []

@@ -27,7 +27,8 @@ class BackupCalls:
         request = pb2.BeginInstantRequest(
             request_id=os.urandom(REQUEST_ID_BYTES), lease_ms=lease_ms(lease_s), begins_journal=begins_journal
         )
-        response: pb2.BeginInstantResponse = self._run(self._core.bulk_read(request, timeout))
+        call = self._core.point(request, timeout) if begins_journal else self._core.bulk_read(request, timeout)
+        response: pb2.BeginInstantResponse = self._run(call)
         return response
 
     def read(
@@ -87,7 +88,7 @@ class BackupCalls:
     ) -> pb2.BeginInstantResponse:
         """Ends the current intervals of a journal at one instant. Raises Conflict (JOURNAL_LOST)."""
         request = pb2.TakePointRequest(journal=journal, kept_from=kept_from, lease_ms=lease_ms(lease_s))
-        response: pb2.TakePointResponse = self._run(self._core.bulk_read(request, timeout))
+        response: pb2.TakePointResponse = self._run(self._core.point(request, timeout))
         return response.point
 
     def read_journal(

@@ -16,6 +16,7 @@ from ...errors import (
     ConditionNotMet,
     InDoubt,
     InvalidRequest,
+    ReadOnly,
     Reason,
     RingholdError,
     error_for,
@@ -166,7 +167,7 @@ class Lock:
         sent_at, token = now_s(), self.token
         try:
             self._client.touch(self.key, self._ttl_s, if_version=token)
-        except (*TRANSIENT_ERRORS, InDoubt) as error:
+        except (*TRANSIENT_ERRORS, InDoubt, ReadOnly) as error:  # a freeze may end before the lock does
             self._renewal_error = error
             return RETRY_PAUSE_S
         except (RingholdError, ValueError) as error:  # the record is gone, or the right, or the client is closed

@@ -266,6 +266,12 @@ class ClientCore:
             self._context, None, timeout_s, request, lambda answer: answer, attempt_timeout_s=attempt_s, retries=retries
         )
 
+    def point(self, request: Message, timeout: Duration | None) -> Call[Any]:
+        """An instant of a continuous backup. Its gateway needs time for ever longer holds."""
+        timeout_s = self.call_timeout_s(timeout)
+        attempt_s = 2 * self.config.bulk_attempt_timeout_s
+        return ReadCall(self._context, None, timeout_s, request, lambda answer: answer, attempt_timeout_s=attempt_s)
+
     def backup_records(self, request: Message, timeout: Duration | None, *, is_change: bool = False) -> Call[Any]:
         """A ReadInstantRequest or a ReadJournalRequest, or as a change a RestoreRecordsRequest."""
         timeout_s, attempt_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s

@@ -147,7 +147,8 @@ class BackupsServicer(object):
 
     def TakePoint(self, request, context):
         """TakePoint ends the current intervals of a journal at one instant, and renews its lease. It holds writes as
-        BeginInstant does, and fails with JOURNAL_LOST. This method and the following ones need feature level 3.
+        BeginInstant does, but for up to 2 s if shorter holds have failed. It fails with JOURNAL_LOST. This method and the
+        following ones need feature level 3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -677,10 +677,12 @@ class LookupReply(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., row: _Optional[bytes] = ..., partitions: _Optional[int] = ..., catalog_version: _Optional[int] = ...) -> None: ...
 
 class HoldRequest(_message.Message):
-    __slots__ = ("groups",)
+    __slots__ = ("groups", "stretch")
     GROUPS_FIELD_NUMBER: _ClassVar[int]
+    STRETCH_FIELD_NUMBER: _ClassVar[int]
     groups: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, groups: _Optional[_Iterable[int]] = ...) -> None: ...
+    stretch: int
+    def __init__(self, groups: _Optional[_Iterable[int]] = ..., stretch: _Optional[int] = ...) -> None: ...
 
 class HoldReply(_message.Message):
     __slots__ = ("number", "committed")

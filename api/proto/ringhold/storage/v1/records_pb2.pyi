@@ -330,7 +330,7 @@ class KeptInstant(_message.Message):
     def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., preserved_bytes: _Optional[int] = ..., has_ended: bool = ..., swept_until: _Optional[bytes] = ...) -> None: ...
 
 class Journal(_message.Message):
-    __slots__ = ("id", "marker", "first", "current", "current_bytes", "until_ms", "swept_until")
+    __slots__ = ("id", "marker", "first", "current", "current_bytes", "until_ms", "swept_until", "earlier_bytes")
     ID_FIELD_NUMBER: _ClassVar[int]
     MARKER_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
@@ -338,6 +338,7 @@ class Journal(_message.Message):
     CURRENT_BYTES_FIELD_NUMBER: _ClassVar[int]
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     SWEPT_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_BYTES_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     marker: int
     first: int
@@ -345,7 +346,8 @@ class Journal(_message.Message):
     current_bytes: int
     until_ms: int
     swept_until: bytes
-    def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., first: _Optional[int] = ..., current: _Optional[int] = ..., current_bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., swept_until: _Optional[bytes] = ...) -> None: ...
+    earlier_bytes: int
+    def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., first: _Optional[int] = ..., current: _Optional[int] = ..., current_bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., swept_until: _Optional[bytes] = ..., earlier_bytes: _Optional[int] = ...) -> None: ...
 
 class GroupMode(_message.Message):
     __slots__ = ("kind", "step", "position", "point_ms", "request_id", "cluster_id")

@@ -1,0 +1,51 @@
+"""The users, roles and tokens that a standby takes from its source."""
+
+from ringhold import AccessList, Grant, Right, Role
+from ringhold.api._internal.access_rules import AccessRules, Token, User
+from ringhold.api.backup.continuous.copied_access import all_as_copied, plan_access
+from ringhold.api.backup.continuous.modes import CopiedAccess
+
+ROOT, OPS, RESCUE = (User(name, ("admin",)) for name in ("root", "ops", "rescue"))
+READER = Role("app", (Grant(Right.READ),))
+WRITER = Role("app", (Grant(Right.WRITE),))
+SHOP = User("shop", ("app",))
+TOKEN = Token(bytes(32), "shop")
+
+
+def rules(*operations):
+    return AccessRules().changed(operations)
+
+
+def listed(present):
+    return AccessList(users=present.users, roles=present.roles, tokens=present.tokens)
+
+
+def after(present, *sources, copied=None, caller="rescue"):
+    copied = copied or CopiedAccess()
+    for source in sources:
+        operations, copied, problems = plan_access(source, listed(present), copied, caller)
+        for each in operations:
+            present = present.changed([each])
+    return present, problems
+
+
+def test_changes_and_deletions_follow():
+    first = rules(ROOT, READER, SHOP, TOKEN)
+    assert after(rules(RESCUE), first, rules(ROOT, WRITER, SHOP)) == (rules(RESCUE, ROOT, WRITER, SHOP), [])
+    assert after(rules(RESCUE), first, rules(ROOT)) == (rules(RESCUE, ROOT), [])
+
+
+def test_an_own_user_stays_if_the_source_deletes_its_twin():
+    assert after(rules(RESCUE, OPS), rules(ROOT, OPS), rules(ROOT)) == (rules(RESCUE, OPS, ROOT), [])
+
+
+def test_no_token_gets_the_rights_of_another_role():
+    present, problems = after(rules(RESCUE, WRITER), rules(ROOT, READER, SHOP, TOKEN))
+    assert present == rules(RESCUE, ROOT, WRITER)
+    assert [each.split(" is ")[0] for each in problems] == ["role app", "user shop"]
+
+
+def test_going_back_brings_the_revocations():
+    old = rules(ROOT, READER, SHOP, TOKEN)
+    now = rules(ROOT, RESCUE, WRITER, SHOP)
+    assert after(old, now, copied=all_as_copied(listed(old), "root"), caller="root") == (now, [])
