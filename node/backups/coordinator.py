@@ -100,7 +100,7 @@ class InstantCoordinator:
                     await context.clock.sleep(pause_s)
         except (RingholdError, asyncio.CancelledError):
             if attempted and wanted.kept_from is None:  # a point that has failed only divides an interval
-                context.supervisor.spawn_request("instant_cleanup", self._clean_up(attempted), lambda: None)
+                context.supervisor.spawn_request("instant_cleanup", self._clean_up(attempted, wanted), lambda: None)
             raise
 
     async def end(self, instant: bytes, deadline: float) -> None:
@@ -117,11 +117,18 @@ class InstantCoordinator:
         """The groups of all partitions, in their order."""
         return [group for group in self._context.topology_store.topology.groups if group != SYSTEM_GROUP]
 
-    async def _clean_up(self, instants: Sequence[bytes]) -> None:
+    async def _clean_up(self, instants: Sequence[bytes], wanted: WantedInstant) -> None:
         deadline = self._context.clock.now() + CLEANUP_S_MAX
+
+        async def log(command: BackupCommand) -> None:
+            with suppress(RingholdError):  # the lease ends what is left
+                await self.log_everywhere(command, deadline)
+
         for instant in reversed(instants):
-            with suppress(RingholdError):  # its lease ends it
-                await self.end(instant, deadline)
+            commands = [BackupCommand(instant=instant, end=True)]
+            if wanted.begins_journal:  # nobody else knows its id, and it would keep a follower out
+                commands.append(BackupCommand(instant=instant, end_journal=True))
+            await asyncio.gather(*map(log, commands))
 
     async def _find_leaders(self, instant: bytes, wanted: WantedInstant, deadline: float) -> dict[str, list[int]]:
         """The groups by their leaders. Nothing is held until all answer, so a node that is down delays no write."""
