@@ -7,12 +7,13 @@ To add an operation on the shared documents, see `DocumentClient`. Anything else
 import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from itertools import chain
 from math import inf
 from typing import Any, ClassVar
 
+from ringhold.api.errors import Conflict
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
@@ -20,6 +21,7 @@ from ringhold.node.rebalance import healing_rules
 from ringhold.node.statemachine.catalog import BUILDING, DROPPED, DROPPING, READY
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
+from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.keyspace import Kind
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.topology import FEATURE_LEVEL, NodeState, group_of_partition, partition_of_group
@@ -52,6 +54,7 @@ from .document_workload import (
 from .impatience import AttemptsAtWork, ImpatientNetwork
 from .index_checker import IndexQuery, Selection, check_replica
 from .index_ledger import GROUPS, KEYS, Ledger
+from .journal_workload import Follower, Freezer
 from .machines import PARTITIONS
 from .membership_nemesis import newest_topology
 from .model_client import ModelClient
@@ -100,7 +103,7 @@ class Ledgers:
         with ExitStack() as stack:
             stack.enter_context(self.documents.following())
             stack.enter_context(patched(seams.CHECKS_DERIVATION_PROBLEM, self._report_scrubs))
-            if draw.has("backups", "foreign_restores"):
+            if draw.has("backups", "continuous_backup"):
                 stack.enter_context(self.backups.following())
             if draw.has("transactions", "unique_indexes", "lists", "bank"):
                 stack.enter_context(self.transactions.following())
@@ -119,14 +122,14 @@ class Ledgers:
 
 
 class MixedCluster:
-    """What the activities of a run share. Each backup must pass all `backup_checks`."""
+    """What the activities of a run share. Each backup and each point must pass all `backup_checks`."""
 
     def __init__(self, simulator: Simulator, draw: Draw, ledgers: Ledgers) -> None:
         ledgers.attach(simulator)
         self.simulator = simulator
         self.draw = draw
         self.ledgers = ledgers
-        self.backup_checks: list[BackupCheck] = []
+        self.backup_checks: list[BackupCheck] = [self._check_instant]
         self.watchers: list[Watcher] = []
         """If there are any, the first one watches all keys."""
         self._other_clients: list[WorkloadClient] = []
@@ -146,9 +149,26 @@ class MixedCluster:
     def expect_success(self) -> None:
         for client in self.simulator.clients:
             client._settings = MUST_SUCCEED
+            client.may_meet_freezes = False
 
     async def wait_until_none_left(self, *counters: str) -> None:
         await wait_until_none_left(self.simulator, *counters)
+
+    async def wait_for_sweeps(self) -> None:
+        """Instants and journals that no client has ended go with their leases, and leave nothing behind."""
+
+        def has_any(engine: Engine, group: int) -> bool:
+            state = load_state(engine, group)
+            return bool(state.instants or state.journals or rows_of_kind(engine, Kind.PRESERVED, group))
+
+        def left() -> object:
+            replicas = self.simulator._replicas().items()
+            return [(name, group) for group, engines in replicas for name in engines if has_any(engines[name], group)]
+
+        await self.simulator._wait_until_none(left, 2 * LEASE_S, "after the last backup, its rows are left in")
+
+    def _check_instant(self, backup: Backup) -> Iterator[str]:
+        return self.ledgers.backups.check_instant(backup.begun, backup.records)
 
     def revisions(self) -> dict[int, int]:
         """By partition."""
@@ -512,6 +532,8 @@ class Documents(Activity):
             if len(meanings) == 1 and meanings.pop().state == READY:
                 if name not in names:
                     yield f"a backup lacks the definition of {name}"
+                if any(each.name == name and each.is_unready for each in backup.begun.definitions):
+                    yield f"a point says that {name} is not ready"
                 if name == "email":
                     yield from check_addresses(backup)
 
@@ -589,7 +611,7 @@ class Backups(Activity):
         super().__init__(cluster)
         simulator, ledger = cluster.simulator, cluster.ledgers.backups
         simulator.history.other_keys |= set(CHAIN)
-        cluster.backup_checks += [check_chain, self._check_instant]
+        cluster.backup_checks.append(check_chain)
         self.archivist = Archivist("archivist0", simulator, cluster.backup_checks)
         self.clients = [self.archivist, ChainWriter("chain", simulator, ledger)]
         if cluster.draw.has("restores"):
@@ -602,23 +624,7 @@ class Backups(Activity):
             self.clients.append(Archivist("archivist1", simulator, cluster.backup_checks))
 
     async def finish(self) -> None:
-        await self.wait_for_sweeps()
-
-    def _check_instant(self, backup: Backup) -> Iterator[str]:
-        return self._ledgers.backups.check_instant(backup.begun, backup.records)
-
-    async def wait_for_sweeps(self) -> None:
-        """Instants that no client has ended go with their leases, and leave nothing behind."""
-
-        def left() -> object:
-            return [
-                (name, group)
-                for group, engines in self._simulator._replicas().items()
-                for name, engine in engines.items()
-                if load_state(engine, group).instants or rows_of_kind(engine, Kind.PRESERVED, group)
-            ]
-
-        await self._simulator._wait_until_none(left, 2 * LEASE_S, "after the last backup, instants are left in")
+        await self._cluster.wait_for_sweeps()
 
     def after_run(self, result: RunResult) -> RunResult:
         """A new cluster restores the last backups, one over the other."""
@@ -629,6 +635,30 @@ class Backups(Activity):
         result.counts.update({name: count for name, count in restored.counts.items() if name.startswith("restored ")})
         trace = [*result.trace, *restored.trace]
         return replace(result, violations=restored.violations, trace=trace, tail=restored.tail)
+
+
+class ContinuousBackup(Activity):
+    """A follower takes points. With `freezes` there is a second one, which also freezes the cluster."""
+
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        simulator, ledger = cluster.simulator, cluster.ledgers.backups
+        self.clients = [Follower("follower", simulator, cluster.backup_checks, ledger)]
+        if cluster.draw.has("freezes"):
+            self.clients.append(Freezer("freezer", simulator, cluster.backup_checks, ledger))
+
+    async def start(self) -> None:
+        for client in self._simulator.clients:
+            client.may_meet_freezes = self._draw.has("freezes")
+
+    async def finish(self) -> None:
+        for follower in self.clients:
+            with suppress(Conflict):  # abandoned journals may leave no room for another one yet
+                await follower.take_point()
+            await follower.stop()
+        await self._cluster.wait_for_sweeps()
 
 
 class ForeignRestores(Activity):
@@ -678,6 +708,7 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "lists": ListAppends,
     "bank": Bank,
     "foreign_restores": ForeignRestores,
+    "continuous_backup": ContinuousBackup,  # before the backups, which wait until no journal is left
     "backups": Backups,
 }
 """By the feature that brings each. The other features change what these do."""

@@ -8,6 +8,7 @@ from typing import Any
 
 from ringhold.api.backup.instants import records_in_page
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, BeginInstantResponse, ReadInstantResponse
+from ringhold.node.statemachine import journals
 from ringhold.node.statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.keyspace import row_key
@@ -27,13 +28,16 @@ class BackupLedger:
 
     def __init__(self) -> None:
         self.highest_versions: dict[bytes, int] = {}
+        self.overgrown_journals: set[bytes] = set()
+        """Those that a partition may have ended for the number of their intervals."""
         self._records: dict[int, dict[bytes, StoredRecord]] = {group: {} for group in GROUPS}
         self._changed_at: dict[int, list[float]] = {group: [-inf] for group in GROUPS}
         self._positions = dict.fromkeys(GROUPS, (0, 0))
         self._revisions = dict.fromkeys(GROUPS, 0)
+        self._log_times_ms = dict.fromkeys(GROUPS, 0)
         self._at_barrier: dict[int, int] = {}
-        self._at_marker: dict[tuple[int, bytes], tuple[dict[bytes, StoredRecord], int]] = {}
-        """By group and instant: the records, and the position of their last change in `_changed_at`."""
+        self._at_marker: dict[tuple[int, int], tuple[dict[bytes, StoredRecord], int]] = {}
+        """By group and index: the records, and the position of their last change in `_changed_at`."""
 
     @contextmanager
     def following(self) -> Iterator[None]:
@@ -42,11 +46,12 @@ class BackupLedger:
         def follow(original: Any) -> Any:
             def run(machine: Any, command: Any, staged: Any) -> Any:
                 group, position = machine._group, (machine.state.applied_index, len(machine._progress.outcomes))
+                self._note_intervals(machine, command.backup_command)
                 outcome = original(machine, command, staged)
                 # A replica that is behind may repeat the first part of a command that has paused.
                 if position > self._positions[group] and machine.state.revision >= self._revisions[group]:
                     self._revisions[group] = machine.state.revision
-                    self._command_applied(group, command, staged.changes)
+                    self._command_applied(machine, command, staged.changes)
                     if outcome is not None:  # else it has paused
                         self._positions[group] = position
                 return outcome
@@ -56,7 +61,15 @@ class BackupLedger:
         with patched(seams.RECORD_STATE_MACHINE_RUN, follow):
             yield
 
-    def _command_applied(self, group: int, command: Any, changes: Mapping[bytes, bytes | None]) -> None:
+    def _note_intervals(self, machine: Any, command: Any) -> None:
+        is_point = command is not None and command.marker.HasField("kept_from")
+        journal = machine.journals.find(command.instant) if is_point else None
+        if journal is not None and journal.current - command.marker.kept_from >= journals.INTERVALS_MAX:
+            self.overgrown_journals.add(journal.id)
+
+    def _command_applied(self, machine: Any, command: Any, changes: Mapping[bytes, bytes | None]) -> None:
+        group = machine._group
+        self._log_times_ms[group] = machine.state.log_time_ms
         kind = None if command.backup_command is None else command.backup_command.WhichOneof("kind")
         has_changed = self._follow_rows(group, changes)
         if has_changed and kind != "marker":  # it finishes the parts of transactions that were decided before
@@ -65,7 +78,7 @@ class BackupLedger:
         if kind == "barrier":
             self._at_barrier[group] = last_change
         elif kind == "marker":
-            self._at_marker[group, command.backup_command.instant] = dict(self._records[group]), last_change
+            self._at_marker[group, machine.state.applied_index] = dict(self._records[group]), last_change
             if last_change != self._at_barrier[group]:
                 self.report(f"group {group} has changed a record between a barrier and its marker")
 
@@ -93,17 +106,25 @@ class BackupLedger:
         """There was a moment at which all partitions had the records of their markers, and the backup has these."""
         expected, began, ended = {}, -inf, inf
         for group, partition in zip(GROUPS, begun.partitions, strict=True):
-            records, changes = self._at_marker[group, begun.instant]
+            records, changes = self._at_marker[group, partition.marker]
             last, following, *_ = *self._changed_at[group][changes : changes + 2], inf
             began, ended = max(began, last), min(ended, following)
-            for key, record in records.items():
-                if not 0 < record.expiry_ms <= partition.log_time_ms:
-                    expected[key] = as_backed_up(key, record, partition.log_time_ms)
+            expected |= live_at(records, partition.log_time_ms)
         if began > ended:
             yield f"a backup has a change of {began:.4f}, and lacks one of {ended:.4f}"
         for key in sorted(expected.keys() | found.keys()):
             if expected.get(key) != found.get(key):
                 yield f"a backup has {[found.get(key)]} instead of {[expected.get(key)]}"
+
+    def stored_keys(self) -> set[bytes]:
+        return {key for records in self._records.values() for key in records}
+
+    def written_since(self, point: BeginInstantResponse) -> Iterator[bytes]:
+        """The keys whose records have changed since an instant, other than by expiring."""
+        for group, partition in zip(GROUPS, point.partitions, strict=True):
+            then = live_at(self._at_marker[group, partition.marker][0], self._log_times_ms[group])
+            now = live_at(self._records[group], self._log_times_ms[group])
+            yield from (key for key in sorted(then.keys() | now.keys()) if then.get(key) != now.get(key))
 
     def check_restored(self, restored: Iterable[BackupRecord], versions_up_to: int = 0) -> None:
         """The records are stored. With `versions_up_to`, they have their versions or a version above it."""
@@ -117,13 +138,24 @@ class BackupLedger:
                 self.report(f"{[record]} was restored with the versions of {stored}")
 
 
+def stored_in(page: ReadInstantResponse) -> dict[bytes, StoredRecord]:
+    """The records of a page as the client decodes them. A deleted one has the version 0."""
+    return {
+        each.key: StoredRecord(each.value, each.version, each.create_version, each.entries, each.expires_ms)
+        for each in records_in_page(page)
+    }
+
+
 def backed_up_in(page: ReadInstantResponse) -> list[BackupRecord]:
-    """The records of a page as the client decodes them."""
-    records = []
-    for each in records_in_page(page):
-        stored = StoredRecord(each.value, each.version, each.create_version, each.entries, each.expires_ms)
-        records.append(as_backed_up(each.key, stored, page.log_time_ms))
-    return records
+    return [as_backed_up(key, record, page.log_time_ms) for key, record in stored_in(page).items()]
+
+
+def live_at(records: Mapping[bytes, StoredRecord], log_time_ms: int) -> dict[bytes, BackupRecord]:
+    return {
+        key: as_backed_up(key, record, log_time_ms)
+        for key, record in records.items()
+        if not 0 < record.expiry_ms <= log_time_ms
+    }
 
 
 def as_backed_up(key: bytes, record: StoredRecord, log_time_ms: int) -> BackupRecord:

@@ -102,6 +102,8 @@ class Churner(BackupClient):
 class Archivist(SteppingClient):
     """Takes `backups`, which must pass the `checks`. It is sometimes killed, and then continues with a new client."""
 
+    begins_journals = False
+
     def __init__(self, name: str, simulator: Simulator, checks: Sequence[BackupCheck]) -> None:
         super().__init__(name, simulator)
         self.backups: list[Backup] = []
@@ -119,7 +121,9 @@ class Archivist(SteppingClient):
 
     async def begin(self) -> pb2.BeginInstantResponse:
         self._leased_at, invoked = self._call_clock(), self._now
-        request = pb2.BeginInstantRequest(request_id=self._rng.randbytes(16), lease_ms=LEASE_S * 1000)
+        request = pb2.BeginInstantRequest(
+            request_id=self._rng.randbytes(16), lease_ms=LEASE_S * 1000, begins_journal=self.begins_journals
+        )
         begun = await self._ask(request, Reason.TOO_MANY_INSTANTS)
         self._taken = invoked, self._now
         return begun
@@ -135,19 +139,26 @@ class Archivist(SteppingClient):
     async def read(self, begun: pb2.BeginInstantResponse) -> dict[bytes, pb2.BackupRecord]:
         found: dict[bytes, pb2.BackupRecord] = {}
         for partition in range(PARTITIONS):
-            request, keys = pb2.ReadInstantRequest(instant=begun.instant, partition=partition), []
-            while True:
-                page = await self._insist(request)
-                keys += page.keys
+            for page in await self._read_all_pages(pb2.ReadInstantRequest(instant=begun.instant, partition=partition)):
                 found |= {each.key: each for each in backed_up_in(page)}
-                if not page.next_after:
-                    break
-                request.after = page.next_after
-            if keys != sorted(set(keys)):
-                self._history.add_violation(f"the pages of a partition have the keys {keys}")
         self._check(begun, found)
         self._trace.count("backup checked under faults" if self._settings.may_fail else "backup checked")
         return found
+
+    async def _read_all_pages(
+        self, request: pb2.ReadInstantRequest | pb2.ReadJournalRequest
+    ) -> list[pb2.ReadInstantResponse]:
+        pages: list[pb2.ReadInstantResponse] = []
+        while not pages or request.after:
+            if isinstance(request, pb2.ReadJournalRequest):
+                pages.append((await self._insist(request, Reason.JOURNAL_LOST)).page)
+            else:
+                pages.append(await self._insist(request))
+            request.after = pages[-1].next_after
+        keys = [key for page in pages for key in page.keys]
+        if keys != sorted(set(keys)):
+            self._history.add_violation(f"the pages of a partition have the keys {keys}")
+        return pages
 
     def _check(self, begun: pb2.BeginInstantResponse, found: Mapping[bytes, pb2.BackupRecord]) -> None:
         backup = Backup([each.revision for each in begun.partitions], found, begun, *self._taken)
@@ -155,17 +166,21 @@ class Archivist(SteppingClient):
         for problem in (problem for check in self._checks for problem in check(backup)):
             self._history.add_violation(problem)
 
-    async def _insist(self, request: Message) -> Any:
-        """Within its lease, no fault loses an instant."""
+    def _may_be_lost(self) -> bool:
+        """Whether there is another reason than the end of the lease."""
+        return False
+
+    async def _insist(self, request: Message, lost: Reason = Reason.INSTANT_LOST) -> Any:
+        """Within its lease, no fault loses an instant or a journal."""
         while True:
             if self._rng.random() < 0.02:
                 self._core = self.new_core()
             try:
-                return await self._ask(request, Reason.INSTANT_LOST)
+                return await self._ask(request, lost)
             except RingholdError as error:
                 is_leased = self._call_clock() - self._leased_at < LEASE_S * LEASE_SHARE_SURE
-                if error.reason == Reason.INSTANT_LOST and is_leased:
-                    self._history.add_violation(f"an instant was lost within its lease: {error}")
+                if error.reason == lost and is_leased and not self._may_be_lost():
+                    self._history.add_violation(f"{lost} within the lease: {error}")
                 if not is_leased or not isinstance(error, REFUSALS):
                     raise
 

@@ -31,12 +31,15 @@ RAFT_SCENARIOS = {
 FOUND_BY_FEW_SEEDS = frozenset(
     [
         "dedupe_table_ignored",
+        "frozen_home_commits",
         "old_replica_id_accepted",
         "quorum_too_small",
         "replica_destroyed_before_commit",
         "snapshot_without_dedupe_table",
         "staleness_counted_from_receipt",
+        "standby_step_ignored",
         "sync_skipped",
+        "touch_not_journaled",
         "voter_added_without_learner_phase",
     ]
 )

@@ -159,6 +159,7 @@ REFUSALS = (
     "KEY_NOT_FOUND",
     "DUPLICATE_VALUE",
     "PATCHES_TOO_LARGE",
+    "READ_ONLY",
 )
 """They are outcomes, so a retry gets them too."""
 
@@ -536,6 +537,8 @@ class DocumentClient(WorkloadClient):
         self._trace.count(f"write: {error.reason}")
         if error.reason == "PATCHES_TOO_LARGE":
             is_explained = self.has_small_patch_budget and len(beside) > 1
+        elif error.reason == "READ_ONLY":
+            is_explained = self.may_meet_freezes and any(isinstance(each, Write) for each in beside)
         elif write is None:
             is_explained = False
         elif error.reason == "QUOTA_EXCEEDED":

@@ -32,7 +32,15 @@ WITH_MOVE_S = 7.0
 
 LOCK_CHECK_INTERVAL_S = 0.1
 
-READ_IN_BACKGROUND = ("transactions", "unique_indexes", "lists", "bank", "backups", "foreign_restores")
+READ_IN_BACKGROUND = (
+    "transactions",
+    "unique_indexes",
+    "lists",
+    "bank",
+    "backups",
+    "foreign_restores",
+    "continuous_backup",
+)
 """With these, nodes read rows without a client. No rows are deleted then, because only a scrub would notice."""
 
 DAMAGE_WEIGHTS = {
@@ -40,7 +48,7 @@ DAMAGE_WEIGHTS = {
     Kind.PREPARED: (10, ("transactions", "unique_indexes", "lists", "bank")),
     Kind.DECISION: (6, ("transactions", "unique_indexes", "lists", "bank")),
     Kind.CLAIM: (6, ("unique_indexes",)),
-    Kind.PRESERVED: (6, ("backups",)),
+    Kind.PRESERVED: (6, ("backups", "continuous_backup")),
 }
 """Further kinds of rows that the nemesis damages, with their weights and the features that write them."""
 

@@ -22,6 +22,7 @@ from ringhold.node.storage.memory import MemoryEngine
 from . import seams
 from .backup_bugs import BACKUP_BUGS
 from .index_bugs import INDEX_BUGS
+from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
 from .patches import patched
 from .raft_bugs import RAFT_BUGS, RARE_RAFT_BUGS
 from .rebalance_bugs import RARE_REBALANCE_BUGS, REBALANCE_BUGS
@@ -229,6 +230,8 @@ BUGS: dict[str, PlantedBug] = {
         *RESOLVE_BUGS,
         *INDEX_BUGS,
         *BACKUP_BUGS,
+        *JOURNAL_BUGS,
+        *STANDBY_BUGS,
     )
 }
 

@@ -69,7 +69,7 @@ from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine import branches, history, instants, operations, patches, queries, records
+from ringhold.node.statemachine import branches, history, instants, journals, operations, patches, queries, records
 from ringhold.node.statemachine.assumed_indexes import check_assumed
 from ringhold.node.statemachine.branches import Branches
 from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
@@ -170,6 +170,7 @@ INCARNATIONS_REASON_TO_REFUSE = method(Incarnations.reason_to_refuse)
 INSTANTS_PRESERVE = method(instants.Instants.preserve)
 INSTANTS_STEP_ROWS_MAX = constant(instants, "STEP_ROWS_MAX")
 INSTANTS_SWEPT_ROWS_MAX = constant(instants, "SWEPT_ROWS_MAX")
+JOURNALS_NOTE = method(journals.Journals.note)
 KEYSPACE_BOUNDS_AFTER = used_by(keyspace, keyspace.bounds_after)
 LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)
 LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfers)
@@ -215,6 +216,7 @@ READ_TIME_AS_READ = method(ReadTime.as_read)
 REBALANCER_COMPLETE_MOVES = used_by(rebalancer, complete_moves)
 REBALANCER_RUN_ROUND = method(Rebalancer._run_round)
 RECORDS_DEPENDS_ON_CATALOG = used_by(records, records.depends_on_catalog)
+RECORDS_IS_REFUSED = used_by(records, records.is_refused)
 RECORDS_MAY_KEEP_VERSION = used_by(records, records.may_keep_version)
 RECORDS_NOTE_DELETED = used_by(records, records.note_deleted)
 RECORDS_PARSE_COMMAND = used_by(records, operations.parse_command)

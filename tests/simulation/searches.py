@@ -6,8 +6,10 @@ from .backup_bugs import BACKUP_BUGS
 from .backup_scripts import backup_outlasts_a_restore, draw_for_backups
 from .index_bugs import INDEX_BUGS
 from .index_scripts import draw_for_indexes, index_is_built_twice
+from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
 from .mixed_run import MixedRun, MixedScript
 from .planted_bugs import PlantedBug
+from .standby_scripts import draw_for_standby, rivals_share_a_standby
 from .swarm import Draw, Drawing
 from .transaction_bugs import TRANSACTION_BUGS
 
@@ -22,9 +24,17 @@ def draw_for_replication(seed: int) -> Draw:
     return Draw.only(seed, "registers", *Draw.of(seed).features & {"moves"})
 
 
+def draw_for_journals(seed: int) -> Draw:
+    return Draw.only(seed, "documents", "transactions", "ttls", "continuous_backup", "freezes", faults_s=0)
+
+
 def search_for(bug: PlantedBug) -> Search:
     if bug in INDEX_BUGS:
         return Search(draw_for_indexes, index_is_built_twice)
     if bug in BACKUP_BUGS:
         return Search(draw_for_backups, backup_outlasts_a_restore)
+    if bug in JOURNAL_BUGS:
+        return Search(draw_for_journals)
+    if bug in STANDBY_BUGS:
+        return Search(draw_for_standby, rivals_share_a_standby)
     return Search(Draw.of if bug in TRANSACTION_BUGS else draw_for_replication)

@@ -21,7 +21,7 @@ from ringhold.node.gateway.transactions import claims, coordinator, resolver
 from ringhold.node.peers import links
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
-from ringhold.node.statemachine import aggregates, filtered_queries, parts, rehearsal
+from ringhold.node.statemachine import aggregates, filtered_queries, journals, parts, rehearsal
 
 from . import seams
 from .patches import Replace, patched
@@ -70,6 +70,9 @@ FEATURES: Mapping[str, Feature] = {
     "many_indexes": Feature(0.08, needs=("documents",), excludes=("previous_level",)),  # and long lists
     "aggregates": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
     "filters": Feature(0.6, needs=("documents",), excludes=("previous_level",)),
+    "continuous_backup": Feature(0.33, excludes=("previous_level",)),
+    # The checkers of these two know no range delete that is refused in only some partitions.
+    "freezes": Feature(0.7, needs=("continuous_backup",), excludes=("record_model", "applications")),
     # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
     "first_level": Feature(0.08),
 }
@@ -164,6 +167,7 @@ LIMITS: Mapping[str, Limit] = {
             (seams.BUILDER_STEP_RECORDS_MAX, lambda _: 2),
             (seams.INSTANTS_STEP_ROWS_MAX, lambda _: 2),
             (seams.INSTANTS_SWEPT_ROWS_MAX, lambda _: 2),
+            *constants("SWEPT_ROWS_MAX", 2, journals),
             (seams.PAGES_PAGE_BYTES_MAX, lambda _: 600),
         ],
     ),
@@ -184,6 +188,7 @@ LIMITS: Mapping[str, Limit] = {
             *constants("FILTER_WORK_MAX", 0, rehearsal),
         ],
     ),
+    "intervals": Limit(0.3, constants("INTERVALS_MAX", 3, journals)),
     "rests": Limit(0.5, [*constants("REST_ROUNDS", 2, links), *constants("OVERDUE_ROUNDS", 6, links)]),
 }
 
@@ -204,7 +209,7 @@ class Draw:
             _, needs, excludes = FEATURES[name]
             if not self.features.issuperset(needs) or self.features.intersection(excludes):
                 raise ValueError(f"{name} needs {list(needs)}, and excludes {list(excludes)}")
-        if self.features.isdisjoint({*WITH_CLIENTS, "backups"}):
+        if self.features.isdisjoint({*WITH_CLIENTS, "backups", "continuous_backup"}):
             raise ValueError("none of these features has a client")
 
     @classmethod

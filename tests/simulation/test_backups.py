@@ -80,9 +80,9 @@ async def test_a_node_may_die_at_each_step(step, victim, silently, monkeypatch):
     """The gateway or another node dies after its part of a step. No hold outlasts 250 ms, and the backup is whole."""
     original, is_armed = getattr(*step), True
 
-    async def die_afterwards(part, sent):
+    async def die_afterwards(part, *arguments):
         nonlocal is_armed
-        reply = await original(part, sent)
+        reply = await original(part, *arguments)
         if is_armed and part._replica_set is made.node(victim).replication.replica_set:
             is_armed = False
             made.machines[victim].crash(0.0, silently=silently)

@@ -11,7 +11,8 @@ from simulation.simulator import RunResult
 from simulation.swarm import FEATURES, LIMITS, Draw
 
 SEED = 5
-MOST_FEATURES = frozenset(FEATURES) - {"first_level", "previous_level", "raised_level", "applications", "watches"}
+EXCLUDED_BY_OTHERS = {"first_level", "previous_level", "raised_level", "applications", "watches", "freezes"}
+MOST_FEATURES = frozenset(FEATURES) - EXCLUDED_BY_OTHERS
 DRAW = Draw(SEED, MOST_FEATURES, frozenset(LIMITS), faults_s=4)
 TESTS = Path(__file__).resolve().parent.parent
 

@@ -236,7 +236,7 @@ class ListClient(TransactionClient):
         try:
             self._learn(sent, await self._call(call, Reason.REQUEST_ABORTED, Reason.REQUEST_EXPIRED, Reason.IN_DOUBT))
         except RingholdError as error:
-            if error.reason == Reason.REQUEST_ABORTED:
+            if error.reason in (Reason.REQUEST_ABORTED, Reason.READ_ONLY):
                 self._complete(sent.transaction, Completion.FAIL)
             raise
         self._trace.count("transaction retried")

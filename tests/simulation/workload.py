@@ -29,7 +29,7 @@ from ringhold.api.client._core.wire import query_request, resolve_request
 from ringhold.api.client.operations import Consistency, Delete, Get, Operation, Set
 from ringhold.api.client.results import Match, Record, Resolution
 from ringhold.api.client.results import RequestOutcome as Resolved
-from ringhold.api.errors import Incomplete, InDoubt, KeyNotFound, Overloaded, RingholdError, Unavailable
+from ringhold.api.errors import Incomplete, InDoubt, KeyNotFound, Overloaded, ReadOnly, RingholdError, Unavailable
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.storage.keyspace import split_pair
 from ringhold.ring.hashing import partition_of
@@ -77,6 +77,9 @@ class WorkloadClient:
 
     has_small_patch_budget = False
     """Whether the nodes may refuse even a few small patches in one request as too much work."""
+
+    may_meet_freezes = False
+    """Whether a write may fail with READ_ONLY, also without faults."""
 
     def __init__(
         self,
@@ -302,6 +305,10 @@ class WorkloadClient:
         elif mutation.completion is not Completion.OK and has_reason(outcome, "REQUEST_ABORTED"):
             self._trace.count("retry of an aborted request")
             mutation.fail(self._now)  # the answer to the resolve request may have been lost
+        elif self.may_meet_freezes and isinstance(outcome, ReadOnly):
+            if mutation.completion is Completion.OK:
+                self._history.add_violation(f"{mutation.value!r} was acknowledged, but its retry is refused")
+            mutation.fail(self._now)
         elif has_reason(outcome, "REQUEST_EXPIRED"):
             self._trace.count("retry expired")
             self._recent_mutations.remove(mutation)
@@ -427,6 +434,9 @@ class WorkloadClient:
 
     def _check_failure(self, outcome: object, *more: type[RingholdError]) -> None:
         """Report a violation if the error has no explanation in a fault, or if there are no faults."""
+        if self.may_meet_freezes and isinstance(outcome, ReadOnly):
+            self._trace.count("write: READ_ONLY")
+            return
         self._trace.count("failed operation")
         if not isinstance(outcome, (*REFUSALS, *more)):
             self._history.add_violation(f"{self.name} got {outcome!r}")

@@ -1,0 +1,247 @@
+"""Journals and modes on simulated nodes (P20). The mixed workload has them too, with all other features."""
+
+import asyncio
+
+import pytest
+from simulation.index_ledger import GROUPS, group_of
+from simulation.journal_workload import FROZEN, NORMAL, STANDBY
+from simulation.machines import PARTITIONS
+from simulation.mixed_run import run_mixed
+from simulation.standby_scripts import draw_for_standby, rivals_share_a_standby
+from simulation.stored_state import rows_of_kind
+from simulation.swarm import Draw
+from support.simulated_cluster import Cluster, cluster, put, value_of
+from support.virtual_time import eventually, pass_time, virtual_time
+
+from ringhold.api.errors import Conflict, ReadOnly, Reason, RingholdError, Unavailable, Unsupported
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
+from ringhold.node.peers.exchange import RequestLost
+from ringhold.node.statemachine import instants, journals
+from ringhold.node.storage.keyspace import Kind
+
+KEYS = {group_of(key): key for key in (b"k%d" % number for number in range(100))}
+"""One in each group."""
+
+
+def soon(node):
+    return node._clock.now() + 10
+
+
+async def begin(node, number=0, lease_ms=0):
+    """Returns a journal, whose instant has ended."""
+    request = pb2.BeginInstantRequest(request_id=bytes([number]) * 16, lease_ms=lease_ms, begins_journal=True)
+    journal = (await node.backups.begin(request, soon(node))).instant
+    await node.backups.end(pb2.EndInstantRequest(instant=journal), soon(node))
+    return journal
+
+
+async def take_point(node, journal):
+    request = pb2.TakePointRequest(journal=journal, kept_from=[0] * PARTITIONS)
+    return (await node.backups.take_point(request, soon(node))).point
+
+
+async def change(node, kind, step, caller=0):
+    mode = pb2.ClusterMode(kind=kind, step=step, request_id=bytes([caller]) * 16)
+    await node.backups.change_mode(pb2.ChangeModeRequest(mode=mode), soon(node))
+
+
+async def advance(node, step, caller=0):
+    mode = pb2.ClusterMode(kind=STANDBY, step=step, request_id=bytes([caller]) * 16)
+    return (await node.backups.advance_standby(pb2.AdvanceStandbyRequest(mode=mode), soon(node))).lasting_keys
+
+
+async def copy(node, step, version):
+    """A batch for a standby. The version 0 deletes."""
+    records = [{"key": key, "value": b"%d" % version, "version": version, "create_version": 1} for key in KEYS.values()]
+    request = pb2.RestoreRecordsRequest(records=records, overwrite=True, standby_step=step)
+    return await node.backups.restore(request, soon(node))
+
+
+async def refusing_groups(node):
+    outcomes = await asyncio.gather(*(put(node, KEYS[group]) for group in GROUPS), return_exceptions=True)
+    assert all(isinstance(each, int | ReadOnly) for each in outcomes)
+    return tuple(group for group, outcome in zip(GROUPS, outcomes, strict=True) if isinstance(outcome, ReadOnly))
+
+
+async def reason_of(call):
+    with pytest.raises(RingholdError) as raised:
+        await call
+    return raised.value.reason
+
+
+def test_points_and_freezes_meet_the_writes_of_all_kinds():
+    """Each point has the records of its instant, and no refused write is applied."""
+    features = "documents", "transactions", "unique_indexes", "batches", "patches", "ttls"
+    draw = Draw.only(0, "continuous_backup", "freezes", *features, limits=["commands", "pages"], faults_s=0)
+    result = run_mixed(draw)
+    assert not result.violations, result.describe()
+    for met in ("interval read", "frozen point checked", "write: READ_ONLY"):
+        assert result.counts[met], met
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(2))
+def test_rivals_share_a_standby_under_faults(seed):
+    """Each step has one owner, and no batch is applied after a later step."""
+    result = run_mixed(draw_for_standby(seed), rivals_share_a_standby)
+    assert not result.violations, result.describe()
+    assert result.counts["late batch refused"]
+    assert result.counts["batch of a standby applied"]
+
+
+@virtual_time
+async def test_a_standby_takes_only_the_batches_of_its_step():
+    """So a late one neither undoes a later point, nor replaces what an application writes after the promotion."""
+    async with cluster(1) as made:
+        node = made.node(0)
+        await change(node, STANDBY, 1)
+        await node.backups.prepare_restore(pb2.PrepareRestoreRequest(revisions=[99], restore_id=bytes(16)), soon(node))
+        assert (await copy(node, 1, version=5)).restored == PARTITIONS
+        assert await refusing_groups(node) == GROUPS
+        assert await advance(node, 2) == PARTITIONS
+        for step, version in ((0, 6), (1, 6), (1, 0), (3, 6)):
+            assert await reason_of(copy(node, step, version)) == Reason.READ_ONLY
+        assert {await value_of(node, key) for key in KEYS.values()} == {b"5"}
+        await copy(node, 2, version=0)
+        assert await advance(node, 3) == 0
+
+        await change(node, NORMAL, 4)
+        assert await refusing_groups(node) == ()
+        for step in (3, 4):
+            assert await reason_of(copy(node, step, version=7)) == Reason.READ_ONLY
+            assert await reason_of(advance(node, step + 1)) == Reason.MODE_CHANGED
+        assert {await value_of(node, key) for key in KEYS.values()} == {b"v"}
+
+
+@virtual_time
+async def test_one_of_three_rivals_gets_a_step():
+    """Also of two that want the same mode. Only the winner can repeat its call."""
+    kinds = (STANDBY, STANDBY, NORMAL)
+    async with cluster() as made:
+        winners = []
+        for _ in range(2):
+            calls = (change(made.node(caller), kind, 1, caller) for caller, kind in enumerate(kinds))
+            errors = await asyncio.gather(*calls, return_exceptions=True)
+            assert [each.reason for each in errors if each] == [Reason.MODE_CHANGED] * 2
+            winners.append(errors.index(None))
+        assert winners[0] == winners[1]
+        assert await refusing_groups(made.node(0)) == (() if kinds[winners[0]] == NORMAL else GROUPS)
+
+
+@pytest.mark.parametrize(("reached", "kind", "step"), [(0, FROZEN, 1), (3, FROZEN, 1), (3, NORMAL, 2)])
+@virtual_time
+async def test_a_gateway_may_die_while_it_changes_the_mode(reached, kind, step, monkeypatch):
+    """A point shows which partitions are frozen. The same change or the next one ends that, and late commands don't."""
+    async with cluster() as made:
+        peers, survivor = made.node(0).backups._peers, made.node(1)
+        journal = await begin(survivor)
+        ask_leader = peers.ask_leader
+        unsent = {}
+
+        async def ask_some(group, instant, deadline, command):
+            if group in GROUPS[reached:]:
+                unsent[group] = command
+                await asyncio.Event().wait()
+            return await ask_leader(group, instant, deadline, command)
+
+        monkeypatch.setattr(peers, "ask_leader", ask_some)
+        made.machines[0].process.run(asyncio.ensure_future, change(made.node(0), FROZEN, 1))
+        await pass_time(0.5)
+        made.machines[0].crash(0.0, silently=False)
+        assert await refusing_groups(survivor) == GROUPS[:reached]
+        assert sum(each.frozen_step for each in (await take_point(survivor, journal)).partitions) == reached
+
+        await change(survivor, kind, step)
+        refusing = GROUPS if kind == FROZEN else ()
+        assert await refusing_groups(survivor) == refusing
+        for group in GROUPS[reached:]:
+            await survivor.backups._peers.ask_leader(group, b"", soon(survivor), unsent[group])
+        assert await refusing_groups(survivor) == refusing
+
+
+@pytest.mark.parametrize("cause", ["call", "lease", "intervals", "full disk", "standby"])
+@virtual_time
+async def test_a_journal_that_ends_leaves_no_rows(cause, monkeypatch):
+    """Its next point fails, so that the follower knows of the gap."""
+    monkeypatch.setattr(journals, "INTERVALS_MAX", 0)
+    monkeypatch.setattr(instants, "FULL_DISK_BYTES_MAX", 1)
+    async with cluster(1) as made:
+        node = made.node(0)
+
+        def rows():
+            return sum(len(rows_of_kind(made.machines[0].engine, Kind.PRESERVED, group)) for group in GROUPS)
+
+        journal = await begin(node, lease_ms=1_000 if cause == "lease" else 0)
+        assert await refusing_groups(node) == ()
+        assert rows() == PARTITIONS
+        match cause:
+            case "call":
+                await node.backups.end_journal(pb2.EndJournalRequest(journal=journal), soon(node))
+            case "intervals":
+                assert await reason_of(take_point(node, journal)) == Reason.JOURNAL_LOST
+            case "full disk":
+                node.replication.set_disk_full(True)
+            case "standby":
+                await change(node, STANDBY, 1)
+        await eventually(lambda: not rows())
+        reading = node.backups.read_journal(pb2.ReadJournalRequest(journal=journal), soon(node))
+        assert await reason_of(reading) == await reason_of(take_point(node, journal)) == Reason.JOURNAL_LOST
+
+
+@virtual_time
+async def test_a_beginning_that_fails_leaves_no_journal(monkeypatch):
+    """Nobody knows its id, so it would take one of the few places until the end of its lease."""
+    async with cluster(1) as made:
+        node = made.node(0)
+        handlers = node.backups._peers.handlers
+        release = handlers["release"]
+
+        async def lose_reply(sent):
+            await release(sent)
+            raise RequestLost("a test")
+
+        with monkeypatch.context() as patch:
+            patch.setitem(handlers, "release", lose_reply)
+            request = pb2.BeginInstantRequest(request_id=b"f" * 16, begins_journal=True)
+            with pytest.raises(Unavailable):
+                await node.backups.begin(request, node._clock.now() + 1)
+        await pass_time(1)
+        for number in range(journals.JOURNALS_MAX):
+            await begin(node, number)
+        with pytest.raises(Conflict, match="at most 4 continuous backups"):
+            await begin(node, journals.JOURNALS_MAX)
+
+
+@virtual_time
+async def test_journals_and_modes_need_feature_level_3():
+    """Both gateways and leaders refuse them, because replicas of the earlier release would store something else."""
+    made = Cluster(1)
+    made.machines[0].environment.releases.choose = lambda _: 2
+    made.machines[0].boot()
+    await eventually(lambda: made.machines[0].is_ready)
+    node, journal = made.node(0), bytes(32)
+    for call in (
+        begin(node),
+        take_point(node, journal),
+        node.backups.read_journal(pb2.ReadJournalRequest(journal=journal), soon(node)),
+        node.backups.end_journal(pb2.EndJournalRequest(journal=journal), soon(node)),
+        node.backups.record_point(pb2.RecordPointRequest(), soon(node)),
+        node.backups.get_mode(pb2.GetModeRequest(), soon(node)),
+        change(node, FROZEN, 1),
+        advance(node, 1),
+        copy(node, 1, version=1),
+    ):
+        with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
+            await call
+    for command in (
+        BackupCommand(mode={"kind": FROZEN, "step": 1}),
+        BackupCommand(last_point_ms=1),
+        BackupCommand(instant=journal, end_journal=True),
+        BackupCommand(instant=journal, marker={"begins_journal": True}),
+        BackupCommand(instant=journal, marker={"kept_from": 0}),
+    ):
+        sent = Request(backup={"group": GROUPS[0], "command": command.SerializeToString()}, timeout_ms=100)
+        assert await reason_of(node.backups._peers.handlers["backup"](sent)) == Reason.NOT_READY
+    assert await refusing_groups(node) == ()
