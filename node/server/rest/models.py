@@ -6,7 +6,7 @@ api/openapi.json is made from the models of all routes, and has their docstrings
 from collections.abc import Callable, Iterable
 from typing import Annotated, Any, Literal, TypeAlias, TypeVar
 
-from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType, field, structs
 
 from ....api._internal.documents import json_forms
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -32,6 +32,18 @@ FoundValue: TypeAlias = Written | list[Written | None]
 
 class RequestModel(Struct, kw_only=True, forbid_unknown_fields=True):
     """A misspelt field is an error: it might have been a condition."""
+
+
+def field_definitions(model: type[Struct]) -> list[tuple[str, object, object]]:
+    """The fields of a model as `defstruct` takes them."""
+    return [
+        (
+            each.name,
+            each.type,
+            field(default_factory=each.default_factory) if callable(each.default_factory) else each.default,
+        )
+        for each in structs.fields(model)
+    ]
 
 
 class AnswerModel(Struct, kw_only=True, omit_defaults=True):

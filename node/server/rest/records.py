@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from datetime import timedelta
 from itertools import chain, islice
 from math import ceil, inf
-from typing import Annotated, Any, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, TypeAlias
 from urllib.parse import quote
 
 from aiohttp import HttpVersion11, web
-from msgspec import UNSET, Meta, Raw, UnsetType, field
+from msgspec import UNSET, Meta, Raw, UnsetType, defstruct, field
 
 from ....api._internal.documents.edits import EDITS_MAX, EditKind
 from ....api._internal.documents.json_forms import TypeName, json_bytes, parse_bytes, typed_text
@@ -439,20 +439,20 @@ class ChangesJson(models.RequestModel, kw_only=True):
     keep_ttl: bool = True
 
 
-class PatchJson(MutationModel, kw_only=True, tag="patch"):
+if TYPE_CHECKING:
+
+    class MutationWithChanges(MutationModel, ChangesJson): ...
+
+else:  # a struct can inherit fields from only one base
+    MutationWithChanges = defstruct(
+        "MutationWithChanges", models.field_definitions(ChangesJson), bases=(MutationModel,), kw_only=True
+    )
+
+
+class PatchJson(MutationWithChanges, kw_only=True, tag="patch"):
     """Change fields of a JSON record; see ChangesJson. With `keep_ttl`, `ttl_s` is for a new record."""
 
-    merge: JsonObject = field(default_factory=Raw)
-    add: Amounts = field(default_factory=dict)
-    remove: Lists = field(default_factory=dict)
-    remove_where: Filters = field(default_factory=dict)
-    append: Lists = field(default_factory=dict)
-    add_missing: Lists = field(default_factory=dict)
-    minimum: Bounds = field(default_factory=dict)
-    maximum: Bounds = field(default_factory=dict)
     upsert: bool = False
-    ttl_s: Seconds | None = None
-    keep_ttl: bool = True
 
     def as_operation(self, _limits: Limits) -> kv_pb2.Operation:
         return kv_pb2.Operation(patch={**self.fields(), **patch_fields(self), "upsert": self.upsert})
