@@ -89,13 +89,16 @@ class Examination:
             self._rows_per_read = ROWS_PER_READ if added < BYTES_PER_SLICE else 1
         return [(pair, group, row) for (pair, group), row in zip(pairs, rows, strict=False)]
 
-    def test(self, candidates: Sequence[Candidate]) -> Generator[Pause, None, tuple[int, list[Match]]]:
+    def test(  # noqa: C901 - a further generator would cost each record
+        self, candidates: Sequence[Candidate]
+    ) -> Generator[Pause, None, tuple[int, list[Match]]]:
         """Return how many were tested, and the matches among them. Raises RowsDamaged.
 
         It tests at least one, and all unless the work of the page is used up.
         """
         spec, times, work = self._spec, self._times, self.work
-        read_at_once, test_document = self._filter.reader.read_at_once, self._filter.test
+        read_at_once = self._filter.reader.read_at_once
+        test_flat = self._filter.test_flat
         scanned_tag = b"" if spec.index else spec.hash_tag  # an index query has skipped the other keys
         matches: list[Match] = []
         tested = 0
@@ -109,17 +112,22 @@ class Examination:
             if row is not None and (not scanned_tag or has_hash_tag(pair, scanned_tag)):
                 value = value_in_row(row)
                 document = read_at_once(value)
-                steps = self._filter.matches_sliced(value) if document is None else test_document(document)
-                try:
-                    while True:
-                        work += (step := next(steps))
-                        if work >= self._pause_at or step is NEEDS_MEMORY:
-                            self._pause_at = work + WORK_PER_SLICE
-                            yield NEEDS_MEMORY if step is NEEDS_MEMORY else None
-                except StopIteration as end:
-                    # The entries come last: the condition for `once` is slower than a filter, and nearly always holds.
-                    if end.value and (not spec.where or self._has_entries(pair, group, row)):
-                        matches.append((pair, row if spec.with_records else b""))
+                is_match, flat_work = (None, 0) if document is None else test_flat(document)
+                if is_match is not None and work + flat_work < self._pause_at:
+                    work += flat_work
+                else:
+                    steps = self._filter.matches_sliced(value) if document is None else self._filter.test(document)
+                    try:
+                        while True:
+                            work += (step := next(steps))
+                            if work >= self._pause_at or step is NEEDS_MEMORY:
+                                self._pause_at = work + WORK_PER_SLICE
+                                yield NEEDS_MEMORY if step is NEEDS_MEMORY else None
+                    except StopIteration as end:
+                        is_match = end.value
+                # The entries come last: the condition for `once` is slower than a filter, and nearly always holds.
+                if is_match and (not spec.where or self._has_entries(pair, group, row)):
+                    matches.append((pair, row if spec.with_records else b""))
             if work >= self._pause_at:
                 self._pause_at = work + WORK_PER_SLICE
                 yield None

@@ -23,12 +23,18 @@ TYPED_OPERANDS = (
 def check(words, values):
     """Both must also find about as many matches as not, or the filters would prove little."""
     dice, results = random.Random(1), []
+    flat_results = set()
     for _ in range(600):
         written = draw_filter(dice, words)
         parsed = parse_filter(json.dumps(written))
         for value in dice.sample(values, 12):
             results.append(matches(written, value))
             assert parsed.matches(value) == results[-1], (written, value)
+            if (document := parsed.reader.read_at_once(value)) is not None:
+                result, work = parsed.test_flat(document)
+                assert result is None or (result, work) == (results[-1], sum(parsed.test(document))), (written, value)
+                flat_results.add(result)
+    assert flat_results == {True, False, None}
     assert 0.15 < sum(results) / len(results) < 0.6
 
 

@@ -65,7 +65,8 @@ def begins_like_object(value: bytes) -> bool:
 
 def is_too_deep(value: bytes) -> bool:
     """Counts brackets outside of strings. The parser's own limit depends on the depth of the caller's stack."""
-    if value.count(b"{") + value.count(b"[") <= DEPTH_MAX:
+    is_flat = value.find(b"[") < 0 and value.find(b"{", 1) < 0  # searching is several times faster than counting
+    if is_flat or value.count(b"{") + value.count(b"[") <= DEPTH_MAX:
         return False
     if b"\\" in value:
         value = value.replace(b"\\\\", b"").replace(b'\\"', b"")

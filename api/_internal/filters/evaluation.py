@@ -25,9 +25,11 @@ from .conditions import (
     Path,
     Prefix,
 )
-from .documents import MISSING, SKIPPED, values_at
+from .documents import MISSING, SKIPPED, Document, values_at
 
 Test: TypeAlias = Callable[[Any], Sliced[bool]]
+FlatTest: TypeAlias = Callable[[Document], tuple[bool | None, int]]
+"""Gives the result of a `Test` and all the work that it yields. The result is None if only the `Test` can tell."""
 
 COMPARISON_WORK = 64
 CONVERSION_WORK = 512
@@ -36,6 +38,8 @@ _CHARACTER_WORK = 3 * FOLDING_WORK_FACTOR
 _LONG_INTEGER_BITS = 256
 _LONG_INTEGER_WORK = 1_024
 """For each so many bits. Python converts an integer to compare it with a Decimal: 4,000 digits take 0.3 ms."""
+_FLAT_WORK_MAX = 4_096
+"""A `FlatTest` can't pause, so it must be a small part of a slice."""
 
 
 def compiled(condition: Condition) -> Test:
@@ -46,14 +50,9 @@ def compiled(condition: Condition) -> Test:
             return partial(_any_holds, [compiled(part) for part in parts])
         case Not(part):
             return partial(_fails, compiled(part))
-        case Compare(path, Operator.EQUAL, operand):
-            return _comparison(path, equality_test([operand]), [operand])
-        case Compare(path, relation, operand):
-            return _comparison(path, order_test(relation, operand), [operand])
-        case OneOf(path, operands):
-            return _comparison(path, equality_test(operands), operands)
-        case Prefix(path, operand):
-            return _comparison(path, prefix_test(operand), [operand])
+        case Compare() | OneOf() | Prefix():
+            test, operands = _comparison(condition)
+            return partial(_any_folded if _folds(operands) else _any_value, condition.path, test, _work_of(operands))
         case Exists(path):
             return partial(_any_value, path, lambda value: value is not MISSING, COMPARISON_WORK)
         case ElementMatch(path, inner, of_objects):
@@ -62,9 +61,53 @@ def compiled(condition: Condition) -> Test:
             assert_never(condition)
 
 
-def _comparison(path: Path, test: ValueTest, operands: Sequence[Operand]) -> Test:
-    folds = any(each.conversion is Conversion.CASELESS for each in operands)
-    return partial(_any_folded if folds else _any_value, path, test, _work_of(operands))
+def compiled_flat(condition: Condition) -> FlatTest:
+    """The commonest filter without generators: comparisons that must all hold, of top-level fields without arrays."""
+    comparisons = []
+    for part in condition.parts if isinstance(condition, And) else (condition,):
+        if not isinstance(part, Compare | OneOf | Prefix) or len(part.path) != 1:
+            return undecided
+        test, operands = _comparison(part)
+        if _folds(operands):
+            return undecided
+        comparisons.append((part.path[0], test, _work_of(operands)))
+    if sum(work for _, _, work in comparisons) > _FLAT_WORK_MAX:
+        return undecided
+
+    def all_hold(document: Document) -> tuple[bool | None, int]:
+        total = 0
+        for name, test, work in comparisons:
+            value = document.get(name, MISSING)
+            if type(value) is list or (type(value) is int and value.bit_length() >= _LONG_INTEGER_BITS):
+                return None, 0
+            total += work
+            if not test(value):
+                return False, total
+        return True, total
+
+    return all_hold
+
+
+def undecided(_document: Document) -> tuple[None, int]:
+    return None, 0
+
+
+def _comparison(condition: Compare | OneOf | Prefix) -> tuple[ValueTest, Sequence[Operand]]:
+    match condition:
+        case Compare(_, Operator.EQUAL, operand):
+            return equality_test([operand]), [operand]
+        case Compare(_, relation, operand):
+            return order_test(relation, operand), [operand]
+        case OneOf(_, operands):
+            return equality_test(operands), operands
+        case Prefix(_, operand):
+            return prefix_test(operand), [operand]
+        case _:
+            assert_never(condition)
+
+
+def _folds(operands: Sequence[Operand]) -> bool:
+    return any(each.conversion is Conversion.CASELESS for each in operands)
 
 
 def _work_of(operands: Sequence[Operand]) -> int:

@@ -39,7 +39,7 @@ from .conditions import (
     paths_of,
 )
 from .documents import FieldReader
-from .evaluation import Test, compiled
+from .evaluation import FlatTest, Test, compiled, compiled_flat, undecided
 
 FILTER_BYTES_MAX = 64 * KIB
 CONDITIONS_MAX = 200
@@ -72,6 +72,7 @@ class Filter:
     reader: FieldReader = field(compare=False, repr=False)
     test: Test = field(compare=False, repr=False)
     """For a caller that has decoded the record already, with all fields that `paths_of(root)` names."""
+    test_flat: FlatTest = field(compare=False, repr=False)
 
     @property
     def is_empty(self) -> bool:
@@ -135,7 +136,9 @@ def _parse(text: str) -> Filter:
     canonical = _encode_canonical(written)
     if len(canonical) > FILTER_BYTES_MAX:  # it is what other nodes get
         raise _too_large()
-    return Filter(canonical.decode(), root, FieldReader(paths_of(root)), compiled(root))
+    # Parsing can't pause, so a long filter is compiled only once.
+    test_flat = compiled_flat(root) if len(canonical) <= KIB else undecided
+    return Filter(canonical.decode(), root, FieldReader(paths_of(root)), compiled(root), test_flat)
 
 
 # A parsed filter takes up to thirty times the memory of its text.
