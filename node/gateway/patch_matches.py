@@ -20,6 +20,7 @@ from ...api.errors import InvalidRequest, Reason, error_for
 from ...api.proto.ringhold.v1 import queries_pb2
 from ...ring.hashing import hashed_part
 from ...ring.topology import Topology
+from ..runtime.event_loop import with_pauses
 from ..statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
 from ..statemachine.levels import owner_at
 from ..statemachine.operations import CHECK, EDIT, Command, encode_operation
@@ -28,7 +29,7 @@ from .mutations import checked_ttl, refusal_of, requested_edits
 from .outcomes import applied_outcome, read_outcome
 from .queries.coverage import Coverage
 from .queries.key_walk import SORTED_KEYS_MAX, KeyWalk, WalkPosition
-from .queries.planner import QueryPlan, QueryPlanner, asked_groups, check_criteria, with_pauses
+from .queries.planner import QueryPlan, QueryPlanner, asked_groups, check_criteria
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
 

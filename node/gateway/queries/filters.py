@@ -5,9 +5,8 @@ from collections.abc import Sequence
 from ....api._internal.filters.parsing import Filter, parse_filter
 from ....api._internal.wire.filtered import FILTERS_LEVEL, Filterable
 from ....ring.topology import Topology
-from ...runtime.event_loop import next_slice
+from ...runtime.event_loop import with_pauses
 from ...statemachine.encoding import value_in_row
-from ...statemachine.filtered_queries import WORK_PER_SLICE
 from ...statemachine.levels import not_enabled
 
 
@@ -30,12 +29,4 @@ def filter_identity(wanted: Filter | None) -> list[Sequence[bytes]]:
 
 async def row_matches(wanted: Filter, row: bytes) -> bool:
     """Tests one record that the gateway has read, with pauses (P8)."""
-    steps, work = wanted.matches_sliced(value_in_row(row)), 0
-    while True:
-        try:
-            work += next(steps)
-        except StopIteration as end:
-            return bool(end.value)
-        if work >= WORK_PER_SLICE:
-            work = 0
-            await next_slice()
+    return await with_pauses(wanted.matches_sliced(value_in_row(row)))

@@ -26,10 +26,9 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalInd
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
-from ...runtime.event_loop import next_slice
+from ...runtime.event_loop import with_pauses
 from ...statemachine.assumed_indexes import CatalogDiffers, serving_in
 from ...statemachine.catalog import DROPPING, FAILED, READY
-from ...statemachine.filtered_queries import WORK_PER_SLICE
 from ...statemachine.levels import not_enabled
 from ...statemachine.queries import QuerySpec
 from ...storage.keyspace import Bounds, equals_bounds, keys_with_prefix
@@ -293,16 +292,3 @@ def asked_groups(criteria: queries_pb2.Criteria, topology: Topology) -> Sequence
     """The group of the hash tag that the criteria or their prefix have, or else all."""
     key = tag_of(criteria)
     return groups_of(topology) if key is None else [group_of_partition(partition_of(key, topology.partitions))]
-
-
-async def with_pauses(steps: Sliced[Answer]) -> Answer:
-    work = 0
-    while True:
-        try:
-            work += next(steps)
-        except StopIteration as end:
-            result: Answer = end.value
-            return result
-        if work >= WORK_PER_SLICE:
-            work = 0
-            await next_slice()
