@@ -24,7 +24,7 @@ from .values import decode_json
 
 BODY_BYTES_MAX = 2 * FILTER_BYTES_MAX
 
-MeasureJson = dict[str, str | int | dict[str, Any]]
+MeasureJson = dict[str, str | int | Annotated[float, Meta(multiple_of=1)] | dict[str, Any]]
 
 
 class AggregationJson(models.RequestModel, kw_only=True):

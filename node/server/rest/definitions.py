@@ -25,6 +25,11 @@ STATE_NAMES: Final = {
 
 FilterJson: TypeAlias = Annotated[Raw, Meta(extra_json_schema={"type": "object"})]
 """Raw, so that no number passes a float."""
+Rules: TypeAlias = (
+    Annotated[int, Meta(ge=FIRST_RULES, le=LATEST_RULES)]
+    | Annotated[float, Meta(ge=FIRST_RULES, le=LATEST_RULES, multiple_of=1)]
+)
+"""In JSON Schema 1.0 is an integer, too."""
 
 
 class DefinitionParameters(Parameters, kw_only=True):
@@ -45,7 +50,7 @@ class DefinitionJson(models.RequestModel, kw_only=True):
     prefix: models.Bytes = ""
     unique: bool = False
     filter: FilterJson = field(default_factory=Raw)
-    rules: Annotated[int, Meta(ge=FIRST_RULES, le=LATEST_RULES)] | None = None
+    rules: Rules | None = None
 
 
 class RebuildJson(models.RequestModel, kw_only=True):
@@ -154,7 +159,7 @@ async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredI
         prefix=parse_bytes(body.prefix),
         fields=body.fields,
         unique=body.unique,
-        rules=body.rules,
+        rules=None if body.rules is None else int(body.rules),
     )
     request = indexes_pb2.CreateIndexRequest(definition=wanted)
     if body.filter:

@@ -53,7 +53,9 @@ class UsageJson(models.AnswerModel, kw_only=True):
 class QuotaLimitJson(models.RequestModel, kw_only=True):
     """The most bytes and index bytes under the prefix."""
 
-    bytes_max: Annotated[int, Meta(ge=0, le=QUOTA_BYTES_MAX)]
+    bytes_max: (
+        Annotated[int, Meta(ge=0, le=QUOTA_BYTES_MAX)] | Annotated[float, Meta(ge=0, le=QUOTA_BYTES_MAX, multiple_of=1)]
+    )
 
 
 class ChangedQuotaJson(models.AnswerModel, kw_only=True):
@@ -129,7 +131,7 @@ async def set_quota(call: RestCall, given: QuotaParameters) -> ChangedQuotaJson:
     Once it is used up, a write that makes a record under the prefix larger fails with `QUOTA_EXCEEDED`.
     """
     prefix = raw_bytes(given.prefix)
-    bytes_max = decode_json(call.body, QuotaLimitJson, "the body").bytes_max
+    bytes_max = int(decode_json(call.body, QuotaLimitJson, "the body").bytes_max)
     await call.run(usage_pb2.ChangeQuotaRequest(prefix=prefix, bytes_max=bytes_max))
     return ChangedQuotaJson(prefix=json_bytes(prefix), bytes_max=bytes_max)
 
