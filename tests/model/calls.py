@@ -31,6 +31,8 @@ class Session:
     versions: dict[bytes, list[int]] = field(default_factory=dict)
     """Those that each key had between the steps so far."""
     watches: dict[int, Any] = field(default_factory=dict)
+    followed: tuple[Any, list[dict[bytes, Any]]] | None = None
+    """The last stored instant of a journal, with the records of each partition."""
 
 
 class Part(NamedTuple):

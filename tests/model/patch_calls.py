@@ -56,6 +56,8 @@ class PatchMatches(QuietQuery):
         )
         if self.dry_run:
             return len(keys), ()
+        if keys and model.is_read_only:
+            return Refused("READ_ONLY", "PARTLY_PATCHED")
         before, refused = model.copy(), {}
         for key in (each for each in keys if each not in losers):
             try:

@@ -130,6 +130,8 @@ class DeleteRange(Query):
 
     def expect(self, model: Model, world: World) -> Any:
         keys = self.keys.of(model)
+        if not self.dry_run and (keys or self.keys.filter is None):
+            model.check_writable()
         for key in () if self.dry_run else keys:
             model.remove(key)
         return len(keys)
@@ -358,6 +360,7 @@ class DeleteMatches(QuietQuery):
     def expect(self, model: Model, world: World) -> Any:
         keys = {key for _, key in self.selection.matches(model) if key.startswith(self.key_prefix)}
         for key in () if self.dry_run else keys:
+            model.check_writable()
             model.remove(key)
         return len(keys)
 

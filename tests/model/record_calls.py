@@ -79,6 +79,7 @@ class Mutation(Call):
 
     def expect(self, model: Model, world: World) -> Any:
         self.check_limits(model)
+        model.check_writable()
         record = model.records.get(self.key)
         if self.if_version is not None:
             is_met = model.has_version(self.key, self.if_version)
@@ -414,6 +415,8 @@ class Transact(Call):
         for operation in self.then + self.otherwise:
             if isinstance(operation, Mutation):
                 operation.check_limits(model)
+        if any(isinstance(each, Mutation) for each in self.then + self.otherwise):
+            model.check_writable()
         succeeded = all(each.holds(model) for each in self.when)
         branch = self.then if succeeded else self.otherwise
         return succeeded, tuple(
@@ -487,6 +490,7 @@ class Update(Call):
     def expect(self, model: Model, world: World) -> Any:
         value = self._function(model.records[self.key].value if self.key in model.records else b"")
         Set(self.key, value).check_limits(model)
+        model.check_writable()
         model.change_value(self.key, value, self.ttl)
         return value
 
@@ -568,7 +572,9 @@ class Resolve(Call):
 
     def expect(self, model: Model, world: World) -> Any:
         request, result = model.outcomes.setdefault(self.request_id, (None, None))
-        return "aborted" if request is None else "applied", isinstance(result, Refused)
+        if request is None or (isinstance(result, Refused) and "READ_ONLY" in result.args):
+            return "aborted", False
+        return "applied", isinstance(result, Refused)
 
 
 RECORD_CALLS = (*OPERATIONS, Returning, Batch, GetMany, Transact, Swap, Update, Identified, Resolve)

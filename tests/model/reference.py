@@ -65,6 +65,7 @@ class Model:
     watches: dict[int, Any] = field(default_factory=dict)
     unread: dict[tuple[int, bytes], tuple[Any, ...]] = field(default_factory=dict)
     """The changes that a watch has yet to report for a key."""
+    is_read_only: bool = False
     now: Within = Within(0, 0)  # noqa: RUF009 - it is immutable
     """The start and the end of the running call."""
 
@@ -81,6 +82,10 @@ class Model:
             return None
         left = record.expiry and Within(record.expiry.low - self.now.high, record.expiry.high - self.now.low)
         return *shown(record), left
+
+    def check_writable(self) -> None:
+        if self.is_read_only:
+            raise Refused("READ_ONLY")
 
     def has_version(self, key: bytes, number: int) -> bool:
         return key in self.records and self.versions[key][self.records[key].version.write] == number

@@ -11,6 +11,7 @@ from simulation.loop import simulate
 from ringhold import RingholdError
 
 from .aggregate_calls import Aggregate
+from .backup_calls import ChangeMode, TakePoint
 from .calls import CANCELLED, Call, Failure, Session, plain
 from .checker import Checker, Observed
 from .cluster import Cluster
@@ -22,6 +23,7 @@ from .reference import EXPIRY_LATE_S, Within
 from .worlds import KEYS, SHORT_TTLS_S, Dice, Palette, World, draw_world
 
 STEPS = 50
+FOLLOWED_CHANCE = 0.35
 SLOW_DISKS_FACTOR = 10
 """Calls take so much longer on slow disks."""
 
@@ -75,7 +77,29 @@ def draw_steps(world: World) -> list[Step]:
         else:
             others = dice.randint(1, 3) if dice.chance(overlap_chance) else 0
             steps.append((draw_start(0), *(draw_start(dice.uniform(0, call_s)) for _ in range(others))))
+    # They have dice of their own, so that the other seeds keep their runs. No point fits into an attempt on slow disks.
+    own_dice = Dice(f"freezes {world.seed}")
+    if own_dice.chance(FOLLOWED_CHANCE) and not world.has_slow_disks:
+        steps = list(with_points_and_freezes(steps, replace(palette, dice=own_dice), call_s))
     return [*steps, (Start(ReadWatches()),)]
+
+
+def with_points_and_freezes(steps: Sequence[Step], palette: Palette, call_s: float) -> Iterator[Step]:
+    dice = palette.dice
+    is_frozen = False
+    for step in steps:
+        if dice.chance(0.5 if is_frozen else 0.12):
+            change = ChangeMode.draw(palette)
+            is_frozen = change.freezes
+            yield (Start(change),)
+        # Beside a batch and further calls, the checker would have to try too many orders.
+        is_crowded = len(step) > 1 and any(isinstance(start.call, Batch) for start in step)
+        may_overlap = isinstance(step[0].call, RECORD_CALLS) and not is_crowded
+        if may_overlap and dice.chance(0.2):
+            yield *step, Start(TakePoint.draw(palette), round(dice.uniform(0, call_s), 4))
+        else:
+            yield step
+    yield (Start(TakePoint()),)
 
 
 @dataclass

@@ -30,10 +30,10 @@ LEFT_OUT = {
     ],
     "the model has no quotas, which lag; the simulator checks them": [f"{USAGE}/ChangeQuota", f"{USAGE}/ListQuotas"],
     "the model has no users": [f"{AUTH}/{name}" for name in ("WhoAmI", "ListAccess", "ChangeAccess")],
-    "the model has no instants; the simulator checks backups": [
-        *(f"{BACKUPS}/{name}Instant" for name in ("Begin", "Read", "Keep", "End")),
-        *(f"{BACKUPS}/{name}" for name in ("RecordBackup", "PrepareRestore", "RestoreRecords")),
+    "the model has no leases, restores or standbys; the simulator checks them": [
+        f"{BACKUPS}/{name}" for name in ("KeepInstant", "PrepareRestore", "RestoreRecords", "AdvanceStandby")
     ],
+    "they change only the status": [f"{BACKUPS}/RecordBackup", f"{BACKUPS}/RecordPoint"],
     "the client does not call them": [f"{LEGACY}/{name}" for name in ("Get", "Set", "Delete", "GetByIndex")],
 }
 
