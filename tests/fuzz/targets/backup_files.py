@@ -34,16 +34,17 @@ CONTENTS = {
 
 
 class MemoryStore(dict[str, bytes]):
-    """One backup, which can only be read."""
+    """A destination that can only be read."""
 
     def folders(self) -> list[str]:
-        return [ID]
+        return sorted({path.partition("/")[0] for path in self})
 
     def is_link(self, folder: str) -> bool:
         return False
 
     def files(self, folder: str) -> Iterator[StoredFile]:
-        return (StoredFile(name.removeprefix(f"{folder}/"), len(file), 0.0) for name, file in self.items())
+        paths = (path for path in self if path.startswith(f"{folder}/"))
+        return (StoredFile(path.removeprefix(f"{folder}/"), len(self[path]), 0.0) for path in paths)
 
     def read(self, name: str, bytes_max: int) -> bytes | None:
         return self[name][:bytes_max] if name in self else None
