@@ -152,7 +152,7 @@ KINDS = (
     Kind("secret", pydantic.SecretStr, TEXTS.map(pydantic.SecretStr), VALIDATED, is_sound=False),
     Kind("twins", Pet | Twin, PETS | st.builds(Twin, name=TEXTS), ONLY_PYDANTIC, is_sound=False),
     Kind("text or time", str | datetime, MOMENTS | TEXTS, ONLY_PYDANTIC, is_sound=False),
-    Kind("hashed", Annotated[str, pydantic.AfterValidator("#{}".format)], TEXTS, VALIDATED, is_sound=False),
+    Kind("hashed", Annotated[str, pydantic.AfterValidator(lambda text: f"#{text}")], TEXTS, VALIDATED, is_sound=False),
     Kind("rounded", Annotated[float, pydantic.PlainSerializer(round)], FLOATS, VALIDATED, is_sound=False),
 )
 PLAIN_KINDS = tuple(

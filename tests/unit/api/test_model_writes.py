@@ -22,7 +22,7 @@ from ringhold.api.client._core.model_writes import ModelWriter
 from ringhold.api.client._core.models import load_model
 
 NOON = datetime(2026, 1, 31, 12, 0, 0, 5, tzinfo=UTC)
-Hashed = Annotated[str, AfterValidator("#{}".format)]
+Hashed = Annotated[str, AfterValidator(lambda text: f"#{text}")]
 Cents = Annotated[int, AfterValidator(lambda euros: euros * 100), PlainSerializer(lambda cents: cents // 100)]
 
 
