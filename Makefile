@@ -414,7 +414,7 @@ languages-test: installed ## Generate the clients of examples/go and examples/no
 	$(PYTEST) --timeout=900 tests/languages/checks.py
 
 .PHONY: monitoring-test
-monitoring-test: installed monitoring-tools ## Test the alerts and the dashboard with real nodes and Prometheus (Debian), for about five minutes.
+monitoring-test: installed monitoring-tools ## Test the alerts and the dashboard with real nodes and Prometheus (Debian), for about seven minutes.
 	promtool test rules manifests/monitoring/alerts-test.yaml
 	$(PYTEST) --timeout=900 tests/monitoring/checks.py
 

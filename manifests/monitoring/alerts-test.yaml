@@ -235,6 +235,50 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdBackupOverdue"}', value: 1}
 
+  - name: a follower pauses while the leader changes, another is stopped for good, and a third keeps up
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_last_point_timestamp_seconds{job="db", instance="a"}', values: 1x4 0x4}
+      - {series: 'ringhold_last_point_timestamp_seconds{job="db", instance="b"}', values: 0x4 1 1 410 470}
+      - {series: 'ringhold_last_point_timestamp_seconds{job="stopped", instance="x"}', values: 1 0x8}
+      - {series: 'ringhold_last_point_timestamp_seconds{job="other", instance="y"}', values: 1+60x8}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - eval_time: 6m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdContinuousBackupLagging"}', value: 1}
+      - {eval_time: 8m, expr: *firing}
+
+  - name: a standby falls behind, and is promoted
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_standby_point_timestamp_seconds{job="db", instance="a"}', values: 1x17 0 0}
+      - {series: 'ringhold_read_only_partitions{job="db", instance="a"}', values: 8x17 0 0}
+    promql_expr_test:
+      - {eval_time: 5m, expr: *firing}
+      - eval_time: 17m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdStandbyLagging"}', value: 1}
+      - {eval_time: 19m, expr: *firing}
+
+  - name: one cluster refuses writes without a whole point, and a healthy standby has the same job in another namespace
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_read_only_partitions{namespace="old", job="db", instance="a"}', values: 8x16 0 0}
+      - {series: 'ringhold_standby_point_timestamp_seconds{namespace="old", job="db", instance="a"}', values: 0x18}
+      - {series: 'ringhold_read_only_partitions{namespace="new", job="db", instance="x"}', values: 8x18}
+      - {series: 'ringhold_standby_point_timestamp_seconds{namespace="new", job="db", instance="x"}', values: 0x18}
+      - {series: 'ringhold_standby_point_timestamp_seconds{namespace="new", job="db", instance="y"}', values: 1+60x18}
+    promql_expr_test:
+      - {eval_time: 14m, expr: *firing}
+      - eval_time: 16m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdFrozenOrIncomplete"}', value: 1}
+      - {eval_time: 18m, expr: *firing}
+
   - name: one prefix nears its quota, one has room, and one must not grow at all
     interval: 1m
     input_series:

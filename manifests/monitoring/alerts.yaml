@@ -175,6 +175,32 @@ groups:
           summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
           runbook: docs/operate/alerts.md#ringholdbackupoverdue
 
+      # The wait is in the threshold, because `for` would begin again whenever the system group changes its leader.
+      - alert: RingholdContinuousBackupLagging
+        expr: time() - max by (namespace, job) (ringhold_last_point_timestamp_seconds != 0) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "The last point of the continuous backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+          runbook: docs/operate/alerts.md#ringholdcontinuousbackuplagging
+
+      - alert: RingholdStandbyLagging
+        expr: time() - max by (namespace, job) (ringhold_standby_point_timestamp_seconds != 0) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby {{ $labels.job }} is {{ $value | humanizeDuration }} behind its source."
+          runbook: docs/operate/alerts.md#ringholdstandbylagging
+
+      # A standby that has a whole point refuses writes too, and is healthy.
+      - alert: RingholdFrozenOrIncomplete
+        expr: |
+          sum by (namespace, job) (ringhold_read_only_partitions) > 0
+          unless on (namespace, job) ringhold_standby_point_timestamp_seconds != 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} is frozen or an incomplete standby: {{ $value }} partitions refuse writes."
+          runbook: docs/operate/alerts.md#ringholdfrozenorincomplete
+
       - alert: RingholdRestoreUnfinished
         expr: sum by (namespace, job) (ringhold_unfinished_restores) > 0
         for: 1h

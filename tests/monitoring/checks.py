@@ -14,6 +14,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
+from threading import Event
 
 import pytest
 from monitoring.prometheus import Prometheus, running_prometheus
@@ -21,12 +22,15 @@ from support.monitoring import DASHBOARD, panel_queries
 from support.nodes import NodeProcess, node_processes, running_nodes
 
 from ringhold import Client, RingholdError
+from ringhold.api import backup
 
 STEP_S = 0.5
 OUTAGE_S = 20.0
 AWAY_S = 25.0
 """How long a node is down in the rolling restart. Six restarts take longer than RingholdUnderReplicated waits."""
-ALERT_S_MAX = 240.0
+ALERT_S_MAX = 420.0
+JOB_BY_PANEL = {"Lag of the continuous backup": "paused_follower", "Lag of the standby": "paused_standby"}
+"""The panels that are empty for other clusters."""
 
 
 @dataclass
@@ -37,6 +41,7 @@ class Scenario:
     nodes: Sequence[NodeProcess]
     client: Client
     prometheus: Prometheus
+    backups: backup.BackupDestination
     errors: list[RingholdError] = field(default_factory=list)
 
     def work(self, seconds: float, until=lambda: False) -> None:
@@ -114,6 +119,38 @@ def rolling_restart(scenario: Scenario) -> None:
     scenario.work(OUTAGE_S)
 
 
+def paused_follower(scenario: Scenario) -> None:
+    """The follower ends after its first point, and is started again when the alert has fired."""
+
+    def follow_briefly() -> None:
+        stop = Event()
+        events = backup.BackupEvents(progress=lambda *_: stop.set())
+        backup.follow_cluster(scenario.client, scenario.backups, events=events, stop=stop)
+
+    follow_briefly()
+    scenario.work_until("RingholdContinuousBackupLagging")
+    follow_briefly()
+    assert scenario.has_recovered()
+
+
+def paused_standby(scenario: Scenario) -> None:
+    """It gets the first point of `paused_follower`, and the second only when its own alert has fired."""
+    stop = Event()
+    stop.set()
+
+    def apply_points(count: int) -> None:
+        def are_stored() -> bool:
+            return sum(bool(series.points) for series in backup.list_series(scenario.backups)) >= count
+
+        scenario.work(ALERT_S_MAX, until=are_stored)
+        backup.keep_standby(scenario.client, scenario.backups, backup.RestoreOptions(overwrite=True), stop=stop)
+
+    apply_points(1)
+    scenario.work_until("RingholdStandbyLagging")
+    apply_points(2)
+    assert scenario.has_recovered()
+
+
 def run(course, scenario: Scenario) -> Scenario:
     """Begin when each node has been scraped twice, as in a cluster that has been running."""
     scraped = f'count_over_time(ringhold_ready{{job="{scenario.job}"}}[1m]) > 1'
@@ -129,6 +166,11 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
     folder: Path = tmp_path_factory.mktemp("monitoring")
     courses = {course.__name__: course for course in (outage, lost_replica, full_disk, rolling_restart)}
     clusters = {job: node_processes(folder / job, 3, ["--partitions", "8"]) for job in courses}
+    for course in (paused_follower, paused_standby):
+        job = course.__name__
+        courses[job] = course
+        clusters[job] = node_processes(folder / job, 1, ["--partitions", "2", "--replication-factor", "1"])
+    backups = backup.BackupDestination(tmp_path_factory.mktemp("backups"))
     with ExitStack() as stack:
         for nodes in clusters.values():
             for node in nodes:
@@ -138,7 +180,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
         clients = {job: stack.enter_context(Client([node.grpc for node in clusters[job]])) for job in courses}
         threads = stack.enter_context(ThreadPoolExecutor(len(courses)))
         yield {
-            job: threads.submit(run, course, Scenario(job, clusters[job], clients[job], prometheus))
+            job: threads.submit(run, course, Scenario(job, clusters[job], clients[job], prometheus, backups))
             for job, course in courses.items()
         }
 
@@ -149,6 +191,8 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
         ("outage", {"RingholdPartitionsUnavailable", "RingholdRequestsFailing"}),
         ("full_disk", {"RingholdDiskFull"}),
         ("lost_replica", {"RingholdUnderReplicated", "RingholdNodeDown"}),
+        ("paused_follower", {"RingholdContinuousBackupLagging"}),
+        ("paused_standby", {"RingholdStandbyLagging"}),
     ],
 )
 def test_a_failure_fires_its_alerts(scenarios: dict[str, Future[Scenario]], job: str, alerts: set[str]) -> None:
@@ -166,12 +210,14 @@ def test_a_rolling_restart_fires_no_alert(scenarios: dict[str, Future[Scenario]]
 def test_each_query_of_the_dashboard_returns_data(scenarios: dict[str, Future[Scenario]]) -> None:
     """With the values that Grafana gives to the variables. The query for the clusters finds all."""
     prometheus = scenarios["rolling_restart"].result().prometheus
-    variables = {"$namespace": ".*", "$job": "rolling_restart", "$__rate_interval": "10m"}
 
-    def expanded(query: str) -> str:
+    def expanded(query: str, panel: str = "") -> str:
+        variables = {"$namespace": ".*", "$job": JOB_BY_PANEL.get(panel, "rolling_restart"), "$__rate_interval": "10m"}
         return re.sub(r"\$\w+", lambda name: variables[name[0]], query)
 
-    empty = [title for title, query in panel_queries() if all(map(math.isnan, prometheus.values(expanded(query))))]
+    empty = [
+        title for title, query in panel_queries() if all(map(math.isnan, prometheus.values(expanded(query, title))))
+    ]
     assert empty == []
     queries = {each["name"]: each["query"] for each in json.loads(DASHBOARD.read_text())["templating"]["list"]}
     selector, label = re.fullmatch(r"label_values\((.+), (\w+)\)", expanded(queries["job"])).groups()
