@@ -110,6 +110,20 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdUnderReplicated"}', value: 1}
 
+  - name: the same with nodes that are first scraped 30 s after their start
+    interval: 30s
+    input_series:
+      - {series: 'ringhold_partitions_under_replicated{job="db", instance="c"}', values: 8x16}
+      - {series: 'process_start_time_seconds{job="db", instance="a"}', values: -1000 stale _ 60x13}
+      - {series: 'process_start_time_seconds{job="db", instance="b"}', values: -1000x3 stale _ 150x10}
+    promql_expr_test:
+      - {eval_time: 170s, expr: *firing}
+      - {eval_time: 5m, expr: *firing}
+      - eval_time: 330s
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdUnderReplicated"}', value: 1}
+
   - name: a disk fills up
     interval: 1m
     input_series:

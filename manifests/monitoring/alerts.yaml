@@ -43,11 +43,15 @@ groups:
           summary: "{{ $value | humanize }} requests to {{ $labels.job }} have failed in the last minute."
           runbook: docs/operate/alerts.md#ringholdrequestsfailing
 
-      # A replica is missing during most of a rolling restart, so each start of a node begins the wait again.
+      # A replica is missing during most of a rolling restart, so each start of a node begins the wait again. A node that
+      # starts slowly is older than 20 s at its first scrape, and is recognised by its new start time.
       - alert: RingholdUnderReplicated
         expr: |
           max by (namespace, job) (ringhold_partitions_under_replicated) > 0
-          unless on (namespace, job) time() - process_start_time_seconds < 20
+          unless on (namespace, job) (
+            time() - process_start_time_seconds < 20
+            or process_start_time_seconds > max_over_time(process_start_time_seconds[5m] offset 20s)
+          )
         for: 2m
         labels: {severity: warning}
         annotations:
