@@ -67,6 +67,10 @@ backup:
   verifySchedule: "17 15 * * 0" # reads the newest backup and those that it builds on; "" for never
   keep: 14 # backups
   incremental: true
+  follow: # a continuous backup into the same destination; it needs feature level 3
+    enabled: false
+    every: 10s # between two points
+    extraArgs: [] # of `ringhold backup follow`, such as [--lag-max=30m]
   keySecret: "" # a Secret whose entry `key` encrypts the backups
   serviceAccountName: "" # for credentials that a cloud gives to an account
   extraEnv: [] # such as [{name: AWS_REQUEST_CHECKSUM_CALCULATION, value: when_required}]

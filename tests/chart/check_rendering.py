@@ -24,17 +24,20 @@ from ringhold.node.tls.node_tls import NodeTls
 
 CHART = MANIFESTS / "chart"
 PLAIN = ("tls.enabled=false", "users.enabled=false", "networkPolicy.enabled=false")
+FOLLOW = "backup.follow.enabled=true"
 EVERYTHING = (
+    FOLLOW,
     *("backup.enabled=true", "backup.keySecret=key", "storage.className=fast", "replicas=5", "nodeSelector.disk=ssd"),
     *("processes=3", "monitoring.serviceMonitor.enabled=true", "monitoring.prometheusRule.enabled=true"),
     *("networkPolicy.monitoring[0].namespaceSelector.matchLabels.team=ops", "tls.extraHosts={db.example,10.0.0.1}"),
 )
 EXISTING = (
+    FOLLOW,
     *("clusterSecret.existingSecret=s", "users.existingSecret=u", "tls.existingSecret=t", "tls.keyEntry=tls.key"),
     *("backup.enabled=true", "backup.s3.url=s3://b/p", "backup.s3.existingSecret=aws", "backup.s3.region=r"),
 )
 ADDITIONS = (
-    *("backup.enabled=true", "priorityClassName=high", "podLabels.team=shop: #1"),
+    *("backup.enabled=true", FOLLOW, "priorityClassName=high", "podLabels.team=shop: #1"),
     *("extraEnv[0].name=OWN", "extraEnv[0].value=of $(POD_NAME)"),
     *("backup.extraEnv[0].name=PROXY", "backup.extraEnv[0].valueFrom.secretKeyRef.key=url"),
 )
@@ -55,6 +58,7 @@ def pods(resources: list[Resource]) -> list[Resource]:
     return [
         *(each["spec"]["template"] for each in of_kind(resources, "StatefulSet")),
         *(each["spec"]["jobTemplate"]["spec"]["template"] for each in of_kind(resources, "CronJob")),
+        *(each["spec"]["template"] for each in of_kind(resources, "Deployment")),
         *of_kind(resources, "Pod"),
     ]
 
@@ -150,8 +154,8 @@ def test_all_pods_get_the_priority_and_the_labels() -> None:
     """Selectors and claims do not, because Kubernetes lets no upgrade change them."""
     resources = chart(*ADDITIONS)
     found = [(each["spec"]["priorityClassName"], each["metadata"]["labels"]["team"]) for each in pods(resources)]
-    assert found == [("high", "shop: #1")] * 4
-    assert json.dumps(resources).count('"team"') == 4
+    assert found == [("high", "shop: #1")] * 5
+    assert json.dumps(resources).count('"team"') == 5
 
 
 def test_further_variables() -> None:
@@ -187,14 +191,53 @@ def test_verifying_only_reads_the_backups() -> None:
     assert [each["metadata"]["name"] for each in left] == ["ringhold-backup"]
 
 
-def test_the_values_of_the_last_release_suffice(tmp_path: Path) -> None:
+def selected(selector: Resource, resources: list[Resource]) -> list[str]:
+    """The name of the container of each pod that has the labels."""
+    labels = selector["matchLabels"].items()
+    matching = [pod for pod in pods(resources) if labels <= pod["metadata"]["labels"].items()]
+    return [pod["spec"]["containers"][0]["name"] for pod in matching]
+
+
+@pytest.mark.parametrize("values", [EVERYTHING, EXISTING, ADDITIONS], ids=["volume", "s3", "additions"])
+def test_the_follower_is_a_backup_job_with_another_command(values: tuple[str, ...]) -> None:
+    """There is never a second one, and the NetworkPolicy admits it whatever `clients` is."""
+    resources = chart(*values, "backup.follow.every=2s", "backup.follow.extraArgs={--lag-max=30m}")
+    (deployment,) = (each["spec"] for each in of_kind(resources, "Deployment"))
+    assert (deployment["replicas"], deployment["strategy"]) == (1, {"type": "Recreate"})
+    assert selected(deployment["selector"], resources) == ["follow"]
+    _, own_clients, _ = of_kind(resources, "NetworkPolicy")[0]["spec"]["ingress"][0]["from"]
+    assert "follow" in selected(own_clients["podSelector"], resources)
+
+    job, _ = pod_specs(of_kind(resources, "CronJob"))
+    (container,) = job["containers"]
+    del container["command"]
+    container.update(name="follow", args=["backup", "follow", "$(BACKUPS)", "--every=2s", "--lag-max=30m"])
+    assert deployment["template"]["spec"] == job | {"restartPolicy": "Always"}
+
+
+def test_pods_that_share_the_volume_share_a_machine() -> None:
+    """With S3, or without a follower, they run anywhere."""
+    resources = chart(*EVERYTHING)
+    for spec in pod_specs(of_kind(resources, "CronJob") + of_kind(resources, "Deployment")):
+        (term,) = spec["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+        assert selected(term["labelSelector"], resources) == ["backup", "verify", "follow"]
+    assert "podAffinity:" not in yaml.safe_dump(chart(*EXISTING) + chart("backup.enabled=true"))
+
+
+def test_following_needs_the_schedule() -> None:
+    """Only its Job prunes points."""
+    assert "needs backup.enabled" in helm(FOLLOW).stderr
+
+
+@pytest.mark.parametrize("values", ["backup.enabled=true", f"backup.enabled=true,{FOLLOW}"])
+def test_the_values_of_the_last_release_suffice(tmp_path: Path, values: str) -> None:
     """`helm upgrade --reuse-values` renders the templates with the defaults of the installed chart."""
     copy = shutil.copytree(CHART, tmp_path / "chart")
     released = subprocess.check_output(["git", "-C", ROOT, "show", f"{FORMAT_3.commit}:manifests/chart/values.yaml"])
     (copy / "values.yaml").write_bytes(released)
-    rendered = subprocess.check_output(["helm", "template", "ringhold", copy, "--set=backup.enabled=true"])
+    rendered = subprocess.check_output(["helm", "template", "ringhold", copy, f"--set={values}"])
     resources = [each for each in yaml.safe_load_all(rendered) if each]
-    assert pods(resources) == pods(chart("backup.enabled=true", "backup.verifySchedule="))
+    assert pods(resources) == pods(chart(values, "backup.verifySchedule="))
 
 
 def test_the_rules_are_those_of_the_manual() -> None:
@@ -213,6 +256,8 @@ def test_the_rules_are_those_of_the_manual() -> None:
         "settings.processes=2",
         "tls.enabled=yes",
         "backup.s3.url=b",
+        "backup.follow.every=often",
+        "backup.follow.replicas=2",
         "storage.size=1",
         "settings.engine=sql",
         "podLabels.tier=1",

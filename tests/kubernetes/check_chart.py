@@ -2,15 +2,13 @@
 
 import json
 import re
-import secrets
-import socket
 
 import pytest
+from kubernetes.backup_jobs import backup_folder, backups_on_the_volume, run_job, start_job
 from kubernetes.manual import RUNBOOKS, commands
-from kubernetes.places import LOGS, REPOSITORY, S3_ADDRESS, STATE, volume_folder
+from kubernetes.places import LOGS, REPOSITORY
 
 from ringhold import Client, Reason, RingholdError
-from ringhold.api.backup import BackupDestination, list_backups
 from ringhold.api.backup.contents import CHUNK_SUFFIX
 
 UPGRADE = "helm upgrade ringhold manifests/chart --reset-then-reuse-values"
@@ -29,46 +27,12 @@ def cluster_id(namespace):
         return client.admin.topology().cluster_id
 
 
-def start_job(store, task, name, **variables):
-    """From the CronJob of `task`, but without retries."""
-    job = json.loads(store.shell(f"kubectl create job {name} --from=cronjob/ringhold-{task} --dry-run=client -o json"))
-    del job["metadata"]["ownerReferences"]  # or the CronJob deletes it with its history
-    job["spec"]["backoffLimit"] = 0
-    (container,) = job["spec"]["template"]["spec"]["containers"]
-    container["env"] += [{"name": variable, "value": value} for variable, value in variables.items()]
-    store.shell('kubectl create -f - <<<"$JOB"', JOB=json.dumps(job))
-
-
-def run_job(store, task, name, expected="Complete"):
-    """Asserts how the Job ends, and returns its log."""
-
-    def ends():
-        status = store.plane.get(f"/apis/batch/v1/namespaces/{store.name}/jobs/{name}")["status"]
-        return {each["type"] for each in status.get("conditions", [])} & {"Complete", "Failed"}
-
-    start_job(store, task, name)
-    store.plane.wait_until(ends, f"the Job {name} has ended")
-    log = store.shell(f"kubectl logs job/{name}")
-    assert ends() == {expected}, log
-    return log
-
-
 def run_backup_job(store, name):
     """Returns the keys that the backup must have."""
     with store.writing() as writer:
         keys = [*store.acknowledged, *writer.acknowledged]
         run_job(store, "backup", name)
     return keys
-
-
-def backup_folder(store):
-    claim = store.plane.get(f"/api/v1/namespaces/{store.name}/persistentvolumeclaims/ringhold-backup")
-    return volume_folder(claim["spec"]["volumeName"]) / "ringhold"
-
-
-def backups_on_the_volume(store, state="complete"):
-    """Their ids, the oldest first."""
-    return [each.id for each in list_backups(BackupDestination(str(backup_folder(store)))) if each.state == state]
 
 
 @pytest.fixture(scope="module")
@@ -86,26 +50,6 @@ def drill(new_namespace):
     drill = new_namespace("drill")
     yield drill
     drill.delete()
-
-
-@pytest.fixture(scope="module")
-def s3_variables(plane):
-    """Starts MinIO with the bucket `backups`. Returns the text of a file with the variables of its clients."""
-    user, password = secrets.token_hex(8), secrets.token_hex(16)
-    (STATE / "s3" / "backups").mkdir(parents=True)
-    settings = {"MINIO_ROOT_USER": user, "MINIO_ROOT_PASSWORD": password, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
-    plane.run("minio", "server", "s3", f"--address={S3_ADDRESS}", **settings)
-
-    def listens():
-        host, port = S3_ADDRESS.split(":")
-        with socket.socket() as probe:
-            return probe.connect_ex((host, int(port))) == 0
-
-    plane.wait_until(listens, "MinIO listens")
-    return (
-        f"AWS_ACCESS_KEY_ID={user}\nAWS_SECRET_ACCESS_KEY={password}\n"
-        f"AWS_ENDPOINT_URL=http://{S3_ADDRESS}\nAWS_EC2_METADATA_DISABLED=true\n"
-    )
 
 
 def test_helm_test(store):

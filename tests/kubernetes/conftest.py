@@ -1,12 +1,14 @@
 """One control plane for all scenarios. Only `make kubernetes-test` runs them: their files are not named test_*.py."""
 
+import secrets
 import shutil
+import socket
 
 import pytest
 from kubernetes.control_plane import ControlPlane
 from kubernetes.images import build_image
 from kubernetes.namespace import Namespace
-from kubernetes.places import LOGS, REPOSITORY, STATE
+from kubernetes.places import LOGS, REPOSITORY, S3_ADDRESS, STATE
 
 
 @pytest.fixture(scope="session")
@@ -42,3 +44,23 @@ def new_namespace(plane, image):
     yield create
     for namespace in created:
         namespace.delete()
+
+
+@pytest.fixture(scope="session")
+def s3_variables(plane):
+    """Starts MinIO with the bucket `backups`. Returns the text of a file with the variables of its clients."""
+    user, password = secrets.token_hex(8), secrets.token_hex(16)
+    (STATE / "s3" / "backups").mkdir(parents=True)
+    settings = {"MINIO_ROOT_USER": user, "MINIO_ROOT_PASSWORD": password, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
+    plane.run("minio", "server", "s3", f"--address={S3_ADDRESS}", **settings)
+
+    def listens():
+        host, port = S3_ADDRESS.split(":")
+        with socket.socket() as probe:
+            return probe.connect_ex((host, int(port))) == 0
+
+    plane.wait_until(listens, "MinIO listens")
+    return (
+        f"AWS_ACCESS_KEY_ID={user}\nAWS_SECRET_ACCESS_KEY={password}\n"
+        f"AWS_ENDPOINT_URL=http://{S3_ADDRESS}\nAWS_EC2_METADATA_DISABLED=true\n"
+    )

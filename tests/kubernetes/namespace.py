@@ -46,7 +46,7 @@ class Namespace:
 
     def delete(self) -> None:
         self.plane.request("DELETE", f"/api/v1/namespaces/{self.name}")
-        self.shell("kubectl delete statefulsets,pods --all --force --grace-period=0 --wait=false")
+        self.shell("kubectl delete statefulsets,deployments,pods --all --force --grace-period=0 --wait=false")
 
     def use_manifests_of(self, checkout: Path) -> None:
         shutil.rmtree(self.folder / "manifests", ignore_errors=True)

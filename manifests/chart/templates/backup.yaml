@@ -1,4 +1,4 @@
-{{/* What both Jobs need to open the backups. */}}
+{{/* What a pod needs to open the backups. */}}
 {{- define "ringhold.destinationVariables" -}}
 {{- $backup := .Values.backup -}}
 - { name: BACKUPS, value: {{ $backup.s3.url | default (printf "/backups/%s" (include "ringhold.name" .)) | quote }} }
@@ -23,16 +23,112 @@ ringhold backup prune "$BACKUPS" --keep={{ int .Values.backup.keep }} --yes $PRU
 wait $! && exit $created
 {{- end }}
 
+{{/* Of all pods that open the backups. */}}
+{{- define "ringhold.destinationLabels" -}}
+{{ include "ringhold.clientLabels" . }}
+ringhold/opens-backups: "true"
+{{- end }}
+
+{{- define "ringhold.followerLabels" -}}
+{{ include "ringhold.destinationLabels" . }}
+ringhold/task: follow
+{{- end }}
+
+{{/* Takes a list: the root context, and backup, verify or follow. After --reuse-values, backup.follow may be absent. */}}
+{{- define "ringhold.backupPod" -}}
+{{- $root := first . -}}
+{{- $task := last . -}}
+{{- $backup := $root.Values.backup -}}
+{{- $writes := ne $task "verify" -}}
+{{- $sharesVolume := and ($backup.follow).enabled (not $backup.s3.url) -}}
+{{- $labels := eq $task "follow" | ternary "ringhold.followerLabels" "ringhold.destinationLabels" -}}
+{{- $variables := include "ringhold.destinationVariables" $root -}}
+{{- if $writes -}}
+{{- $variables = printf "%s\n%s" $variables (include "ringhold.clientVariables" $root) -}}
+{{- end -}}
+metadata:
+  labels: {{ include "ringhold.podLabels" (list $root $labels) }}
+spec:
+  restartPolicy: {{ eq $task "follow" | ternary "Always" "Never" }}
+  automountServiceAccountToken: false
+  {{- with $backup.serviceAccountName }}
+  serviceAccountName: {{ quote . }}
+  {{- end }}
+  {{- include "ringhold.pod" $root | nindent 2 }}
+  {{- if $sharesVolume }}
+  # Only one machine can mount the volume, and the follower never releases it. The term matches this pod too, so the
+  # first of them may start anywhere, and Jobs also run while there is no follower.
+  affinity:
+    podAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels: {{- include "ringhold.destinationLabels" $root | nindent 14 }}
+  {{- end }}
+  containers:
+    - name: {{ $task }}
+      {{- include "ringhold.container" $root | nindent 6 }}
+      {{- if eq $task "backup" }}
+      command:
+        - bash
+        - -c
+        - |
+          {{- include "ringhold.backupScript" $root | nindent 10 }}
+      {{- else if eq $task "follow" }}
+      args:
+        - backup
+        - follow
+        - $(BACKUPS)
+        - --every={{ $backup.follow.every | default "10s" }}
+        {{- range $backup.follow.extraArgs }}
+        - {{ quote . }}
+        {{- end }}
+      {{- else }}
+      args: [backup, verify, $(BACKUPS)]
+      {{- end }}
+      resources: {{ toJson $backup.resources }}
+      env: {{- include "ringhold.variables" (list $variables $backup.extraEnv) | nindent 8 }}
+      {{- if and $backup.s3.url $backup.s3.existingSecret }}
+      envFrom:
+        - secretRef: { name: {{ quote $backup.s3.existingSecret }} }
+      {{- end }}
+      volumeMounts:
+        {{- if $writes }}
+        {{- include "ringhold.clientMounts" $root | nindent 8 }}
+        {{- else }}
+        - { name: scratch, mountPath: /tmp }
+        {{- end }}
+        {{- if not $backup.s3.url }}
+        - { name: backups, mountPath: /backups, readOnly: {{ not $writes }} }
+        {{- end }}
+        {{- if $backup.keySecret }}
+        - { name: key, mountPath: /run/secrets/ringhold-backup, readOnly: true }
+        {{- end }}
+  volumes:
+    {{- if $writes }}
+    {{- include "ringhold.clientVolumes" (list $root "backup") | nindent 4 }}
+    {{- else }}
+    - { name: scratch, emptyDir: {} }
+    {{- end }}
+    {{- if not $backup.s3.url }}
+    - name: backups
+      persistentVolumeClaim:
+        claimName: {{ $backup.volume.existingClaim | default (printf "%s-backup" (include "ringhold.name" $root)) | quote }}
+    {{- end }}
+    {{- with $backup.keySecret }}
+    - name: key
+      secret: { secretName: {{ quote . }}, defaultMode: 0400 }
+    {{- end }}
+{{- end }}
+
 {{- $backup := .Values.backup }}
+{{- if and ($backup.follow).enabled (not $backup.enabled) }}
+{{- fail "backup.follow.enabled needs backup.enabled: without new backups, no point is ever pruned" }}
+{{- end }}
 {{- if $backup.enabled }}
 {{- $name := printf "%s-backup" (include "ringhold.name" .) }}
 {{- range $task, $schedule := dict "backup" $backup.schedule "verify" $backup.verifySchedule }}
 {{- if $schedule }}
-{{- $writes := eq $task "backup" }}
-{{- $variables := include "ringhold.destinationVariables" $ }}
-{{- if $writes }}
-{{- $variables = printf "%s\n%s" $variables (include "ringhold.clientVariables" $) }}
-{{- end }}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -44,63 +140,24 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      backoffLimit: {{ ternary 3 1 $writes }} # a retry continues a backup, but begins a verification again
-      template:
-        metadata:
-          labels: {{ include "ringhold.podLabels" (list $ "ringhold.clientLabels") }}
-        spec:
-          restartPolicy: Never
-          automountServiceAccountToken: false
-          {{- with $backup.serviceAccountName }}
-          serviceAccountName: {{ quote . }}
-          {{- end }}
-          {{- include "ringhold.pod" $ | nindent 10 }}
-          containers:
-            - name: {{ $task }}
-              {{- include "ringhold.container" $ | nindent 14 }}
-              {{- if $writes }}
-              command:
-                - bash
-                - -c
-                - |
-                  {{- include "ringhold.backupScript" $ | nindent 18 }}
-              {{- else }}
-              args: [backup, verify, $(BACKUPS)]
-              {{- end }}
-              resources: {{ toJson $backup.resources }}
-              env: {{- include "ringhold.variables" (list $variables $backup.extraEnv) | nindent 16 }}
-              {{- if and $backup.s3.url $backup.s3.existingSecret }}
-              envFrom:
-                - secretRef: { name: {{ quote $backup.s3.existingSecret }} }
-              {{- end }}
-              volumeMounts:
-                {{- if $writes }}
-                {{- include "ringhold.clientMounts" $ | nindent 16 }}
-                {{- else }}
-                - { name: scratch, mountPath: /tmp }
-                {{- end }}
-                {{- if not $backup.s3.url }}
-                - { name: backups, mountPath: /backups, readOnly: {{ not $writes }} }
-                {{- end }}
-                {{- if $backup.keySecret }}
-                - { name: key, mountPath: /run/secrets/ringhold-backup, readOnly: true }
-                {{- end }}
-          volumes:
-            {{- if $writes }}
-            {{- include "ringhold.clientVolumes" (list $ "backup") | nindent 12 }}
-            {{- else }}
-            - { name: scratch, emptyDir: {} }
-            {{- end }}
-            {{- if not $backup.s3.url }}
-            - name: backups
-              persistentVolumeClaim:
-                claimName: {{ $backup.volume.existingClaim | default $name | quote }}
-            {{- end }}
-            {{- with $backup.keySecret }}
-            - name: key
-              secret: { secretName: {{ quote . }}, defaultMode: 0400 }
-            {{- end }}
+      backoffLimit: {{ eq $task "backup" | ternary 3 1 }} # a retry continues a backup, but begins a verification again
+      template: {{- include "ringhold.backupPod" (list $ $task) | nindent 8 }}
 {{- end }}
+{{- end }}
+{{- if ($backup.follow).enabled }}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ include "ringhold.name" . }}-follow
+  labels: {{- include "ringhold.labels" . | nindent 4 }}
+spec:
+  replicas: 1
+  strategy:
+    type: Recreate # two followers of one destination would take over from each other
+  selector:
+    matchLabels: {{- include "ringhold.followerLabels" . | nindent 6 }}
+  template: {{- include "ringhold.backupPod" (list . "follow") | nindent 4 }}
 {{- end }}
 {{- if not (or $backup.s3.url $backup.volume.existingClaim) }}
 ---
