@@ -4,10 +4,13 @@ import json
 import os
 import re
 import subprocess
+import sys
 import time
 import urllib.request
 from collections import defaultdict
 from contextlib import ExitStack, closing, contextmanager, suppress
+from datetime import timedelta
+from functools import partial
 from itertools import count
 from pathlib import Path
 from uuid import uuid4
@@ -20,9 +23,11 @@ from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes, wait_until
 from support.ports import free_ports
 
-from ringhold import Client
+from ringhold import Client, ReadOnly
+from ringhold.api import backup
 from ringhold.api.backup import BackupDamaged
 from ringhold.api.backup import s3 as s3_store
+from ringhold.api.backup.continuous.moments import time_text
 from ringhold.api.backup.destination import open_store
 
 PAGE = Path(__file__).parents[2] / "docs" / "operate" / "backup-destinations.md"
@@ -72,7 +77,7 @@ def bucket(minio, monkeypatch):
     }.items():
         monkeypatch.setenv(name, value)
     name = uuid4().hex
-    with closing(boto3.session.Session().client("s3", endpoint_url=minio)) as s3:
+    with root_client("s3", minio) as s3:
         s3.create_bucket(Bucket=name)
     return f"s3://{name}"
 
@@ -144,7 +149,7 @@ def succeed(run, bucket):
     """Runs a command on the bucket, and returns its JSON."""
 
     def as_json(command, *options):
-        timeout = ("--timeout", "60") if command in ("create", "restore") else ()
+        timeout = ("--timeout", "60") if command in ("create", "restore", "freeze", "promote") else ()
         ended = run("backup", command, bucket, *options, *timeout, "-o", "json")
         assert ended.code == 0, ended.err
         return json.loads(ended.out)
@@ -327,3 +332,119 @@ def test_the_setting_for_servers_that_reject_checksums(bucket, run, succeed, spo
     assert "AWS_REQUEST_CHECKSUM_CALCULATION=when_required" in run("backup", "create", bucket).err
     monkeypatch.setenv("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required")
     assert succeed("create")["id"] == succeed("verify")["id"]
+
+
+@pytest.fixture
+def start(minio, bucket, tmp_path, monkeypatch):
+    """Starts a command as a process, with a key and only its documented rights. So none of them may delete."""
+    (tmp_path / "key").write_text("ab" * 32)
+    monkeypatch.setenv("RINGHOLD_BACKUP_KEY_FILE", str(tmp_path / "key"))
+
+    def start_process(command, node, *options):
+        words = [Path(sys.executable).with_name("ringhold"), "backup", command, bucket, *options]
+        with documented_rights(command, minio, bucket):
+            process = stack.enter_context(subprocess.Popen([*words, "--endpoints", node.grpc, "--timeout", "60"]))
+        stack.callback(process.kill)
+        return process
+
+    with ExitStack() as stack:
+        yield start_process
+
+
+@pytest.fixture
+def clusters(tmp_path):
+    """A source with records and an empty target, each as its node and a client."""
+    (old,) = node_processes(tmp_path / "old", 1, ["--partitions", "2"])
+    (new,) = node_processes(tmp_path / "new", 1, ["--partitions", "4"])
+    with running_nodes([old, new]), Client(old.grpc, timeout=60) as source, Client(new.grpc, timeout=60) as target:
+        fill(source, 200)
+        yield (old, source), (new, target)
+
+
+def points_of(client):
+    return client.admin.status().continuous_backup
+
+
+def wait_for_point(client):
+    """Returns the time of one that has all writes so far. The very next one may have been taken before them."""
+    time_ms = time.time() * 1000
+    for _ in range(2):
+        wait_until(lambda after=time_ms: (now := points_of(client)) and now.last_point_ms > after, "a point is stored")
+        time_ms = points_of(client).last_point_ms
+    return time_ms
+
+
+def kill(process):
+    assert process.poll() is None
+    process.kill()
+    process.wait()
+
+
+def test_points_of_killed_followers_are_restored_and_pruned(minio, bucket, clusters, start, run, succeed, monkeypatch):
+    """No kill leaves a gap. Pruning takes the points before the backup that stays, and a cut file is named."""
+    (old, source), (new, target) = clusters
+    states = {}
+
+    def change_and_follow():
+        source.delete(f"user/{len(states):06}")
+        follower = start("follow", old, "--every", "300ms")
+        source.increment("rounds")
+        states[time_text(wait_for_point(source))] = list(source.scan())
+        kill(follower)
+
+    def assert_restores(moment):
+        with documented_rights("restore", minio, bucket):
+            succeed("restore", "--at", moment, "--overwrite", "--yes", "--endpoints", new.grpc)
+        assert_same_records(states[moment], target, with_versions=False)
+
+    change_and_follow()
+    change_and_follow()
+    (base,) = succeed("list")["backups"]
+    succeed("create", "--endpoints", old.grpc)
+    change_and_follow()
+    with documented_rights("verify", minio, bucket):
+        assert run("backup", "list", bucket).out.count(b"points from") == 1
+        assert b"points up to" in run("backup", "verify", bucket, "--id", base["id"]).out
+    for moment in states:
+        assert_restores(moment)
+
+    destination = backup.BackupDestination(bucket)
+    *_, last_series = backup.list_series(destination)
+    monkeypatch.setattr(backup, "prunable_series", partial(backup.prunable_series, abandoned_after=timedelta(0)))
+    with documented_rights("prune", minio, bucket):
+        assert base["id"] in succeed("prune", "--keep", "1", "--yes")["removed"]
+    assert backup.list_series(destination) == [last_series]
+    assert run("backup", "restore", bucket, "--at", min(states), "--endpoints", new.grpc).code == 3
+    assert_restores(max(states))
+
+    changes = f"{last_series.id}/000000-000000.changes"
+    destination.store.write(changes, destination.store.read(changes, 50))
+    verified = run("backup", "verify", bucket)
+    assert (verified.code, changes in verified.err) == (1, True), verified.err
+
+
+def test_a_standby_that_only_reads_the_bucket_is_promoted(minio, bucket, clusters, start, succeed, spoil):
+    """It is killed on the way, and the server refuses each fifth upload. No write is missing after the move."""
+    (old, source), (new, target) = clusters
+    uploads = count(1)
+    spoil(lambda request: (503, "SlowDown") if request.command == "PUT" and next(uploads) % 5 == 0 else None)
+    start("follow", old, "--every", "300ms")
+    wait_for_point(source)
+    standby = start("restore", new, "--follow")
+    wait_until(lambda: (now := points_of(target)) and now.standby_point_ms, "the standby is filled")
+    with pytest.raises(ReadOnly):
+        target.set("own", "write")
+    kill(standby)
+    source.delete_range(prefix="user/00001")
+    source.set("meanwhile", "written")
+    standby = start("restore", new, "--follow")
+    wait_until(lambda: target.exists("meanwhile"), "the standby has continued")
+
+    source.set("last", "write")
+    for command, node in (("freeze", old), ("promote", new)):
+        with documented_rights(command, minio, bucket):
+            succeed(command, "--endpoints", node.grpc)
+    assert standby.wait(60) == 0
+    assert_same_records(list(source.scan()), target)
+    assert index_contents(target) == index_contents(source)
+    target.set("own", "write")
