@@ -11,7 +11,8 @@ from ringhold.api.backup.contents import ArchivedRecord
 from ringhold.api.backup.instants import records_in_page
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode, ReadInstantResponse
 
-from .calls import Call, Session
+from .calls import Call, Failure, Part, Session
+from .checker import ROUNDING_S
 from .query_calls import Query
 from .reference import Model, rank
 from .worlds import KEYS, Palette, World
@@ -56,6 +57,21 @@ class TakePoint(Query):
     def expect(self, model: Model, world: World) -> Any:
         lasting = sum(record.expiry is None for record in model.records.values())
         return tuple(map(model.get, KEYS)), lasting, {model.is_read_only}
+
+    def parts(self, result: Any, world: World) -> list[list[Part]]:
+        """A point lacks a record whose TTL is over, also if the lock of a transaction keeps it for later reads."""
+        if isinstance(result, Failure):
+            return super().parts(result, world)
+
+        def expect(model: Model) -> Any:
+            seen = model.copy()
+            for key, record in model.records.items():
+                is_due = record.expiry is not None and record.expiry.low - ROUNDING_S <= model.now.high
+                if is_due and result[0][KEYS.index(key)] is None:
+                    del seen.records[key]
+            return self.expect(seen, world)
+
+        return [[Part(expect, result)]]
 
 
 async def read_all(page_after: Callable[[bytes], Awaitable[ReadInstantResponse]]) -> dict[bytes, ArchivedRecord]:
