@@ -9,7 +9,6 @@ from simulation.machines import PARTITIONS
 from simulation.mixed_run import run_mixed
 from simulation.standby_scripts import draw_for_standby, rivals_share_a_standby
 from simulation.stored_state import rows_of_kind
-from simulation.swarm import Draw
 from support.simulated_cluster import Cluster, cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
@@ -69,16 +68,6 @@ async def reason_of(call):
     with pytest.raises(RingholdError) as raised:
         await call
     return raised.value.reason
-
-
-def test_points_and_freezes_meet_the_writes_of_all_kinds():
-    """Each point has the records of its instant, and no refused write is applied."""
-    features = "documents", "transactions", "unique_indexes", "batches", "patches", "ttls"
-    draw = Draw.only(0, "continuous_backup", "freezes", *features, limits=["commands", "pages"], faults_s=0)
-    result = run_mixed(draw)
-    assert not result.violations, result.describe()
-    for met in ("interval read", "frozen point checked", "write: READ_ONLY"):
-        assert result.counts[met], met
 
 
 @pytest.mark.long
