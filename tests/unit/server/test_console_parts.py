@@ -78,7 +78,8 @@ def test_a_node_starts_without_it() -> None:
 def test_each_problem_has_advice() -> None:
     """For all reasons that the contract lists."""
     contract = (ROOT / "api" / "proto" / "ringhold" / "v1" / "cluster.proto").read_text()
-    assert set(re.findall(r"[A-Z_]{8,}", contract.partition("message HealthProblem")[2].partition("}")[0])) == {*ADVICE}
+    names = set(re.findall(r"[A-Z_]{2,}", contract.partition("message HealthProblem")[2].partition("}")[0]))
+    assert names - {"HEALTHY"} == {*ADVICE}
 
 
 def test_a_session_outlasts_the_change_of_a_secret_but_not_its_time() -> None:
