@@ -141,7 +141,7 @@ def operation(route: Route, components: Components) -> Json:
         described["requestBody"] = {"content": {RAW_TYPE: {"schema": BYTES}}}
     elif route.body is not None:
         body = {"schema": components.schema(route.body), "example": EXAMPLES[route.rpc]}
-        described["requestBody"] = {"required": True, "content": {JSON_TYPE: body}}
+        described["requestBody"] = {"required": not route.is_body_optional, "content": {JSON_TYPE: body}}
     if not route.rpc:
         described["security"] = []
     return described

@@ -152,6 +152,7 @@ class Route:
     _: KW_ONLY
     service: str = KV
     body: type | None = None
+    is_body_optional: bool = False
     headers: tuple[str, ...] = ()
 
     @property

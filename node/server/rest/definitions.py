@@ -212,6 +212,14 @@ ROUTES: Final = (
     Route("GET", "/v1/definitions", "ListDefinitions", list_definitions, service=INDEXES),
     Route("PUT", "/v1/definitions/{name}", "CreateIndex", create_index, service=INDEXES, body=DefinitionJson),
     Route("DELETE", "/v1/definitions/{name}", "DropIndex", drop_index, service=INDEXES),
-    Route("POST", "/v1/rebuilds/{name}", "RebuildIndex", rebuild_index, service=INDEXES, body=RebuildJson),
+    Route(
+        "POST",
+        "/v1/rebuilds/{name}",
+        "RebuildIndex",
+        rebuild_index,
+        service=INDEXES,
+        body=RebuildJson,
+        is_body_optional=True,
+    ),
     Route("DELETE", "/v1/rebuilds/{name}", "CancelRebuild", cancel_rebuild, service=INDEXES),
 )

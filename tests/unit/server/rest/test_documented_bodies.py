@@ -1,4 +1,4 @@
-"""In JSON Schema 1.0 is an integer, so a body may have it wherever the OpenAPI document asks for one."""
+"""The routes accept the bodies that the OpenAPI document allows."""
 
 import pytest
 from support.rest import rest_node
@@ -14,9 +14,20 @@ from support.rest import rest_node
     ids=["rules", "quota", "sum"],
 )
 async def test_a_whole_float_is_an_integer(line, body_with):
-    """It gets the answer of the integer, and a fraction is refused."""
+    """JSON Schema counts 1.0 as one. A fraction is refused."""
     async with rest_node() as node:
         expected = await node.ask(line, body_with(1))
         assert expected.status != 400  # this node has no indexes or quotas, but says so after it has read the body
         assert (await node.ask(line, body_with(1.0))).json == expected.json
         assert (await node.ask(line, body_with(1.5))).problem == (400, "MESSAGE_MALFORMED")
+
+
+async def test_a_json_body_is_required_where_the_document_says_so():
+    """A rebuild without changes needs none."""
+    async with rest_node() as node:
+        paths = (await node.ask("GET /v1/openapi.json")).json["paths"]
+        for path, operations in paths.items():
+            body = operations.get("post", {}).get("requestBody")
+            if body and "application/json" in body["content"]:
+                answer = await node.ask(f"POST {path.format(name='n', key='k')}")
+                assert (answer.status == 400) == body["required"], path
