@@ -17,7 +17,7 @@ from support.nodes import NodeProcess, metrics_of, run_ringhold, running_nodes, 
 from support.ports import are_free, free_ports
 from support.releases import FORMAT_3
 
-from ringhold import Client, RingholdError, Tls
+from ringhold import Client, ClusterStatus, RingholdError, Tls
 from ringhold.node.process.division import shifted
 
 PROCESSES_MAX = 3
@@ -62,16 +62,21 @@ def has_ended(machine: NodeProcess) -> bool:
     return are_free(range(first, first + 2 * PROCESSES_MAX))
 
 
-def wait_for_members(client: Client, names: Sequence[str]) -> None:
+def wait_for_members(client: Client, names: Sequence[str]) -> ClusterStatus:
+    """Returns the settled status. A later one may come from a node that still has the previous topology."""
+    seen = []
+
     def is_settled() -> bool:
         try:
             status = client.admin.status()
         except RingholdError:
             return False
+        seen.append(status)
         members = [each.node.name for each in status.nodes if each.node.state == "NORMAL" and each.reachable]
         return sorted(members) == sorted(names) and status.is_settled and not status.unavailable_partitions
 
     wait_until(is_settled, f"the members are {names}")
+    return seen[-1]
 
 
 def hosts_of_partitions(client: Client) -> set[str]:
@@ -113,8 +118,8 @@ def test_a_single_node_grows_and_shrinks(tmp_path: Path) -> None:
         assert a.terminate() == 0
         set_processes(a, 3)
         a.start()
-        wait_for_members(client, ["a", "a~2", "a~3"])
-        assert [each.reason for each in client.admin.status().problems] == ["TOO_FEW_HOSTS"]
+        status = wait_for_members(client, ["a", "a~2", "a~3"])
+        assert [each.reason for each in status.problems] == ["TOO_FEW_HOSTS"]
         assert "ringhold_ready 1" in metrics_of(process_of(a, 3))
         wait_until(lambda: a.http_status("/health/caught-up") == 200, "the machine has caught up")
         os.kill(pids_of(a, 2)[0], signal.SIGKILL)
