@@ -121,7 +121,9 @@ def test_these_commands_with_released_nodes(release, tmp_path, monkeypatch, caps
             ended = run(*shlex.split(line), "-o", "json")
             is_usual = f"exit={int(ended.code)}" in usual.get(f"json {line}", {"exit=0"})
             is_lacking = f"json {line}" not in own and LEVEL_OF[release] < 2
-            if not is_usual and not (is_lacking and "upgrade" in ended.err):
+            names_the_level = line.startswith("cluster upgrade") and "without feature level" in ended.err
+            advice = "restart all nodes with the new release" if names_the_level else "upgrade"
+            if not is_usual and not (is_lacking and advice in ended.err):
                 wrong[line] = ended
             if line.startswith("user create") and not ended.code:
                 (tmp_path / "token").write_text(json.loads(ended.out)["token"])
