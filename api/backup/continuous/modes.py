@@ -1,12 +1,14 @@
 """The mode of a cluster from the side of a client, with the position that a standby keeps in it."""
 
 import secrets
+from typing import Annotated
 
 import msgspec
 
 from ..._internal.restore_positions import TtlMode
 from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
+from ..contents import TIME_MS_MAX, Amount
 from ..errors import RestoreRefused
 
 
@@ -15,10 +17,10 @@ class WholePoint(msgspec.Struct, frozen=True):
 
     name: str
     journal: bytes
-    marker: int
-    created_ms: int
-    lasting: int
-    frozen_step: int
+    marker: Amount
+    created_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
+    lasting: Amount
+    frozen_step: Amount
     indexes_digest: bytes
     unready: tuple[str, ...]
 
@@ -40,9 +42,9 @@ class StandbyPosition(msgspec.Struct, kw_only=True):
     with_users: bool = True
     whole: WholePoint | None = None
     """None if nothing is known of its records, so that all must be compared."""
-    begun_marker: int = 0
+    begun_marker: Amount = 0
     """Unless 0, some records are those of later points than `whole`, up to this marker."""
-    revision_floor: int = 0
+    revision_floor: Amount = 0
     access: CopiedAccess = CopiedAccess()
     problems: list[str] = []
     """Why its indexes or users are not those of the source."""

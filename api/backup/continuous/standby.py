@@ -114,7 +114,7 @@ class Standby:
 
     def _read_state(self, destination: BackupDestination, point: BackupPoint) -> PointChain:
         """If a chain of backups is damaged, the newest intact one before it serves, with more points."""
-        chain = PointChain(destination, point, None)
+        chain = PointChain(destination, point)
         try:
             return self._verified(point, chain)
         except BackupDamaged as error:
@@ -122,7 +122,7 @@ class Standby:
             for earlier in readable_manifests(destination):
                 if earlier.id < chain.inventory.manifest.id and can_be_base(earlier, point):
                     with suppress(BackupDamaged):  # the first damage is reported
-                        return self._verified(point, PointChain(destination, point, earlier.id))
+                        return self._verified(point, PointChain(destination, point, backup_id=earlier.id))
             raise
 
     def _verified(self, point: BackupPoint, chain: PointChain) -> PointChain:

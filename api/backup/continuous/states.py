@@ -27,7 +27,7 @@ EARLY_MS_MAX = 60_000
 class PointChain(BackupChain):
     """`links` are those of the base, and `inventory` is that of the point. It has read `points` points."""
 
-    def __init__(self, destination: BackupDestination, point: BackupPoint, backup_id: str | None) -> None:
+    def __init__(self, destination: BackupDestination, point: BackupPoint, *, backup_id: str | None = None) -> None:
         """Raises BackupError."""
         self._base = BackupChain(destination, destination.finished(backup_id or base_for(destination, point).id))
         manifest = self._base.inventory.manifest
@@ -148,7 +148,7 @@ def chain_at(
         note(f"warning: the last state before that time is {early} older, from {time_text(chosen_ms)}")
     if point is None:
         return BackupChain(destination, destination.backup(backup.id))
-    return PointChain(destination, point, backup_id)
+    return PointChain(destination, point, backup_id=backup_id)
 
 
 def point_after(backup: BackupManifest, file: PointFile) -> BackupPoint | None:
@@ -188,7 +188,7 @@ def verify_points(
     later_ms = [each.created_ms for each in readable_manifests(destination) if each.id > backup.id]
     last, _ = points_around(destination, min(later_ms, default=LATEST_MS))
     if last is not None and (point := point_after(backup, last)) is not None:
-        continued = PointChain(destination, point, backup.id if can_be_base(backup, point) else None)
+        continued = PointChain(destination, point, backup_id=backup.id if can_be_base(backup, point) else None)
         if continued.inventory.manifest.id != backup.id:
             chain.verify(b"", events or BackupEvents())
         continued.verify(b"", events or BackupEvents())
