@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, HoldRequest, ReleaseRequest, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
-from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
+from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ClusterMode, PartitionAtInstant
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
@@ -41,9 +41,9 @@ class WantedInstant:
     begins_journal: bool = False
     kept_from: Mapping[int, int] | None = None
 
-    def stretch_after(self, failures: int) -> int:
-        """For `HoldRequest.stretch`."""
-        is_continuous = self.begins_journal or self.kept_from is not None
+    def stretch_after(self, failures: int, *, is_standby: bool) -> int:
+        """For `HoldRequest.stretch`. A standby needs an instant to compare its records, and has no writers to delay."""
+        is_continuous = self.begins_journal or self.kept_from is not None or is_standby
         return STRETCHES[min(failures, len(STRETCHES) - 1)] if is_continuous else 0
 
     def check_possible(self, group: int, reply: BackupReply) -> None:
@@ -84,8 +84,8 @@ class InstantCoordinator:
         try:
             while True:
                 instant = wanted.id + context.rng.randbytes(INSTANT_BYTES - len(wanted.id))
-                led = await self._find_leaders(instant, wanted, deadline)
-                stretch = wanted.stretch_after(failures)
+                led, is_standby = await self._find_leaders(instant, wanted, deadline)
+                stretch = wanted.stretch_after(failures, is_standby=is_standby)
                 try:
                     holds = await self._hold(led, stretch)
                     attempted.append(instant)
@@ -130,15 +130,21 @@ class InstantCoordinator:
                 commands.append(BackupCommand(instant=instant, end_journal=True))
             await asyncio.gather(*map(log, commands))
 
-    async def _find_leaders(self, instant: bytes, wanted: WantedInstant, deadline: float) -> dict[str, list[int]]:
-        """The groups by their leaders. Nothing is held until all answer, so a node that is down delays no write."""
+    async def _find_leaders(
+        self, instant: bytes, wanted: WantedInstant, deadline: float
+    ) -> tuple[dict[str, list[int]], bool]:
+        """The groups by their leaders, and whether the cluster is a standby.
+
+        Nothing is held until all answer, so a node that is down delays no write.
+        """
         groups = [SYSTEM_GROUP, *self.partitions]
         answers = await for_groups(groups, lambda group: self._peers.ask_leader(group, instant, deadline))
         led: dict[str, list[int]] = {}
         for group, (leader, reply) in answers.items():
             wanted.check_possible(group, reply)
             led.setdefault(leader, []).append(group)
-        return led
+        _, of_system_group = answers[SYSTEM_GROUP]
+        return led, decode_reply(ClusterMode, of_system_group.mode).kind == ClusterMode.KIND_STANDBY
 
     async def _hold(self, led: Mapping[str, Sequence[int]], stretch: int) -> dict[str, HoldReply]:
         """Returns the answer of each node. If one fails, the others are released. Raises PEER_ERRORS."""

@@ -14,7 +14,7 @@ from support.command_line import runner_for
 from support.nodes import metrics_of, node_processes, running_nodes, wait_until
 from support.transcripts import check_commands, check_transcript
 
-from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, ReadOnly, RingholdError, Set
+from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, PartlyPatched, ReadOnly, RingholdError, Set
 from ringhold.api import backup
 from ringhold.api._internal.restore_positions import RestorePosition, position_key
 from ringhold.api.backup.continuous import copied_records, following, promoting
@@ -410,6 +410,16 @@ def test_a_lock_outlasts_a_short_freeze(pair):
         wait_until(lambda: isinstance(lock._renewal_error, ReadOnly), "a renewal is refused")
         backup.unfreeze_cluster(pair.source)
         wait_until(lambda: pair.source.get(lock.key).ttl_s > 7, "the lock is renewed")
+
+
+@pytest.mark.long
+def test_a_freeze_ends_a_patch_by_filter(pair):
+    """Its refusals are stored, so a token would only repeat them."""
+    calls = pair.source.admin.backups
+    calls.change_mode(next_mode(calls.mode(), ClusterMode.KIND_FROZEN))
+    with pytest.raises(PartlyPatched, match=r"READ_ONLY.*can't be resumed") as raised:
+        pair.source.patch_matches({}, prefix="user/", add={"age": 1}, allow_scan=True)
+    assert raised.value.resume_token is None
 
 
 @pytest.mark.long

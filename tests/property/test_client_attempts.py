@@ -158,7 +158,7 @@ def test_an_unknown_outcome_is_never_reported_as_known(
     if isinstance(run.end, Fail):
         refusals = {"CONDITION_NOT_MET", "DUPLICATE_VALUE", "NOT_A_NUMBER", "NUMBER_OUT_OF_RANGE"}
         refusals |= {"RECORD_NOT_INDEXABLE", "RECORD_NOT_PATCHABLE", "PATCHES_TOO_LARGE"}  # decided by the leader
-        refusals.add("QUOTA_EXCEEDED")  # which logs it as the outcome
+        refusals |= {"QUOTA_EXCEEDED", "READ_ONLY"}  # which are stored as the outcome
         logged = {"KEY_NOT_FOUND", "REQUEST_ID_REUSED", "REQUEST_ABORTED", *refusals}
         assert isinstance(run.end.error, InDoubt) == (may_be_applied and run.end.error.reason not in logged)
     if isinstance(run.end, Fail) and isinstance(run.end.error, Unavailable):

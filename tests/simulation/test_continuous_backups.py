@@ -204,6 +204,20 @@ async def test_a_beginning_that_fails_leaves_no_journal(monkeypatch):
 
 
 @virtual_time
+async def test_slow_commits_stop_neither_points_nor_a_standby():
+    """Their holds grow. That of a plain backup does not, because it promises to delay no write by more than 250 ms."""
+    async with cluster(1) as made:
+        node = made.node(0)
+        made.machines[0].sync_s = (0.25, 0.3)
+        point = await take_point(node, await begin(node))
+        assert len(point.partitions) == PARTITIONS
+        plain = pb2.BeginInstantRequest(request_id=b"p" * 16)
+        assert await reason_of(node.backups.begin(plain, soon(node))) == Reason.NO_QUORUM
+        await change(node, STANDBY, 1)
+        assert len((await node.backups.begin(plain, soon(node))).partitions) == PARTITIONS
+
+
+@virtual_time
 async def test_journals_and_modes_need_feature_level_3():
     """Both gateways and leaders refuse them, because replicas of the earlier release would store something else."""
     made = Cluster(1)

@@ -71,7 +71,7 @@ class PatchRun:
 
     def interruption(self, error: RingholdError) -> PartlyPatched:
         """The error of a page that may have been applied, as a whole or in part."""
-        if error.reason in (Reason.REQUEST_EXPIRED, Reason.BAD_PAGE_TOKEN):
+        if error.reason in (Reason.REQUEST_EXPIRED, Reason.BAD_PAGE_TOKEN, Reason.READ_ONLY):
             self.progress = replace(self.progress, resume_token=None)
             remedy = "it can't be resumed"
         else:

@@ -95,7 +95,7 @@ def test_watches_and_administration_are_not_limited() -> None:
     assert node.wait_s(GET) == 9.1
     limited = {name for name, method in METHODS.items() if method.is_rate_limited}
     records = {name for name in METHODS if name.startswith((KV, QUERIES, INDEXES, USAGE, LEGACY))}
-    records |= {f"{BACKUPS}/ReadInstant", f"{BACKUPS}/RestoreRecords"}
+    records |= {f"{BACKUPS}/ReadInstant", f"{BACKUPS}/ReadJournal", f"{BACKUPS}/RestoreRecords"}
     assert limited == {*records, "ringhold.v1.Cluster/Explain"} - {f"{KV}/Watch"}
 
 
