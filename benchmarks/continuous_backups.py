@@ -105,6 +105,10 @@ async def lags_under_load(cluster: Cluster, per_s: float, lag_s: Callable[[], fl
     return lags
 
 
+def with_range(ratios: list[float]) -> str:
+    return f"{median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f} in {len(ratios)} rounds)"
+
+
 def follow_rows(rounds: int) -> list[list[str]]:
     """Raises BenchmarkFailed."""
     alone, with_follower = [], []
@@ -127,8 +131,8 @@ def follow_rows(rounds: int) -> list[list[str]]:
     pairs = list(zip(with_follower, alone, strict=True))
     middle = len(lags) // 2
     return [
-        ["rate of Sets with a follower ÷ without", f"{median(one[0] / other[0] for one, other in pairs):.2f}"],
-        ["their p99 with ÷ without", f"{median(one[1] / other[1] for one, other in pairs):.2f}"],
+        ["rate of Sets with a follower ÷ without", with_range([one[0] / other[0] for one, other in pairs])],
+        ["their p99 with ÷ without", with_range([one[1] / other[1] for one, other in pairs])],
         [
             f"highest lag of a standby at half that rate ({half_rate:,.0f} per s), in the first / second 30 s",
             f"{max(lags[:middle]):.1f} / {max(lags[middle:]):.1f} s",
