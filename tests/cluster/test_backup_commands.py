@@ -13,6 +13,7 @@ from support.backups import (
     archived,
     assert_no_hole,
     assert_same_records,
+    entries_in_hex,
     fill,
     handmade_backup,
     index_contents,
@@ -96,10 +97,6 @@ def test_a_chain_is_restored_into_another_kind_of_cluster(client, run, target, t
         full["id"],
     ]
     assert [each["id"] for each in as_json(run, "list", place)["backups"]] == [again["id"]]
-
-
-def entries_in_hex(record):
-    return {name: [value.hex() for value in values] for name, values in record.indexes.items()}
 
 
 def test_the_first_format_is_restored_with_its_users(run, target, tmp_path):

@@ -9,7 +9,7 @@ from pathlib import Path
 from threading import Event
 
 import pytest
-from support.backups import TTL_S, assert_same_records, fill, flip_bit, index_contents
+from support.backups import TTL_S, assert_same_records, entries_in_hex, fill, flip_bit, index_contents
 from support.command_line import runner_for
 from support.nodes import metrics_of, node_processes, running_nodes, wait_until
 from support.transcripts import check_commands, check_transcript
@@ -23,6 +23,7 @@ from ringhold.api.backup.continuous.moments import time_text
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, ClusterMode
 
 PAGES = Path(__file__).resolve().parents[2] / "docs" / "operate"
+FIXTURE = Path(__file__).resolve().parents[1] / "releases" / "fixtures" / "points-format-1"
 KEY = backup.BackupKey(bytes(32))
 
 
@@ -420,6 +421,26 @@ def test_a_freeze_ends_a_patch_by_filter(pair):
     with pytest.raises(PartlyPatched, match=r"READ_ONLY.*can't be resumed") as raised:
         pair.source.patch_matches({}, prefix="user/", add={"age": 1}, allow_scan=True)
     assert raised.value.resume_token is None
+
+
+def stored_state(client):
+    return [
+        [each.key.hex(), each.value.hex(), each.version, each.ttl_s is not None, entries_in_hex(each)]
+        for each in client.scan()
+    ]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("number", range(3))
+def test_the_first_format_of_points_is_restored(tmp_path, number):
+    """Later releases must read these points (P14), so they are never written again."""
+    at, records = json.loads((FIXTURE / "expected.json").read_text())[number]
+    destination = backup.BackupDestination(FIXTURE / "backups", KEY)
+    options = backup.RestoreOptions(at=datetime.fromisoformat(at))
+    with one_node(tmp_path, 2, "sqlite") as node, Client(node.grpc, timeout=60) as client:
+        assert backup.run_restore(client, backup.plan_restore(client, destination, options)).is_complete
+        assert stored_state(client) == records
+        assert [each.name for each in client.list_indexes()] == ["by_age"]
 
 
 @pytest.mark.long

@@ -93,6 +93,10 @@ def fill(client: Client, records: int) -> None:
         assert all(isinstance(each, int) for each in client.batch(operations[first : first + 500]))
 
 
+def entries_in_hex(record):
+    return {name: [value.hex() for value in values] for name, values in record.indexes.items()}
+
+
 def assert_same_records(expected: Sequence[Record], client: Client, *, with_versions: bool = True) -> None:
     """The cluster has exactly these records. TTLs may differ by the time that a test takes, which is far less than
     the difference to no TTL or to that of `fill`."""
