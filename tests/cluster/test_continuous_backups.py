@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -20,6 +21,7 @@ from ringhold.api._internal.restore_positions import RestorePosition, position_k
 from ringhold.api.backup.continuous import copied_records, following, promoting
 from ringhold.api.backup.continuous.modes import next_mode
 from ringhold.api.backup.continuous.moments import time_text
+from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, ClusterMode
 
 PAGES = Path(__file__).resolve().parents[2] / "docs" / "operate"
@@ -67,6 +69,12 @@ class Pair:
         self.apply()
         self.assert_equal()
         return point
+
+    def freeze(self):
+        with ThreadPoolExecutor(1) as threads:
+            freezing = threads.submit(backup.freeze_cluster, self.source, self.destination)
+            wait_until(lambda: self.point() and freezing.done(), "the last point is stored")
+        freezing.result()
 
     def assert_equal(self):
         assert_same_records(list(self.source.scan()), self.target)
@@ -349,8 +357,9 @@ def test_a_promotion_hides_no_loss(pair, monkeypatch):
     first = pair.copy()
     monkeypatch.setattr(promoting, "LATE_POINT_MS_MAX", -first.every_ms)
     later = backup.create_backup(pair.source, pair.destination)
-    with pytest.raises(backup.RestoreRefused, match=f"{later.id} is later"):
-        backup.promote_standby(pair.target, pair.destination)
+    for at in ("latest", moment(later)):
+        with pytest.raises(backup.RestoreRefused, match=f"{later.id} is later"):
+            backup.promote_standby(pair.target, pair.destination, at=at)
     backup.remove_backups(pair.destination, backup.prunable_backups(pair.destination))
     pair.restart_follower()
     pair.source.set(position_key(b""), RestorePosition(later.id, []).encode())
@@ -411,6 +420,69 @@ def test_a_lock_outlasts_a_short_freeze(pair):
         wait_until(lambda: isinstance(lock._renewal_error, ReadOnly), "a renewal is refused")
         backup.unfreeze_cluster(pair.source)
         wait_until(lambda: pair.source.get(lock.key).ttl_s > 7, "the lock is renewed")
+
+
+@pytest.mark.long
+def test_an_earlier_destination_undoes_nothing(pair):
+    early = pair.point()
+    pair.source.set("later", "x")
+    Pair(pair.folder.with_name("present"), pair.nodes, pair.source, pair.target).copy()
+    with pytest.raises(backup.RestoreRefused, match="later than the last point"):
+        pair.apply(overwrite=True)
+    with pytest.raises(backup.RestoreRefused, match="later than the last point"):
+        backup.promote_standby(pair.target, pair.destination)
+    assert pair.target.exists("later")
+    backup.promote_standby(pair.target, pair.destination, at=moment(early))
+    assert not pair.target.exists("later")
+
+
+@pytest.mark.long
+def test_an_earlier_backup_stands_in_for_one_with_a_damaged_inventory(pair):
+    pair.point()
+    flip_bit(pair.folder / backup.create_backup(pair.source, pair.destination).id / "inventory")
+    pair.copy()
+    assert any("looking for an earlier backup" in each for each in pair.notes)
+
+
+@pytest.mark.long
+def test_a_process_that_was_cut_off_drops_no_index_after_the_promotion(pair, monkeypatch):
+    pair.copy()
+    pair.source.drop_index("by_age")
+    pair.point()
+    drop_index = Client.drop_index
+
+    def be_cut_off(_client, name):
+        monkeypatch.setattr(Client, "drop_index", drop_index)
+        backup.promote_standby(pair.target, pair.destination)
+        pair.target.create_index(name, prefix="user/", fields=["id"], unique=True)
+        raise error_for(Reason.NO_ENDPOINT, "cut off")
+
+    monkeypatch.setattr(Client, "drop_index", be_cut_off)
+    pair.apply()
+    assert [(each.name, each.unique) for each in pair.target.list_indexes()] == [("by_age", True)]
+
+
+@pytest.mark.long
+def test_going_back_revives_no_user(pair):
+    """Also after a second freeze. The caller can't be deleted, so its token is named."""
+    old_node, new_node = pair.nodes
+    root = pair.source.admin.create_user("root", roles=["admin"])
+    rescue = pair.target.admin.create_user("rescue", roles=["admin"])
+    with Client(old_node.grpc, token=root, timeout=60) as old, Client(new_node.grpc, token=rescue, timeout=60) as new:
+        (of_root,) = old.admin.list_access().tokens
+        old.admin.create_user("leaver", roles=["admin"])
+        forth = Pair(pair.folder, pair.nodes, old, new)
+        forth.copy()
+        forth.freeze()
+        backup.promote_standby(new, forth.destination)
+        forth.freeze()
+        new.admin.change_access(DeleteUser("leaver"), DeleteUser("root"))
+        back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
+        back.point()
+        back.apply(overwrite=True)
+        (problem,) = backup.promote_standby(old, back.destination).problems
+        assert problem == f"token {of_root.id} is valid here, but no longer in the source: revoke it"
+        assert {each.name for each in old.admin.list_access().users} == {"rescue", "root"}
 
 
 @pytest.mark.long

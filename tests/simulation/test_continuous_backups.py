@@ -208,6 +208,7 @@ async def test_slow_commits_stop_neither_points_nor_a_standby():
     """Their holds grow. That of a plain backup does not, because it promises to delay no write by more than 250 ms."""
     async with cluster(1) as made:
         node = made.node(0)
+        made.machines[0].engine.ends_sync_within = None
         made.machines[0].engine._before_sync = lambda: pass_time(0.25)
         point = await take_point(node, await begin(node))
         assert len(point.partitions) == PARTITIONS

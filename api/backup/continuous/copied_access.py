@@ -55,7 +55,10 @@ def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, 
     problems = [f"{each} is not copied, because it would have other rights in the standby" for each in left_out]
     own_users = users.keys() - copied.users
     own_roles = roles.keys() - copied.roles
-    return AccessPlan(operations, CopiedAccess(user_names - own_users, role_names - own_roles, token_ids), problems)
+    spared = copied.spared_tokens.intersection(tokens) - token_ids - copied.tokens
+    problems += [f"token {each} is valid here, but no longer in the source: revoke it" for each in sorted(spared)]
+    now_copied = CopiedAccess(user_names - own_users, role_names - own_roles, token_ids, spared)
+    return AccessPlan(operations, now_copied, problems)
 
 
 def all_as_copied(present: AccessList, caller: str) -> CopiedAccess:
@@ -64,8 +67,14 @@ def all_as_copied(present: AccessList, caller: str) -> CopiedAccess:
         frozenset(each.name for each in present.users),
         frozenset(each.name for each in present.roles) - {ADMIN_ROLE.name},
         frozenset(each.id for each in present.tokens if each.user != caller),
+        frozenset(each.id for each in present.tokens if each.user == caller),
     )
 
 
 def united(one: CopiedAccess, other: CopiedAccess) -> CopiedAccess:
-    return CopiedAccess(one.users | other.users, one.roles | other.roles, one.tokens | other.tokens)
+    return CopiedAccess(
+        one.users | other.users,
+        one.roles | other.roles,
+        one.tokens | other.tokens,
+        one.spared_tokens | other.spared_tokens,
+    )

@@ -5,6 +5,7 @@ earlier point need not. So indexes are dropped before the records of a point are
 """
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from hashlib import sha256
 
 import msgspec
@@ -29,29 +30,36 @@ def digest_of(indexes: Iterable[ArchivedIndex | DeclaredIndex]) -> bytes:
 class CopiedIndexes:
     """Its methods raise RingholdError."""
 
-    def __init__(self, *, client: Client, patience: Patience, note: Callable[[str], object]) -> None:
+    def __init__(
+        self,
+        *,
+        client: Client,
+        patience: Patience,
+        note: Callable[[str], object],
+        while_in_charge: Callable[[Callable[[], object]], None],
+    ) -> None:
         self._client = client
         self._call = patience.call
         self._note = note
+        self._while_in_charge = while_in_charge
         self._failed: dict[ArchivedIndex, str] = {}
         """These are built only once by each process, or the standby would do little else."""
 
-    def drop_others(self, point: BackupPoint, check_in_charge: Callable[[], object]) -> None:
+    def drop_others(self, point: BackupPoint) -> None:
         wanted = set(map(definition_of, ready_indexes(point)))
         for index in self._call(self._client.list_indexes):
             if definition_of(index) not in wanted or index.state == "DROPPING":
-                check_in_charge()
                 self._note(f"dropping index {index.name!r}, which is not ready in the source with this definition")
-                self._call(self._client.drop_index, index.name)
+                self._while_in_charge(partial(self._client.drop_index, index.name))
 
     def drop_unique_on(self, key: bytes) -> None:
         """A build claims the values of one index at a time, so it takes a record that is too much for a write."""
         for index in self._call(self._client.list_indexes):
             if index.unique and key.startswith(index.prefix):
                 self._note(f"building index {index.name!r} anew, because it rejects {format_key(key)}")
-                self._call(self._client.drop_index, index.name)
+                self._while_in_charge(partial(self._client.drop_index, index.name))
 
-    def create_missing(self, wanted: Iterable[ArchivedIndex], check_in_charge: Callable[[], object]) -> list[str]:
+    def create_missing(self, wanted: Iterable[ArchivedIndex]) -> list[str]:
         """Returns why some are missing. It waits for unique ones, whose build would fail on half of the next point."""
         states = {each.name: each.state for each in self._call(self._client.list_indexes)}
         problems = []
@@ -59,27 +67,25 @@ class CopiedIndexes:
             state = states.get(index.name)
             if state == "READY" or (state == "BUILDING" and not index.unique):
                 continue
-            if index not in self._failed:
-                check_in_charge()
-                if problem := self.create(index, wait=index.unique or state == "FAILED"):
-                    self._failed[index] = problem
-            if index in self._failed:
-                problems.append(self._failed[index])
+            if problem := self._failed.get(index) or self.create(index, wait=index.unique or state == "FAILED"):
+                self._failed[index] = problem
+                problems.append(problem)
         return problems
 
     def create(self, index: ArchivedIndex, *, wait: bool) -> str:
         """Returns why the index can't be declared or built; empty if it can."""
+        create = partial(
+            self._client.create_index,
+            index.name,
+            prefix=index.prefix,
+            fields=index.fields,
+            unique=index.unique,
+            filter=index.filter,
+            rules=index.rules,
+            wait=wait,
+        )
         try:
-            self._call(
-                self._client.create_index,
-                index.name,
-                prefix=index.prefix,
-                fields=index.fields,
-                unique=index.unique,
-                filter=index.filter,
-                rules=index.rules,
-                wait=wait,
-            )
+            self._while_in_charge(create)
         except (Conflict, ChangeRefused, InvalidRequest) as error:
             return f"index {index.name!r} is not as in the source: {error.message}"
         return ""

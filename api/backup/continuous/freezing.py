@@ -25,7 +25,9 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
 
     Returns the time of that point in ms since the Unix epoch. Raises BackupError and RingholdError.
     """
-    frozen = next_mode(mode_unless_standby(client), ClusterMode.KIND_FROZEN)
+    mode = mode_unless_standby(client)
+    # A repetition keeps the step, by which going back knows that the cluster has taken no write since.
+    frozen = mode if mode.kind == ClusterMode.KIND_FROZEN else next_mode(mode, ClusterMode.KIND_FROZEN)
     cluster_id = client.admin.topology().cluster_id
     last = newest_point_of(cluster_id, destination)
     if now_ms() > last.created_ms + last.every_ms + OVERDUE_MS_MAX:

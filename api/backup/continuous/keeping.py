@@ -93,7 +93,7 @@ def begin_standby(
         raise RestoreRefused(NOT_EMPTY)
     if is_new and options.with_users:
         caller = call(client.whoami).user
-        if goes_back and any(each.name == caller for each in point.access.users):
+        if goes_back and caller and point.access.users:
             position.access = all_as_copied(call(client.admin.list_access), caller)
         else:
             call(missing_access, client, point.access, caller)

@@ -31,6 +31,8 @@ class CopiedAccess(msgspec.Struct, frozen=True):
     users: frozenset[str] = frozenset()
     roles: frozenset[str] = frozenset()
     tokens: frozenset[str] = frozenset()
+    spared_tokens: frozenset[str] = frozenset()
+    """Those of the user who goes back. One of them is in use, so they are only reported if the source lacks them."""
 
 
 class StandbyPosition(msgspec.Struct, kw_only=True):

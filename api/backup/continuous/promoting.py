@@ -30,7 +30,7 @@ from .modes import CopiedAccess, next_mode, position_of
 from .moments import LATEST_MS, time_ms_of, time_text
 from .points import BackupPoint
 from .standby import Standby
-from .states import check_none_missing, point_after, points_around
+from .states import check_none_missing, note_if_early, point_after, points_around
 
 BUILD_POLL_S = 0.2
 LATE_POINT_MS_MAX = 5_000
@@ -71,6 +71,8 @@ def promote_standby(
     if destination is not None and force:
         raise InvalidBackupOptions("--force promotes the standby as it is: omit the destination")
     point = None if destination is None else last_point(destination, at_ms)
+    if point is not None:
+        note_if_early(point.created_ms, at_ms, events.note)
     patience = Patience(RestoreOptions().retry_for_s, events.note)
     standby = take_over(client, patience, events, point, must_be_whole=point is None and not force)
     try:
@@ -93,7 +95,7 @@ def last_point(destination: BackupDestination, at_ms: int) -> BackupPoint:
         raise BackupNotFound(f"{destination} has no point{before}")
     check_none_missing(destination, last, following, last.created_ms, at_ms)
     point = last.read()
-    newest = next(readable_manifests(destination), None) if at_ms == LATEST_MS else None
+    newest = next((each for each in readable_manifests(destination) if each.created_ms <= at_ms), None)
     is_later = newest is not None and point_after(newest, last) is None
     if newest and is_later and newest.created_ms > point.created_ms + point.every_ms + LATE_POINT_MS_MAX:
         raise RestoreRefused(
@@ -142,7 +144,7 @@ def catch_up(standby: Standby, destination: BackupDestination, point: BackupPoin
     whole = standby.position.whole
     if may_be_later and whole is not None and standby.has(point) and whole.marker > point.marker:
         return
-    standby.apply(point, standby.read_changes(destination, point))
+    standby.apply(point, standby.read_changes(destination, point, may_go_back=not may_be_later))
 
 
 def check_no_restore(client: Client) -> None:

@@ -5,10 +5,11 @@ Each step of its mode takes the standby away from every other process, and from 
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 
 from ..._internal.wire.changes import OPERATIONS_MAX
 from ...client import Client
-from ...errors import ChangeRefused, InvalidRequest
+from ...errors import ChangeRefused, InvalidRequest, Reason, error_for
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode, ReadInstantResponse
 from ..admissibility import LimitCheck
 from ..contents import ArchivedRecord
@@ -27,7 +28,7 @@ from .modes import StandbyPosition, WholePoint, next_mode
 from .moments import time_text
 from .points import BackupPoint
 from .spool import Spool
-from .states import PointChain, add_changes, can_be_base
+from .states import PointChain, add_changes, base_for, can_be_base
 
 VERSIONS_AHEAD = 2**36
 """The revisions of a standby are at least so far above those of its source. So after a promotion, new versions also
@@ -51,7 +52,9 @@ class Standby:
     ) -> None:
         self.mode = mode
         self.position = position
-        self.indexes = CopiedIndexes(client=client, patience=patience, note=events.note)
+        self.indexes = CopiedIndexes(
+            client=client, patience=patience, note=events.note, while_in_charge=self.while_in_charge
+        )
         self._client = client
         self._calls = client.admin.backups
         self._patience = patience
@@ -84,6 +87,16 @@ class Standby:
             )
         return mode.step
 
+    def while_in_charge(self, change: Callable[[], object]) -> None:
+        """For indexes and users, whose requests name no step. A process that was cut off must not repeat them."""
+
+        def attempt() -> None:
+            if self._calls.mode().step != self.mode.step:
+                raise error_for(Reason.MODE_CHANGED, "another command has taken over the standby")
+            change()
+
+        self._patience.call(attempt)
+
     def has(self, point: BackupPoint) -> bool:
         """Whether it is whole at this point, or at a later one."""
         whole = self.position.whole
@@ -91,7 +104,9 @@ class Standby:
             return False
         return whole.journal == point.journal and whole.marker >= point.marker
 
-    def read_changes(self, destination: BackupDestination, point: BackupPoint) -> Spool | PointChain:
+    def read_changes(
+        self, destination: BackupDestination, point: BackupPoint, *, may_go_back: bool = False
+    ) -> Spool | PointChain:
         """The changes since the last whole point, or else the whole state. It checks all files, and changes nothing."""
         position = self.position
         if point.cluster_id != position.source_id:
@@ -100,6 +115,11 @@ class Standby:
                 "replace all its records, run `ringhold backup restore --follow --overwrite`"
             )
         whole = position.whole
+        if whole and point.marker < whole.marker and not may_go_back:
+            raise RestoreRefused(
+                f"the standby has the state of {time_text(whole.created_ms)}, which is later than the last point in "
+                f"{destination}: name the present destination, or go back with `ringhold backup promote --at`"
+            )
         if whole and whole.journal == point.journal and point.marker >= max(whole.marker, position.begun_marker):
             with suppress(BackupDamaged):  # a later backup may lead past the file; otherwise the chain names it
                 changes = Spool(self._partitions)
@@ -114,13 +134,13 @@ class Standby:
 
     def _read_state(self, destination: BackupDestination, point: BackupPoint) -> PointChain:
         """If a chain of backups is damaged, the newest intact one before it serves, with more points."""
-        chain = PointChain(destination, point)
+        base = base_for(destination, point)
         try:
-            return self._verified(point, chain)
+            return self._verified(point, PointChain(destination, point, backup_id=base.id))
         except BackupDamaged as error:
             self._events.note(f"warning: looking for an earlier backup: {error}")
             for earlier in readable_manifests(destination):
-                if earlier.id < chain.inventory.manifest.id and can_be_base(earlier, point):
+                if earlier.id < base.id and can_be_base(earlier, point):
                     with suppress(BackupDamaged):  # the first damage is reported
                         return self._verified(point, PointChain(destination, point, backup_id=earlier.id))
             raise
@@ -145,12 +165,12 @@ class Standby:
         self.save()
         self._raise_revisions(point)
         problems = self._copy_access(point) if position.with_users else []
-        self.indexes.drop_others(point, self.save)
+        self.indexes.drop_others(point)
         if isinstance(changes, PointChain):
             self._copy_state(point, changes)
         else:
             self._copy(point, changes, changes.count, lambda: None)
-        problems += self.indexes.create_missing(ready_indexes(point), self.save)
+        problems += self.indexes.create_missing(ready_indexes(point))
         for problem in problems[:PROBLEMS_MAX]:
             if problem not in position.problems:
                 self._events.note(f"warning: {problem}")
@@ -197,7 +217,7 @@ class Standby:
             if is_empty:
                 instant.end()  # it would preserve a row for each record
                 # These need no build then. A unique index of 0.2.0 may have duplicates, and must not keep them out.
-                self.indexes.create_missing([each for each in ready_indexes(point) if not each.unique], self.save)
+                self.indexes.create_missing([each for each in ready_indexes(point) if not each.unique])
             self._copy(point, changes_from_instant(own, chain, read), chain.inventory.manifest.records, keep)
         finally:
             instant.end()
@@ -232,7 +252,7 @@ class Standby:
             self.save()
         try:
             for first in range(0, len(plan.operations), OPERATIONS_MAX):
-                call(admin.change_access, *plan.operations[first : first + OPERATIONS_MAX])
+                self.while_in_charge(partial(admin.change_access, *plan.operations[first : first + OPERATIONS_MAX]))
         except (ChangeRefused, InvalidRequest) as error:
             return [f"the users are not those of the source: {error.message}"]
         position.access = plan.copied

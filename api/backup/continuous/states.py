@@ -143,12 +143,16 @@ def chain_at(
     point = None if last is None else point_after(backup, last)
     chosen_ms = (point or backup).created_ms
     check_none_missing(destination, last, following, chosen_ms, at_ms)
-    if chosen_ms + EARLY_MS_MAX < at_ms < LATEST_MS:
-        early = timedelta(seconds=(at_ms - chosen_ms) // 1000)
-        note(f"warning: the last state before that time is {early} older, from {time_text(chosen_ms)}")
+    note_if_early(chosen_ms, at_ms, note)
     if point is None:
         return BackupChain(destination, destination.backup(backup.id))
     return PointChain(destination, point, backup_id=backup_id)
+
+
+def note_if_early(chosen_ms: int, at_ms: int, note: Callable[[str], object]) -> None:
+    if chosen_ms + EARLY_MS_MAX < at_ms < LATEST_MS:
+        early = timedelta(seconds=(at_ms - chosen_ms) // 1000)
+        note(f"warning: the last state before that time is {early} older, from {time_text(chosen_ms)}")
 
 
 def point_after(backup: BackupManifest, file: PointFile) -> BackupPoint | None:
