@@ -45,7 +45,7 @@ from ..statemachine.records import record_bytes
 from ..statemachine.stored_names import public_name
 from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksum
-from ..storage.engine import Engine, EngineView, Row, ViewClosed
+from ..storage.engine import Engine, EngineView, Row, ViewClosed, rows_within
 from ..storage.keyspace import Bounds, Kind
 
 ROWS_PER_SLICE_MAX = 32
@@ -53,6 +53,9 @@ BYTES_PER_SLICE_MAX = 256 * KIB
 """A slice also ends by its work (statemachine/cost.py), because a small row can have many entries or a large record."""
 
 ENTRIES_PER_LOOKUP = 256
+
+DECODED_BYTES_MAX = 64 * KIB
+"""In one slice. A change in the history may consist of index entries, of which so many bytes take about 6 ms."""
 
 COUNT_S_MAX = 5.0
 """How long a scrub keeps one view to count the records of a group. The engine must keep all data that is replaced in
@@ -466,9 +469,10 @@ def entry_problem(stored: bytes | None, name: str, value: bytes) -> str:
 
 
 def content_check(decode: Decode[Any], part: DamagedPart, name_of: Callable[[bytes], str]) -> CheckRows:
-    """A check that each row can be decoded. `name_of` names a row by its stored key."""
+    """A check that each of the first rows can be decoded. `name_of` names a row by its stored key."""
 
     def check(_: EngineView, rows: Sequence[Row]) -> ScrubStep:
+        rows = rows_within(rows, DECODED_BYTES_MAX)
         problems = [(stored_key, parse(stored, decode)) for stored_key, stored in rows]
         findings = [
             ScrubFinding(part, f"{name_of(stored_key)}: {problem}", stored_key)

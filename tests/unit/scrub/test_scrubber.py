@@ -372,6 +372,16 @@ async def test_a_slice_is_small_for_records_of_any_size() -> None:
 
 
 @virtual_time
+async def test_large_rows_are_decoded_one_by_one_and_none_is_skipped():
+    engine = MemoryEngine()
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 5, value=bytes(checks.DECODED_BYTES_MAX))
+        check = checks.content_check(len, checks.DamagedPart.ROWS, repr)
+        steps = checks.check_range(engine.snapshot, keyspace.kind_range(keyspace.Kind.ROW, GROUP), check)
+        assert [step.records for step in steps] == [1] * 5
+
+
+@virtual_time
 async def test_the_read_rate_is_limited() -> None:
     """Each record counts as 1 KiB in addition to its size."""
     engine = MemoryEngine()
