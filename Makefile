@@ -156,9 +156,13 @@ test-long: installed docs ## The rest of CI: the site, more seeds of the simulat
 	$(PYTEST) --seeds=$(CI_SEEDS) tests/simulation/test_seeds.py
 	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" --durations=25 tests
 
+NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py
+
 .PHONY: test-exhaustive
 test-exhaustive: installed ## The tests marked `exhaustive`, for which CI has no time.
-	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m exhaustive --durations=25 tests
+	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m exhaustive --timeout=1800 --durations=25 \
+		--ignore=$(NEEDS_ALL_CORES) tests
+	$(PYTEST) -m exhaustive $(NEEDS_ALL_CORES)
 
 .PHONY: test-properties
 test-properties: installed ## The properties with more examples, which are new in each run.

@@ -982,6 +982,8 @@ class IndexAdministrator(DocumentClient):
         answer = await self._outcome(name.encode(), self._core.repeatable_change(request, self._settings.timeout_s))
         if not isinstance(answer, RingholdError):
             return answer
+        if isinstance(answer, InDoubt) and has_reason(answer.__cause__, "CHANGE_REFUSED"):
+            return None  # a refusal after an attempt without an answer, which a client can't report as final
         if has_reason(answer, "FEATURE_NOT_ENABLED") and self._draw.has("previous_level"):
             assert isinstance(request, indexes_pb2.RebuildIndexRequest), answer
         elif not has_reason(answer, "CHANGE_REFUSED"):

@@ -44,7 +44,9 @@ async def declare_at_once(node, numbers):
     after = Catalog(version=catalog.version + len(added), entries=[*catalog.entries, *added])
     await node.indexes.catalogs.offer([0], after, soon(node), catalog.version)
     await node.indexes.coordinator.reconcile(soon(node))
+    give_up_at = node._clock.now() + 3600
     while node.indexes.builder.unfinished_partitions:
+        assert node._clock.now() < give_up_at, "the builds do not end"
         await pass_time(1)
 
 
