@@ -159,7 +159,8 @@ class RestorePlanner:
     def _choose_chain(self, destination: BackupDestination, saved: RestorePosition | None) -> BackupChain:
         backup_id = saved.backup_id if saved else self._options.backup_id
         if saved is not None and saved.point:
-            return PointChain(destination, point_named(destination, saved.point).read(), backup_id=backup_id)
+            point = point_named(destination, saved.point).read()
+            return PointChain(destination=destination, point=point, backup_id=backup_id)
         if saved is None and self._at_ms is not None:
             return chain_at(destination, self._at_ms, backup_id, self._events.note)
         chain = BackupChain(destination, destination.finished(backup_id))

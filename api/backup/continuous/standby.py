@@ -136,13 +136,14 @@ class Standby:
         """If a chain of backups is damaged, the newest intact one before it serves, with more points."""
         base = base_for(destination, point)
         try:
-            return self._verified(point, PointChain(destination, point, backup_id=base.id))
+            return self._verified(point, PointChain(destination=destination, point=point, backup_id=base.id))
         except BackupDamaged as error:
             self._events.note(f"warning: looking for an earlier backup: {error}")
             for earlier in readable_manifests(destination):
                 if earlier.id < base.id and can_be_base(earlier, point):
                     with suppress(BackupDamaged):  # the first damage is reported
-                        return self._verified(point, PointChain(destination, point, backup_id=earlier.id))
+                        chain = PointChain(destination=destination, point=point, backup_id=earlier.id)
+                        return self._verified(point, chain)
             raise
 
     def _verified(self, point: BackupPoint, chain: PointChain) -> PointChain:

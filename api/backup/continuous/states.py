@@ -27,7 +27,7 @@ EARLY_MS_MAX = 60_000
 class PointChain(BackupChain):
     """`links` are those of the base, and `inventory` is that of the point. It has read `points` points."""
 
-    def __init__(self, destination: BackupDestination, point: BackupPoint, *, backup_id: str | None = None) -> None:
+    def __init__(self, *, destination: BackupDestination, point: BackupPoint, backup_id: str | None = None) -> None:
         """Raises BackupError."""
         self._base = BackupChain(destination, destination.finished(backup_id or base_for(destination, point).id))
         manifest = self._base.inventory.manifest
@@ -146,7 +146,7 @@ def chain_at(
     note_if_early(chosen_ms, at_ms, note)
     if point is None:
         return BackupChain(destination, destination.backup(backup.id))
-    return PointChain(destination, point, backup_id=backup_id)
+    return PointChain(destination=destination, point=point, backup_id=backup_id)
 
 
 def note_if_early(chosen_ms: int, at_ms: int, note: Callable[[str], object]) -> None:
@@ -192,7 +192,9 @@ def verify_points(
     later_ms = [each.created_ms for each in readable_manifests(destination) if each.id > backup.id]
     last, _ = points_around(destination, min(later_ms, default=LATEST_MS))
     if last is not None and (point := point_after(backup, last)) is not None:
-        continued = PointChain(destination, point, backup_id=backup.id if can_be_base(backup, point) else None)
+        continued = PointChain(
+            destination=destination, point=point, backup_id=backup.id if can_be_base(backup, point) else None
+        )
         if continued.inventory.manifest.id != backup.id:
             chain.verify(b"", events or BackupEvents())
         continued.verify(b"", events or BackupEvents())
