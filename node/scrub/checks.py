@@ -45,7 +45,7 @@ from ..statemachine.records import record_bytes
 from ..statemachine.stored_names import public_name
 from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksum
-from ..storage.engine import Engine, EngineView, Row, ViewClosed, rows_within
+from ..storage.engine import Engine, EngineView, Row, ViewClosed
 from ..storage.keyspace import Bounds, Kind
 
 ROWS_PER_SLICE_MAX = 32
@@ -191,7 +191,7 @@ def check_range(open_view: OpenView, bounds: Bounds, check: CheckRows) -> ScrubS
     limit = ROWS_PER_SLICE_MAX
     while True:
         with closing(open_view()) as view:
-            rows = view.scan(start, end, limit=limit, bytes_max=2 * BYTES_PER_SLICE_MAX)
+            rows = view.scan(start, end, limit=limit, bytes_max=DECODED_BYTES_MAX)
             if not rows:
                 return
             step = check(view, rows)
@@ -469,10 +469,9 @@ def entry_problem(stored: bytes | None, name: str, value: bytes) -> str:
 
 
 def content_check(decode: Decode[Any], part: DamagedPart, name_of: Callable[[bytes], str]) -> CheckRows:
-    """A check that each of the first rows can be decoded. `name_of` names a row by its stored key."""
+    """A check that each row can be decoded. `name_of` names a row by its stored key."""
 
     def check(_: EngineView, rows: Sequence[Row]) -> ScrubStep:
-        rows = rows_within(rows, DECODED_BYTES_MAX)
         problems = [(stored_key, parse(stored, decode)) for stored_key, stored in rows]
         findings = [
             ScrubFinding(part, f"{name_of(stored_key)}: {problem}", stored_key)
