@@ -8,6 +8,8 @@ from google.protobuf.message import DecodeError, Message
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, BackupRequest, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
+from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
+from ..gateway.records import unreadable
 from ..gateway.routing.router import Router
 from ..peers.exchange import RequestLost
 
@@ -66,6 +68,15 @@ async def for_groups(groups: Iterable[int], run: Callable[[int], Coroutine[Any, 
             raise answer
         answers[group] = answer
     return answers
+
+
+def mode_in(reply: BackupReply) -> ClusterMode:
+    try:
+        mode = ClusterMode.FromString(reply.mode)
+    except DecodeError as error:
+        raise unreadable("the mode of a group", ValueError(str(error))) from error
+    mode.kind = mode.kind or ClusterMode.KIND_NORMAL
+    return mode
 
 
 def decode_reply(kind: type[Decoded], encoded: bytes) -> Decoded:

@@ -20,7 +20,7 @@ from ..peers.exchange import RequestLost
 from ..statemachine.backup_commands import INSTANT_BYTES
 from ..statemachine.instants import INSTANTS_MAX
 from ..statemachine.journals import JOURNALS_MAX
-from .calls import BackupPeers, decode_reply, for_groups
+from .calls import BackupPeers, decode_reply, for_groups, mode_in
 from .leader import STRETCHES, committed_by_group
 
 PAUSE_HOLDS_MAX = 4
@@ -144,7 +144,7 @@ class InstantCoordinator:
             wanted.check_possible(group, reply)
             led.setdefault(leader, []).append(group)
         _, of_system_group = answers[SYSTEM_GROUP]
-        return led, decode_reply(ClusterMode, of_system_group.mode).kind == ClusterMode.KIND_STANDBY
+        return led, mode_in(of_system_group).kind == ClusterMode.KIND_STANDBY
 
     async def _hold(self, led: Mapping[str, Sequence[int]], stretch: int) -> dict[str, HoldReply]:
         """Returns the answer of each node. If one fails, the others are released. Raises PEER_ERRORS."""

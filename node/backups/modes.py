@@ -1,15 +1,11 @@
 """Changes the mode of the cluster: first in the system group, which decides between rivals, then in all partitions."""
 
-from google.protobuf.message import DecodeError
-
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode
 from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ...ring.topology import SYSTEM_GROUP
-from ..gateway.records import unreadable
 from ..statemachine.backup_commands import NUMBER_MAX, POSITION_BYTES_MAX, REQUEST_BYTES, is_valid_mode
-from .calls import BackupPeers
+from .calls import BackupPeers, mode_in
 from .coordinator import InstantCoordinator
 
 
@@ -51,15 +47,6 @@ class ClusterModes:
         if present.kind != ClusterMode.KIND_STANDBY or wanted.step > present.step + 1:
             raise mode_changed()
         return await self.change(wanted, cluster_id, deadline)
-
-
-def mode_in(reply: BackupReply) -> ClusterMode:
-    try:
-        mode = ClusterMode.FromString(reply.mode)
-    except DecodeError as error:
-        raise unreadable("the mode of a group", ValueError(str(error))) from error
-    mode.kind = mode.kind or ClusterMode.KIND_NORMAL
-    return mode
 
 
 def mode_changed() -> RingholdError:
