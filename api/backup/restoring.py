@@ -15,11 +15,12 @@ from .._internal.indexes.index_definitions import LATEST_RULES
 from .._internal.wire.changes import OPERATIONS_MAX
 from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
-from ..errors import ChangeRefused, Conflict, InvalidRequest, Reason, RingholdError
+from ..errors import Reason, RingholdError
 from .admissibility import check_no_rebuild, definition_of
 from .batch_writer import BatchWriter
 from .contents import ArchivedIndex, ArchivedRecord
 from .errors import BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded
+from .index_creation import create_archived_index
 from .patience import Patience
 from .restore_counts import RestoreCounts, RestoreIncomplete
 from .restore_plans import CLOCK_SKEW_MS_MAX, RestorePlan, stands_for
@@ -158,23 +159,7 @@ class BackupRestorer:
             self._create(index, wait=index.unique)
 
     def _create(self, index: ArchivedIndex, *, wait: bool) -> RingholdError | None:
-        """Returns the error if the index can't be declared or built. That must not keep the restore from its end."""
-        try:
-            self._patience.call(
-                self._client.create_index,
-                index.name,
-                prefix=index.prefix,
-                fields=index.fields,
-                unique=index.unique,
-                filter=index.filter,
-                rules=self._rules_of(index),
-                wait=wait,
-            )
-        except (Conflict, ChangeRefused, InvalidRequest) as error:
-            if error.reason not in (Reason.INDEX_NOT_READY, Reason.CHANGE_REFUSED, Reason.INDEX_NAME_INVALID):
-                raise
-            return error
-        return None
+        return self._patience.call(create_archived_index, self._client, index, rules=self._rules_of(index), wait=wait)
 
     def _rules_of(self, index: ArchivedIndex) -> int:
         """An index that the cluster has keeps its rules, which may be later ones, also by a rebuild since the plan."""

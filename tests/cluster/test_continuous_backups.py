@@ -123,6 +123,19 @@ def set_names(client, names):
     ).commit()
 
 
+def apply_half(pair, monkeypatch):
+    copy = copied_records.RecordCopier.copy
+
+    def copy_half(self, changes, *steps):
+        copy(self, list(changes)[::2], *steps)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch:
+        patch.setattr(copied_records.RecordCopier, "copy", copy_half)
+        with pytest.raises(KeyboardInterrupt):
+            pair.apply()
+
+
 def test_each_point_is_restored(pair):
     """Also from a scheduled backup between two points, after a new follower, and after a restore into the source."""
     source = pair.source
@@ -264,16 +277,7 @@ def test_a_promotion_ends_at_a_whole_point(pair, monkeypatch):
     before = list(pair.source.scan())
     change_in_every_way(pair.source)
     pair.point()
-    copy = copied_records.RecordCopier.copy
-
-    def copy_half(self, changes, *steps):
-        copy(self, list(changes)[::2], *steps)
-        raise KeyboardInterrupt
-
-    with monkeypatch.context() as patch:
-        patch.setattr(copied_records.RecordCopier, "copy", copy_half)
-        with pytest.raises(KeyboardInterrupt):
-            pair.apply()
+    apply_half(pair, monkeypatch)
     with pytest.raises(backup.RestoreRefused, match="only a part of a point"):
         backup.promote_standby(pair.target, None)
     assert backup.promote_standby(pair.target, pair.destination, at=moment(good)).point_ms == good.created_ms
@@ -423,14 +427,22 @@ def test_a_lock_outlasts_a_short_freeze(pair):
 
 
 @pytest.mark.long
-def test_an_earlier_destination_undoes_nothing(pair):
+@pytest.mark.parametrize("is_whole", [True, False])
+def test_an_earlier_destination_undoes_nothing(pair, monkeypatch, is_whole):
+    """Only the exact time of its last point gives up the later writes."""
     early = pair.point()
     pair.source.set("later", "x")
-    Pair(pair.folder.with_name("present"), pair.nodes, pair.source, pair.target).copy()
+    present = Pair(pair.folder.with_name("present"), pair.nodes, pair.source, pair.target)
+    times = ["latest", moment(present.point()), moment(present.copy())]
+    if not is_whole:
+        backup.stop_following(pair.source, present.destination)
+        present.point()
+        apply_half(present, monkeypatch)
     with pytest.raises(backup.RestoreRefused, match="later than the last point"):
         pair.apply(overwrite=True)
-    with pytest.raises(backup.RestoreRefused, match="later than the last point"):
-        backup.promote_standby(pair.target, pair.destination)
+    for at in times:
+        with pytest.raises(backup.RestoreRefused, match=f"later than the last point.*{time_text(early.created_ms)}"):
+            backup.promote_standby(pair.target, pair.destination, at=at)
     assert pair.target.exists("later")
     backup.promote_standby(pair.target, pair.destination, at=moment(early))
     assert not pair.target.exists("later")
@@ -493,6 +505,78 @@ def test_a_freeze_ends_a_patch_by_filter(pair):
     with pytest.raises(PartlyPatched, match=r"READ_ONLY.*can't be resumed") as raised:
         pair.source.patch_matches({}, prefix="user/", add={"age": 1}, allow_scan=True)
     assert raised.value.resume_token is None
+
+
+@pytest.mark.long
+def test_a_promotion_takes_a_point_that_the_standby_begins_just_before_it(pair, monkeypatch):
+    pair.copy()
+    take_over = promoting.take_over
+
+    def be_late(*arguments, **options):
+        change_in_every_way(pair.source)
+        pair.point()
+        apply_half(pair, monkeypatch)
+        return take_over(*arguments, **options)
+
+    monkeypatch.setattr(promoting, "take_over", be_late)
+    backup.promote_standby(pair.target, pair.destination)
+    pair.assert_equal()
+
+
+@pytest.mark.long
+def test_a_repeated_freeze_waits_for_changed_users_and_indexes(pair):
+    root = pair.source.admin.create_user("root", roles=["admin"])
+    with Client(pair.nodes[0].grpc, token=root, timeout=60) as pair.source:
+        source = pair.source
+        pair.restart_follower()
+        pair.point()
+        pair.freeze()
+        for change in (
+            lambda: source.admin.create_user("leaver", roles=["admin"]),
+            lambda: source.admin.change_access(DeleteUser("leaver")),
+            lambda: source.create_index("by_id", prefix="user/", fields=["id"], filter={"age": 3}),
+            lambda: source.drop_index("by_age"),
+        ):
+            change()
+            with pytest.raises(backup.BackupError, match="has not stored the last point"):
+                backup.freeze_cluster(source, pair.destination, wait_s=0)
+            assert pair.point().created_ms == backup.freeze_cluster(source, pair.destination, wait_s=0)
+
+
+@pytest.mark.long
+def test_going_back_keeps_the_users_that_never_moved(pair):
+    old_node, new_node = pair.nodes
+    root = pair.source.admin.create_user("root", roles=["admin"])
+    rescue = pair.target.admin.create_user("rescue", roles=["admin"])
+    with Client(old_node.grpc, token=root, timeout=60) as old, Client(new_node.grpc, token=rescue, timeout=60) as new:
+        old.admin.create_user("shop")
+        forth = Pair(pair.folder, pair.nodes, old, new)
+        forth.point()
+        forth.apply(with_users=False)
+        forth.freeze()
+        backup.promote_standby(new, forth.destination)
+        back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
+        back.point()
+        back.apply(overwrite=True)
+        assert backup.promote_standby(old, back.destination).problems == ()
+        assert {each.name for each in old.admin.list_access().users} == {"rescue", "root", "shop"}
+
+
+@pytest.mark.long
+def test_a_takeover_is_no_problem_of_an_index(pair, monkeypatch):
+    pair.copy()
+    pair.source.create_index("by_id", prefix="user/", fields=["id"])
+    pair.point()
+
+    def be_cut_off(*_, **__):
+        monkeypatch.undo()
+        backup.promote_standby(pair.target, pair.destination)
+        raise error_for(Reason.NO_ENDPOINT, "cut off")
+
+    monkeypatch.setattr(Client, "create_index", be_cut_off)
+    pair.apply()
+    assert [each for each in pair.notes if "by_id" in each] == []
+    pair.assert_equal()
 
 
 def stored_state(client):

@@ -55,9 +55,10 @@ def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, 
     problems = [f"{each} is not copied, because it would have other rights in the standby" for each in left_out]
     own_users = users.keys() - copied.users
     own_roles = roles.keys() - copied.roles
-    spared = copied.spared_tokens.intersection(tokens) - token_ids - copied.tokens
-    problems += [f"token {each} is valid here, but no longer in the source: revoke it" for each in sorted(spared)]
-    now_copied = CopiedAccess(user_names - own_users, role_names - own_roles, token_ids, spared)
+    spared = copied.spared_tokens.intersection(tokens)
+    obsolete = sorted(spared - {each.id for each in source.tokens})
+    problems += [f"token {each} is valid here, but no longer in the source: revoke it" for each in obsolete]
+    now_copied = CopiedAccess(user_names - own_users, role_names - own_roles, token_ids - spared, spared)
     return AccessPlan(operations, now_copied, problems)
 
 

@@ -7,13 +7,15 @@ earlier point need not. So indexes are dropped before the records of a point are
 from collections.abc import Callable, Iterable
 from functools import partial
 from hashlib import sha256
+from typing import Any
 
 import msgspec
 
 from ...client import Client, DeclaredIndex
-from ...errors import ChangeRefused, Conflict, InvalidRequest, format_key
+from ...errors import format_key
 from ..admissibility import definition_of
 from ..contents import ArchivedIndex
+from ..index_creation import create_archived_index
 from ..patience import Patience
 from .points import BackupPoint
 
@@ -36,7 +38,7 @@ class CopiedIndexes:
         client: Client,
         patience: Patience,
         note: Callable[[str], object],
-        while_in_charge: Callable[[Callable[[], object]], None],
+        while_in_charge: Callable[[Callable[[], Any]], Any],
     ) -> None:
         self._client = client
         self._call = patience.call
@@ -74,18 +76,5 @@ class CopiedIndexes:
 
     def create(self, index: ArchivedIndex, *, wait: bool) -> str:
         """Returns why the index can't be declared or built; empty if it can."""
-        create = partial(
-            self._client.create_index,
-            index.name,
-            prefix=index.prefix,
-            fields=index.fields,
-            unique=index.unique,
-            filter=index.filter,
-            rules=index.rules,
-            wait=wait,
-        )
-        try:
-            self._while_in_charge(create)
-        except (Conflict, ChangeRefused, InvalidRequest) as error:
-            return f"index {index.name!r} is not as in the source: {error.message}"
-        return ""
+        error = self._while_in_charge(partial(create_archived_index, self._client, index, rules=index.rules, wait=wait))
+        return "" if error is None else f"index {index.name!r} is not as in the source: {error.message}"

@@ -35,7 +35,7 @@ from ..patience import Patience
 from ..workers import BackupEvents, SegmentWorkers, pause_work
 from .modes import moved_from
 from .moments import time_text
-from .points import SERIES_PREFIX, BackupPoint, PointSegment, SeriesHead, changes_name
+from .points import SERIES_PREFIX, BackupPoint, PlannedMove, PointSegment, SeriesHead, changes_name
 from .series import PointFile, SeriesFiles, newest_points, series_ids, series_named
 from .states import is_in_journal
 
@@ -180,7 +180,7 @@ class Follower:
         self._events = events
         self._patience = Patience(inf, events.note)
         self._stored: Stored | None = None
-        self._moved_from: tuple[str, int] | None = None
+        self._moved_from: PlannedMove | None = None
         self._series: SeriesFiles | None = None
         self._points_in_series = 0
         self._room_in_series = 0
@@ -357,7 +357,7 @@ class ChangesWriter:
 
 
 def describe_point(
-    name: str, before: Stored, taken: BeginInstantResponse, every_ms: int, moved: tuple[str, int] | None
+    name: str, before: Stored, taken: BeginInstantResponse, every_ms: int, moved: PlannedMove | None
 ) -> BackupPoint:
     return BackupPoint(
         name=name,

@@ -2,12 +2,15 @@
 
 import time
 
+from ..._internal.wire.access import rules_message
 from ...client import Client
+from ...client._core.access import access_list_of
 from ...errors import RingholdError
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..creating import now_ms
 from ..destination import BackupDestination
 from ..errors import BackupError, BackupInterrupted, BackupNotFound, BackupStopped, WrongMode
+from .copied_indexes import digest_of
 from .modes import next_mode
 from .moments import time_text
 from .points import BackupPoint
@@ -27,7 +30,8 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     """
     mode = mode_unless_standby(client)
     # A repetition keeps the step, by which going back knows that the cluster has taken no write since.
-    frozen = mode if mode.kind == ClusterMode.KIND_FROZEN else next_mode(mode, ClusterMode.KIND_FROZEN)
+    is_repeated = mode.kind == ClusterMode.KIND_FROZEN
+    frozen = mode if is_repeated else next_mode(mode, ClusterMode.KIND_FROZEN)
     cluster_id = client.admin.topology().cluster_id
     last = newest_point_of(cluster_id, destination)
     if now_ms() > last.created_ms + last.every_ms + OVERDUE_MS_MAX:
@@ -35,7 +39,10 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     give_up_at = time.monotonic() + wait_s
     try:
         client.admin.backups.change_mode(frozen)
-        while (last := newest_point_of(cluster_id, destination)).frozen_step != frozen.step:
+        while True:
+            last = newest_point_of(cluster_id, destination)
+            if last.frozen_step == frozen.step and (not is_repeated or has_present_rules(last, client)):
+                break
             if time.monotonic() >= give_up_at:
                 raise BackupError(f"`ringhold backup follow` has not stored the last point within {wait_s:g} s")
             time.sleep(POLL_S)
@@ -48,6 +55,16 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     except BackupError as error:
         raise type(error)(f"{error}; {HOW_TO_GO_ON}") from error
     return last.created_ms
+
+
+def has_present_rules(point: BackupPoint, client: Client) -> bool:
+    """Whether a point has the users and indexes of the cluster, which can change while that is frozen."""
+    indexes = [each for each in client.list_indexes() if each.state != "DROPPING"]
+    return (
+        access_list_of(rules_message(point.access)) == client.admin.list_access()
+        and digest_of(point.indexes) == digest_of(indexes)
+        and set(point.unready) == {each.name for each in indexes if each.state != "READY"}
+    )
 
 
 def unfreeze_cluster(client: Client) -> None:

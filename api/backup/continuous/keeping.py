@@ -16,7 +16,7 @@ from ..workers import BackupEvents
 from .copied_access import all_as_copied
 from .modes import StandbyPosition, next_mode, position_of
 from .moments import time_text
-from .points import BackupPoint
+from .points import BackupPoint, PlannedMove
 from .series import PointFile, newest_points
 from .standby import Standby
 
@@ -86,14 +86,13 @@ def begin_standby(
     if cluster_id == point.cluster_id:
         raise RestoreRefused(f"this cluster is the source of {destination}: name the standby with --endpoints")
     is_new = mode.kind != ClusterMode.KIND_STANDBY
-    # It has been frozen since it moved to its source, which therefore has all its writes.
-    goes_back = mode.kind == ClusterMode.KIND_FROZEN and point.moved_from == (cluster_id, mode.step)
-    position = position_to_continue(mode, point, options, goes_back=goes_back)
+    move = move_to_reverse(cluster_id, mode, point)
+    position = position_to_continue(mode, point, options, goes_back=move is not None)
     if is_new and not options.overwrite and call(has_records, client, b""):
         raise RestoreRefused(NOT_EMPTY)
     if is_new and options.with_users:
         caller = call(client.whoami).user
-        if goes_back and caller and point.access.users:
+        if move and move.with_users and caller and point.access.users:
             position.access = all_as_copied(call(client.admin.list_access), caller)
         else:
             call(missing_access, client, point.access, caller)
@@ -115,6 +114,14 @@ def begin_standby(
     return standby
 
 
+def move_to_reverse(cluster_id: str, mode: ClusterMode, point: BackupPoint) -> PlannedMove | None:
+    """The move to the source of a point, if the cluster has been frozen ever since. Then that has all its writes."""
+    move = point.moved_from
+    if move is None or mode.kind != ClusterMode.KIND_FROZEN:
+        return None
+    return move if (move.cluster_id, move.frozen_step) == (cluster_id, mode.step) else None
+
+
 def position_to_continue(
     mode: ClusterMode, point: BackupPoint, options: RestoreOptions, *, goes_back: bool
 ) -> StandbyPosition:
@@ -129,6 +136,7 @@ def position_to_continue(
     if options.overwrite and position.source_id != point.cluster_id:
         position.source_id = point.cluster_id
         position.whole = None
+        position.reached_marker = 0
     position.ttl = options.ttl or position.ttl
     position.with_users = options.with_users and position.with_users
     return position

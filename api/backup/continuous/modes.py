@@ -10,6 +10,7 @@ from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..contents import TIME_MS_MAX, Amount
 from ..errors import RestoreRefused
+from .points import PlannedMove
 
 
 class WholePoint(msgspec.Struct, frozen=True):
@@ -46,6 +47,8 @@ class StandbyPosition(msgspec.Struct, kw_only=True):
     """None if nothing is known of its records, so that all must be compared."""
     begun_marker: Amount = 0
     """Unless 0, some records are those of later points than `whole`, up to this marker."""
+    reached_marker: Amount = 0
+    """That of the last point that it has begun. It outlasts `whole`, so that no earlier destination undoes records."""
     revision_floor: Amount = 0
     access: CopiedAccess = CopiedAccess()
     problems: list[str] = []
@@ -61,12 +64,12 @@ def position_of(mode: ClusterMode) -> StandbyPosition | None:
         raise RestoreRefused(f"another program has made this cluster a standby: {error}") from error
 
 
-def moved_from(mode: ClusterMode) -> tuple[str, int] | None:
+def moved_from(mode: ClusterMode) -> PlannedMove | None:
     """See `BackupPoint.moved_from`."""
     position = position_of(mode)
     if position is None or position.whole is None or not position.whole.frozen_step:
         return None
-    return position.source_id, position.whole.frozen_step
+    return PlannedMove(position.source_id, position.whole.frozen_step, position.with_users)
 
 
 def next_mode(present: ClusterMode, kind: "ClusterMode.Kind", position: StandbyPosition | None = None) -> ClusterMode:

@@ -4,7 +4,7 @@ Every later release must read what this one writes (P14).
 """
 
 import re
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -56,6 +56,14 @@ class PointSegment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     interval: Amount
 
 
+class PlannedMove(NamedTuple):
+    """The old cluster of a move, the step of its freeze, and whether its users were copied."""
+
+    cluster_id: str
+    frozen_step: Amount
+    with_users: bool = False
+
+
 class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """An instant, whose files have each record that has changed between the markers `since` and `marker`.
 
@@ -74,8 +82,8 @@ class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     """When the next point was due."""
     frozen_step: Amount
     """Unless 0, all partitions were frozen, by the change of the mode with this step."""
-    moved_from: tuple[str, Amount] | None
-    """If a planned move has led to this cluster: the id of the old one, and the step of its freeze."""
+    moved_from: PlannedMove | None
+    """The move that has led to this cluster, if any."""
     indexes: tuple[ArchivedIndex, ...]
     unready: tuple[str, ...]
     """The indexes that were being built or had failed."""

@@ -78,7 +78,9 @@ def promote_standby(
     try:
         with undone_by_errors(standby):
             if destination is not None and point is not None:
-                catch_up(standby, destination, point, may_be_later=at_ms == LATEST_MS)
+                if point.marker < standby.position.reached_marker:  # it may have got a new point before the takeover
+                    point = last_point(destination, at_ms)
+                catch_up(standby, destination, point, at_ms)
             if not force:
                 patience.call(check_no_restore, client)
         return finish(client, standby, point, patience, events)
@@ -139,12 +141,14 @@ def take_over(
             return standby
 
 
-def catch_up(standby: Standby, destination: BackupDestination, point: BackupPoint, *, may_be_later: bool) -> None:
+def catch_up(standby: Standby, destination: BackupDestination, point: BackupPoint, at_ms: int) -> None:
     """A point that the standby has already is applied again, for the indexes and users that may have changed there."""
     whole = standby.position.whole
-    if may_be_later and whole is not None and standby.has(point) and whole.marker > point.marker:
+    if whole is not None and standby.has(point) and whole.marker > point.marker and whole.created_ms <= at_ms:
         return
-    standby.apply(point, standby.read_changes(destination, point, may_go_back=not may_be_later))
+    # A destination that ends before the time may lack writes up to it, which the standby has.
+    is_chosen = at_ms == point.created_ms or (at_ms != LATEST_MS and points_around(destination, at_ms)[1] is not None)
+    standby.apply(point, standby.read_changes(destination, point, may_go_back=is_chosen))
 
 
 def check_no_restore(client: Client) -> None:

@@ -6,6 +6,7 @@ Each step of its mode takes the standby away from every other process, and from 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from typing import TypeVar
 
 from ..._internal.wire.changes import OPERATIONS_MAX
 from ...client import Client
@@ -35,6 +36,8 @@ VERSIONS_AHEAD = 2**36
 exceed those that the source has given out since the last point. Raising a revision ends watches, so it must be rare."""
 
 PROBLEMS_MAX = 20
+
+Result = TypeVar("Result")
 
 
 class Standby:
@@ -87,15 +90,15 @@ class Standby:
             )
         return mode.step
 
-    def while_in_charge(self, change: Callable[[], object]) -> None:
+    def while_in_charge(self, change: Callable[[], Result]) -> Result:
         """For indexes and users, whose requests name no step. A process that was cut off must not repeat them."""
 
-        def attempt() -> None:
+        def attempt() -> Result:
             if self._calls.mode().step != self.mode.step:
                 raise error_for(Reason.MODE_CHANGED, "another command has taken over the standby")
-            change()
+            return change()
 
-        self._patience.call(attempt)
+        return self._patience.call(attempt)
 
     def has(self, point: BackupPoint) -> bool:
         """Whether it is whole at this point, or at a later one."""
@@ -114,12 +117,12 @@ class Standby:
                 f"{point.name} is of cluster {point.cluster_id}, and this is a standby of {position.source_id}. To "
                 "replace all its records, run `ringhold backup restore --follow --overwrite`"
             )
-        whole = position.whole
-        if whole and point.marker < whole.marker and not may_go_back:
+        if point.marker < position.reached_marker and not may_go_back:
             raise RestoreRefused(
-                f"the standby has the state of {time_text(whole.created_ms)}, which is later than the last point in "
-                f"{destination}: name the present destination, or go back with `ringhold backup promote --at`"
+                f"the standby has records that are later than the last point in {destination}: name the present "
+                f"destination, or give them up with `ringhold backup promote --at {time_text(point.created_ms)}`"
             )
+        whole = position.whole
         if whole and whole.journal == point.journal and point.marker >= max(whole.marker, position.begun_marker):
             with suppress(BackupDamaged):  # a later backup may lead past the file; otherwise the chain names it
                 changes = Spool(self._partitions)
@@ -161,6 +164,7 @@ class Standby:
         """Every part can be repeated, also for a later point."""
         position = self.position
         position.begun_marker = point.marker
+        position.reached_marker = point.marker
         if isinstance(changes, PointChain):
             position.whole = None
         self.save()

@@ -27,7 +27,7 @@ EARLY_MS_MAX = 60_000
 class PointChain(BackupChain):
     """`links` are those of the base, and `inventory` is that of the point. It has read `points` points."""
 
-    def __init__(self, *, destination: BackupDestination, point: BackupPoint, backup_id: str | None = None) -> None:
+    def __init__(self, *, destination: BackupDestination, point: BackupPoint, backup_id: str | None) -> None:
         """Raises BackupError."""
         self._base = BackupChain(destination, destination.finished(backup_id or base_for(destination, point).id))
         manifest = self._base.inventory.manifest

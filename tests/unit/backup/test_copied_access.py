@@ -49,3 +49,12 @@ def test_going_back_brings_the_revocations():
     old = rules(ROOT, READER, SHOP, TOKEN)
     now = rules(ROOT, RESCUE, WRITER, SHOP)
     assert after(old, now, copied=all_as_copied(listed(old), "root"), caller="root") == (now, [])
+
+
+def test_the_token_that_goes_back_is_named_and_never_revoked():
+    own = Token(bytes(32), "root")
+    old = rules(ROOT, own)
+    copied = all_as_copied(listed(old), "root")
+    assert after(old, old, copied=copied, caller="root") == (old, [])
+    problem = f"token {own.id} is valid here, but no longer in the source: revoke it"
+    assert after(old, old, rules(ROOT), copied=copied, caller="root") == (old, [problem])

@@ -1,0 +1,26 @@
+"""Declares an index of a backup in a cluster, for a restore or a standby."""
+
+from ..client import Client
+from ..errors import Reason, RingholdError
+from .contents import ArchivedIndex
+
+PROBLEMS_OF_ONE_INDEX = (Reason.INDEX_NOT_READY, Reason.CHANGE_REFUSED, Reason.INDEX_NAME_INVALID)
+
+
+def create_archived_index(client: Client, index: ArchivedIndex, *, rules: int, wait: bool) -> RingholdError | None:
+    """Returns the error if the index can't be declared or built, which must not keep records out. Raises all others."""
+    try:
+        client.create_index(
+            index.name,
+            prefix=index.prefix,
+            fields=index.fields,
+            unique=index.unique,
+            filter=index.filter,
+            rules=rules,
+            wait=wait,
+        )
+    except RingholdError as error:
+        if error.reason not in PROBLEMS_OF_ONE_INDEX:
+            raise
+        return error
+    return None
