@@ -162,6 +162,7 @@ NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py
 test-exhaustive: installed ## The tests marked `exhaustive`, for which CI has no time.
 	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m exhaustive --timeout=1800 --durations=25 \
 		--ignore=$(NEEDS_ALL_CORES) tests
+	LARGE_CLUSTER=4x3 $(PYTEST) -m exhaustive $(NEEDS_ALL_CORES)
 	$(PYTEST) -m exhaustive $(NEEDS_ALL_CORES)
 
 .PHONY: test-properties

@@ -17,7 +17,7 @@ from threading import Event
 
 import pytest
 from simulation.history import History
-from support.changing_cluster import SETTLE_TIMEOUT_S, ChangingCluster, IndexReader
+from support.changing_cluster import PROGRESS_TIMEOUT_S, SETTLE_TIMEOUT_S, ChangingCluster, IndexReader
 from support.history_checks import check_final_state, log_tails
 from support.load import DEADLINE_S, running_load
 from support.nodes import NodeProcess, running_nodes, wait_until
@@ -30,6 +30,10 @@ from ringhold.ring.node import process_name
 HOSTS, PROCESSES = map(int, os.environ.get("LARGE_CLUSTER", "8x3").split("x"))
 PARTITIONS = 128 if HOSTS * PROCESSES > 20 else 32
 """As docs/operate/deploy.md advises."""
+
+NODES_PER_CORE_MAX = 8
+PATIENCE = 1 if (HOSTS + 1) * PROCESSES <= NODES_PER_CORE_MAX * (os.cpu_count() or 1) else 6
+"""Multiplies all deadlines. 27 nodes on two cores wait for a core nine tenths of the time."""
 
 SEEDS = 3
 PRELOADED_RECORDS = 2_000
@@ -81,7 +85,7 @@ def record_of(number: int) -> Set:
 
 def write_records(endpoints: Sequence[str], stopped: Event) -> int:
     """Add records until stopped, and return how many there are. Nothing overwrites them, so no loss stays hidden."""
-    with Client(endpoints, timeout=DEADLINE_S) as client:
+    with Client(endpoints, timeout=PATIENCE * DEADLINE_S) as client:
         for number in count(PRELOADED_RECORDS):
             if stopped.wait(WRITE_PAUSE_S):
                 break
@@ -163,6 +167,15 @@ def ending_with_logs(hosts: Sequence[Host]) -> Iterator[None]:
                 host.kill()
 
 
+@pytest.fixture(autouse=True)
+def deadlines_for_this_machine(monkeypatch):
+    monkeypatch.setattr("support.load.DEADLINE_S", PATIENCE * DEADLINE_S)
+    monkeypatch.setattr("support.changing_cluster.DEADLINE_S", PATIENCE * DEADLINE_S)
+    monkeypatch.setattr("support.changing_cluster.SETTLE_TIMEOUT_S", PATIENCE * SETTLE_TIMEOUT_S)
+    monkeypatch.setattr("support.changing_cluster.PROGRESS_TIMEOUT_S", PATIENCE * PROGRESS_TIMEOUT_S)
+    print(f"\neach call has {PATIENCE * DEADLINE_S:g} s")
+
+
 @pytest.mark.exhaustive
 @pytest.mark.timeout(900)
 def test_a_large_cluster_loses_a_host_and_gains_one(tmp_path: Path) -> None:
@@ -173,8 +186,8 @@ def test_a_large_cluster_loses_a_host_and_gains_one(tmp_path: Path) -> None:
     history = History()
     stopped = Event()
     began = time.monotonic()
-    with ending_with_logs(hosts), running_nodes(founders), Client(endpoints, timeout=DEADLINE_S) as client:
-        print(f"\n{HOSTS} hosts with {PARTITIONS} partitions are ready: {time.monotonic() - began:.1f} s")
+    with ending_with_logs(hosts), running_nodes(founders), Client(endpoints, timeout=PATIENCE * DEADLINE_S) as client:
+        print(f"{HOSTS} hosts with {PARTITIONS} partitions are ready: {time.monotonic() - began:.1f} s")
         for batch in batches_of(PRELOADED_RECORDS):
             outcomes = client.batch(batch)
             assert all(isinstance(each, int) for each in outcomes), outcomes
