@@ -32,7 +32,7 @@ PARTITIONS = 128 if HOSTS * PROCESSES > 20 else 32
 """As docs/operate/deploy.md advises."""
 
 NODES_PER_CORE_MAX = 8
-PATIENCE = 1 if (HOSTS + 1) * PROCESSES <= NODES_PER_CORE_MAX * (os.cpu_count() or 1) else 6
+PATIENCE = 1 if (HOSTS + 1) * PROCESSES / (os.cpu_count() or 1) <= NODES_PER_CORE_MAX else 6
 """Multiplies all deadlines. 27 nodes on two cores wait for a core nine tenths of the time."""
 
 SEEDS = 3
