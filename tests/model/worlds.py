@@ -101,7 +101,8 @@ def draw_world(seed: int) -> World:
         CLAIMS_PER_PART_MAX=2,
     )
     if "value_bytes_max" in limits and dice.chance(0.7):  # the budgets are at least a multiple of this limit
-        constants |= {"WORK_BYTES_MAX": dice.choice((2400, 3000)), "LOGGED_BYTES_MAX": dice.choice((700, 2000))}
+        # Any single patch must fit, because the model accepts a refusal only in a batch or a transaction.
+        constants |= {"WORK_BYTES_MAX": dice.choice((2800, 3000)), "LOGGED_BYTES_MAX": dice.choice((700, 2000))}
     client = dice.some_of(coalescing_threshold=1, ask_leaders=False)
     has_slow_disks = dice.chance(0.25)
     if has_slow_disks:  # attempts run out of time, and the client repeats them
