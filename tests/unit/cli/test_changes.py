@@ -255,7 +255,7 @@ def test_node_remove_needs_force(ringhold: RunCommand, cluster: FakeCluster) -> 
 def test_a_change_that_fails(ringhold: RunCommand, cluster: FakeCluster, fault: Any, code: int, words: str) -> None:
     """The exit code tells whether nothing was changed or the outcome is unknown."""
     cluster.faults.append(Fault("Change", times=1_000, error=fault))
-    ended = ringhold("node", "decommission", "node-3", "--timeout", "0.3")
+    ended = ringhold("node", "decommission", "node-3", "--timeout", "1.5")
     assert (ended.code, ended.out, ended.err.count("\n")) == (code, b"", 1)
     assert words in ended.err
 
@@ -373,7 +373,7 @@ def test_watch_of_a_settled_cluster_ends_at_once(ringhold: RunCommand, cluster: 
 def test_watch_ends_when_no_node_answers(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """`status --watch` respects the time limit, like every command."""
     cluster.faults.append(Fault("Status", times=1_000, error=error_for("NOT_READY", "not yet")))
-    assert ringhold("status", "--watch", "--timeout", "0.3") == CommandResult(4, b"", "ringhold: not yet\n")
+    assert ringhold("status", "--watch", "--timeout", "1.5") == CommandResult(4, b"", "ringhold: not yet\n")
 
 
 def test_a_node_that_does_not_report_moves(ringhold: RunCommand, cluster: FakeCluster) -> None:

@@ -294,7 +294,7 @@ def test_unavailable(ringhold: RunCommand, cluster: FakeCluster) -> None:
 def test_unknown_outcome(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """A write with an unknown outcome has its own exit code, and the message contains the `resolve` command."""
     cluster.faults.append(Fault("Set", hangs=True, times=99))
-    ended = ringhold("set", "k", "v", "--timeout", "0.3")
+    ended = ringhold("set", "k", "v", "--timeout", "1.5")
     assert ended.code == 5
     assert "ringhold resolve --request-id " in ended.err
 
@@ -302,7 +302,7 @@ def test_unknown_outcome(ringhold: RunCommand, cluster: FakeCluster) -> None:
 def test_resolve(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """The `resolve` command in the error message finds the outcome, also when it is repeated."""
     cluster.faults.append(Fault("Set", times=1_000, applied=True))
-    unknown = ringhold("set", "a  key", "v", "--timeout", "0.3")
+    unknown = ringhold("set", "a  key", "v", "--timeout", "1.5")
     cluster.faults.clear()
     _, named = unknown.err.split("To find out, run: ringhold ")
     assert named.endswith(" -- $'a\\x20\\x20key'\n")

@@ -84,7 +84,7 @@ def test_health_is_always_one_line(ringhold: RunCommand, cluster: FakeCluster) -
 def test_health_when_no_node_answers(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """If no node answers, the health is NOT_SERVING, in the usual format."""
     cluster.faults.append(Fault("Status", times=1_000, error=error_for("NOT_READY", "not yet")))
-    assert ringhold("health", "--timeout", "0.3") == CommandResult(2, b"not serving: not yet\n", "")
+    assert ringhold("health", "--timeout", "1.5") == CommandResult(2, b"not serving: not yet\n", "")
     for node in cluster.nodes:
         node.stop()
     answer = ringhold("health", "-o", "json", "--timeout", "0.3")

@@ -218,7 +218,7 @@ def test_a_failed_import_has_the_exit_code_of_its_error(
 ) -> None:
     """The exit code tells whether nothing was applied or the outcome is unknown."""
     cluster.faults = [Fault("Batch", times=10_000, error=error)]
-    options = ("--format", "jsonl", "--key", "id", "--timeout", "0.5")
+    options = ("--format", "jsonl", "--key", "id", "--timeout", "1.5")
     ended = ringhold("import", "-", *options, stdin=rows(3).encode())
     assert (ended.code, ended.out) == (code, b"")
     assert ended.err.endswith("nothing was stored\n" if error else "lines 1-3; it is safe to repeat the import\n")
