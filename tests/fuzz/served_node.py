@@ -11,7 +11,7 @@ from typing import Any, cast
 import grpc
 from support.call_server import dispatcher_of
 from support.events import ignore_level
-from support.rest import Unused
+from support.rest import Unused, refuse_at_level_1
 from support.small_cluster import SmallCluster, small_cluster
 
 from ringhold.api._internal.access_rules import AccessRules, Grant, Right, Role, Token, User
@@ -153,7 +153,8 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
     backends = Backends(
         indexes=indexes,
         backups=cast("Any", Unused()),  # targets/backup_calls.py calls those of a whole node
-        quotas=cast("Any", Unused()),  # targets/usage_calls.py calls those of a whole node
+        # targets/usage_calls.py calls those of a whole node
+        quotas=cast("Any", SimpleNamespace(change=refuse_at_level_1, list_quotas=refuse_at_level_1)),
         gateway=node.gateway,
         status=cast("Any", None),
         activity=ActivityCollector(
