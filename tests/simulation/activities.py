@@ -9,7 +9,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
-from itertools import chain
 from math import inf
 from typing import Any, ClassVar
 
@@ -69,7 +68,7 @@ from .transaction_ledger import USERS, TransactionLedger
 from .transaction_scenario import run_restores, wait_until_none_left
 from .transaction_workload import LIST_PREFIX, Banker, ListClient, Lists, check_addresses, check_balances, elements_in
 from .upgrades import RAISE, check_levels_of_entries
-from .watchers import HISTORY_CHANGES, Watcher, check_mutations, check_sequence
+from .watchers import HISTORY_BYTES, ChangeSizes, Watcher, check_mutations, check_sequence
 from .workload import WorkloadClient, WorkloadSettings
 
 MUST_SUCCEED = WorkloadSettings(0.01, 10.0, may_fail=False)
@@ -91,6 +90,7 @@ class Ledgers:
         self.backups = BackupLedger()
         self.transactions = TransactionLedger()
         self.attempts = AttemptsAtWork(self.transactions)
+        self.change_sizes = ChangeSizes()
 
     def attach(self, simulator: Simulator) -> None:
         self.documents.attach(simulator)
@@ -103,6 +103,8 @@ class Ledgers:
         with ExitStack() as stack:
             stack.enter_context(self.documents.following())
             stack.enter_context(patched(seams.CHECKS_DERIVATION_PROBLEM, self._report_scrubs))
+            if draw.has("applications"):
+                stack.enter_context(patched(seams.HISTORY_RECORD, self.change_sizes.noting))
             if draw.has("backups", "continuous_backup"):
                 stack.enter_context(self.backups.following())
             if draw.has("transactions", "unique_indexes", "lists", "bank"):
@@ -356,7 +358,7 @@ class Applications(Watching):
 
     needs_healthy_start = False
     shrunk = (
-        (seams.HISTORY_BYTES_MAX, lambda _: HISTORY_CHANGES * CHANGE_BYTES_MIN),
+        (seams.HISTORY_BYTES_MAX, lambda _: HISTORY_BYTES),
         (seams.POSITIONS_CACHED_BYTES_MAX, lambda _: 4 * PARTITIONS * CHANGE_BYTES_MIN),
         (seams.WATCH_STREAM_UNREAD_BYTES_MAX, lambda _: 16 * CHANGE_BYTES_MIN),
         (seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
@@ -385,7 +387,10 @@ class Applications(Watching):
     def check(self) -> Iterator[str]:
         watchers, revisions = self._cluster.watchers, self._cluster.revisions()
         self._reader.check_changes(watchers[0])
-        return chain(super().check(), *(each.check_against(watchers[0], revisions) for each in watchers))
+        yield from super().check()
+        for watcher in watchers:
+            yield from watcher.check_against(watchers[0], revisions)
+            yield from self._ledgers.change_sizes.check_losses(watcher, revisions)
 
 
 class RecordModel(Activity):

@@ -143,6 +143,7 @@ BUGS: Mapping[str, tuple[seams.Seam, Replace]] = {
     "progress_passes_unsent_changes": (seams.TURNS_PROGRESS, exclude_no_watch),
     "new_change_replaces_position": (seams.POSITIONS_ACCEPT, forget_position),
     "expiry_reported_as_delete": (seams.HISTORY_RECORD, forget_expiries),
+    "history_too_short": (seams.HISTORY_LIMIT, lambda original: lambda *arguments: original(*arguments) // 2),
     "snapshot_without_history": (seams.CHUNKS_SNAPSHOT_KINDS, lambda kinds: [k for k in kinds if k != Kind.HISTORY]),
     "token_of_another_range_accepted": (seams.PAGE_TOKEN_QUERY_CHECKSUM, lambda _: lambda *_, **__: bytes(8)),
     "dedupe_forgets_failed_condition": (seams.DEDUPE_TABLE_RECORD, forget_refusals),

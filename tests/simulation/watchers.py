@@ -16,12 +16,15 @@ from ringhold.api.client._async.connections import AsyncSignal
 from ringhold.api.client._core.watch_stream import WatchMultiplexer, WatchState
 from ringhold.api.client._core.wire import change_of
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
+from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
+from ringhold.node.storage.checksums import HEADER_BYTES
+from ringhold.node.storage.keyspace import history_key
 from ringhold.ring.hashing import partition_of
 
 from .history import Completion, History
 from .machines import PARTITIONS
 
-HISTORY_CHANGES = 100
+HISTORY_BYTES = 100 * CHANGE_BYTES_MIN
 """What a group keeps in the simulation, so that a slow watcher loses changes."""
 
 RESTART_PROBABILITY = 0.03
@@ -113,7 +116,7 @@ class Watcher:
         return version > self.start.get(partition, version) and (partition, version) not in self.lost
 
     def check_against(self, model: "Watcher", revisions: Mapping[int, int]) -> Iterator[str]:
-        """It has the selected changes of the model, in their order, and has lost only old ones."""
+        """It has the selected changes of the model, in their order."""
         for partition, revision in revisions.items():
             both = {
                 each for each in range(revision + 1) if self.covers(partition, each) and model.covers(partition, each)
@@ -123,8 +126,29 @@ class Watcher:
             )
             if own != list(filter(self.selects, all_)):
                 yield f"the watch by {self.request.WhichOneof('match')} has other changes of partition {partition}"
-        if young := [each for each in sorted(self.lost) if revisions[each[0]] - each[1] < HISTORY_CHANGES]:
-            yield f"{young[0]} was compacted too early"
+
+
+class ChangeSizes:
+    """The stored size of each change. Its rows have derived entries, which no watcher sees."""
+
+    def __init__(self):
+        self._sizes = {}
+
+    def noting(self, original):
+        def record(history, revision, key, old, new, expiries, staged):
+            original(history, revision, key, old, new, expiries, staged)
+            stored = staged.changes[history_key(history._group, revision)]
+            self._sizes[partition_of(key, PARTITIONS), revision] = max(CHANGE_BYTES_MIN, len(stored) - HEADER_BYTES)
+
+        return record
+
+    def check_losses(self, watcher, revisions):
+        """A watcher loses a change only if that does not fit into the history together with the later ones."""
+        newest_losses = dict(sorted(watcher.lost))
+        for partition, version in newest_losses.items():
+            since = range(version, revisions[partition] + 1)
+            if sum(self._sizes.get((partition, each), CHANGE_BYTES_MIN) for each in since) <= HISTORY_BYTES:
+                yield f"{partition, version} was compacted too early"
 
 
 def check_sequence(watcher: Watcher, revisions: Mapping[int, int]) -> Iterator[str]:
