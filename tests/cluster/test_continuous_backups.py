@@ -5,6 +5,7 @@ import os
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from threading import Event
@@ -476,7 +477,7 @@ def test_a_process_that_was_cut_off_drops_no_index_after_the_promotion(pair, mon
 
 @pytest.mark.long
 def test_going_back_revives_no_user(pair):
-    """Also after a second freeze. The caller can't be deleted, so its token is named."""
+    """Also after a late --no-users and a second freeze. The caller can't be deleted, so its token is named."""
     old_node, new_node = pair.nodes
     root = pair.source.admin.create_user("root", roles=["admin"])
     rescue = pair.target.admin.create_user("rescue", roles=["admin"])
@@ -485,6 +486,7 @@ def test_going_back_revives_no_user(pair):
         old.admin.create_user("leaver", roles=["admin"])
         forth = Pair(pair.folder, pair.nodes, old, new)
         forth.copy()
+        forth.apply(with_users=False)
         forth.freeze()
         backup.promote_standby(new, forth.destination)
         forth.freeze()
@@ -577,6 +579,51 @@ def test_a_takeover_is_no_problem_of_an_index(pair, monkeypatch):
     pair.apply()
     assert [each for each in pair.notes if "by_id" in each] == []
     pair.assert_equal()
+
+
+@pytest.mark.long
+def test_a_time_between_two_points_goes_back_unless_it_is_in_a_gap(pair):
+    pair.point()
+    backup.stop_following(pair.source, pair.destination)
+    pair.source.set("early", "x")
+    present = Pair(pair.folder.with_name("present"), pair.nodes, pair.source, pair.target)
+    between = moment(present.copy()) + timedelta(milliseconds=1)
+    pair.source.set("late", "x")
+    present.copy()
+    pair.point()
+    with pytest.raises(backup.RestoreRefused, match="later than the last point"):
+        backup.promote_standby(pair.target, pair.destination, at=between)
+    backup.promote_standby(pair.target, present.destination, at=between)
+    assert (pair.target.exists("early"), pair.target.exists("late")) == (True, False)
+
+
+@pytest.mark.long
+def test_no_freeze_during_a_rebuild(pair, monkeypatch):
+    """A real rebuild could end before the freeze."""
+    pair.point()
+    (index,) = pair.source.list_indexes()
+    rebuilding = replace(index, successor=replace(index, state="BUILDING"))
+    monkeypatch.setattr(Client, "list_indexes", lambda _: [rebuilding])
+    with pytest.raises(backup.BackupError, match="'by_age' is being rebuilt"):
+        backup.freeze_cluster(pair.source, pair.destination, wait_s=0)
+    assert pair.source.delete("empty")
+
+
+@pytest.mark.long
+def test_a_repeated_freeze_does_not_wait_for_a_rare_point(pair, monkeypatch):
+    monkeypatch.setattr(following, "FROZEN_EVERY_S_MAX", 0.2)
+    pair.point()
+    stop = Event()
+    options = backup.FollowOptions(every_s=1800)
+    with ThreadPoolExecutor(1) as threads:
+        follower = threads.submit(backup.follow_cluster, pair.source, pair.destination, options, None, stop)
+        try:
+            first_ms = backup.freeze_cluster(pair.source, pair.destination)
+            pair.source.drop_index("by_age")
+            assert backup.freeze_cluster(pair.source, pair.destination) > first_ms
+        finally:
+            stop.set()
+    follower.result()
 
 
 def stored_state(client):

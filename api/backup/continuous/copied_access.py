@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from ..._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
 from ...client import AccessList
+from ..creating import now_ms
 from .modes import CopiedAccess
 
 
@@ -56,7 +57,8 @@ def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, 
     own_users = users.keys() - copied.users
     own_roles = roles.keys() - copied.roles
     spared = copied.spared_tokens.intersection(tokens)
-    obsolete = sorted(spared - {each.id for each in source.tokens})
+    expired = {each.id for each in present.tokens if 0 < each.expires_at_ms <= now_ms()}
+    obsolete = sorted(spared - expired - {each.id for each in source.tokens})
     problems += [f"token {each} is valid here, but no longer in the source: revoke it" for each in obsolete]
     now_copied = CopiedAccess(user_names - own_users, role_names - own_roles, token_ids - spared, spared)
     return AccessPlan(operations, now_copied, problems)

@@ -46,6 +46,9 @@ LAG_S_MAX = 3600.0
 MODE_POLL_S = 0.5
 """How soon a frozen cluster gets its last point, whose time is part of the pause of a move."""
 
+FROZEN_EVERY_S_MAX = 10.0
+"""A repeated freeze waits for a point with the users and indexes that have changed since the first."""
+
 NOT_A_STANDBY = f"{IS_STANDBY}, so it can't be followed: name its source with --endpoints"
 
 ENDED_JOURNALS_MAX = 4
@@ -103,7 +106,8 @@ def follow_cluster(
     while not stop.is_set():
         began = time.monotonic()
         point = follower.store_point()
-        while (left_s := began + options.every_s - time.monotonic()) > 0 and not stop.wait(min(left_s, MODE_POLL_S)):
+        every_s = min(options.every_s, FROZEN_EVERY_S_MAX) if point.frozen_step else options.every_s
+        while (left_s := began + every_s - time.monotonic()) > 0 and not stop.wait(min(left_s, MODE_POLL_S)):
             if follower.is_frozen_since(point):
                 break
 

@@ -36,6 +36,7 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     last = newest_point_of(cluster_id, destination)
     if now_ms() > last.created_ms + last.every_ms + OVERDUE_MS_MAX:
         raise BackupError(f"the last point is from {time_text(last.created_ms)}: start `ringhold backup follow` first")
+    check_no_successor(client)
     give_up_at = time.monotonic() + wait_s
     try:
         client.admin.backups.change_mode(frozen)
@@ -55,6 +56,12 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     except BackupError as error:
         raise type(error)(f"{error}; {HOW_TO_GO_ON}") from error
     return last.created_ms
+
+
+def check_no_successor(client: Client) -> None:
+    for index in client.list_indexes():
+        if index.successor is not None and index.successor.state != "FAILED":  # no point has its new definition
+            raise BackupError(f"index {index.name!r} is being rebuilt: wait for that, or cancel the rebuild")
 
 
 def has_present_rules(point: BackupPoint, client: Client) -> bool:

@@ -137,6 +137,7 @@ def position_to_continue(
         position.source_id = point.cluster_id
         position.whole = None
         position.reached_marker = 0
+        position.has_copied_users = False
     position.ttl = options.ttl or position.ttl
     position.with_users = options.with_users and position.with_users
     return position

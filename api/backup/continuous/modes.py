@@ -49,8 +49,10 @@ class StandbyPosition(msgspec.Struct, kw_only=True):
     """Unless 0, some records are those of later points than `whole`, up to this marker."""
     reached_marker: Amount = 0
     """That of the last point that it has begun. It outlasts `whole`, so that no earlier destination undoes records."""
+    reached_ms: Amount = 0
     revision_floor: Amount = 0
     access: CopiedAccess = CopiedAccess()
+    has_copied_users: bool = False
     problems: list[str] = []
     """Why its indexes or users are not those of the source."""
     is_promoting: bool = False
@@ -69,7 +71,7 @@ def moved_from(mode: ClusterMode) -> PlannedMove | None:
     position = position_of(mode)
     if position is None or position.whole is None or not position.whole.frozen_step:
         return None
-    return PlannedMove(position.source_id, position.whole.frozen_step, position.with_users)
+    return PlannedMove(position.source_id, position.whole.frozen_step, position.has_copied_users)
 
 
 def next_mode(present: ClusterMode, kind: "ClusterMode.Kind", position: StandbyPosition | None = None) -> ClusterMode:

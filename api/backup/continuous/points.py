@@ -61,7 +61,7 @@ class PlannedMove(NamedTuple):
 
     cluster_id: str
     frozen_step: Amount
-    with_users: bool = False
+    with_users: bool
 
 
 class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

@@ -146,8 +146,11 @@ def catch_up(standby: Standby, destination: BackupDestination, point: BackupPoin
     whole = standby.position.whole
     if whole is not None and standby.has(point) and whole.marker > point.marker and whole.created_ms <= at_ms:
         return
-    # A destination that ends before the time may lack writes up to it, which the standby has.
-    is_chosen = at_ms == point.created_ms or (at_ms != LATEST_MS and points_around(destination, at_ms)[1] is not None)
+    is_chosen = at_ms == point.created_ms
+    if point.created_ms < at_ms < standby.position.reached_ms:
+        # A destination that ends before the time, or has a gap there, lacks writes up to it which the standby may have.
+        _, following = points_around(destination, at_ms)
+        is_chosen = following is not None and following.series.head().journal == point.journal
     standby.apply(point, standby.read_changes(destination, point, may_go_back=is_chosen))
 
 

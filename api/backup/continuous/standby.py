@@ -165,6 +165,7 @@ class Standby:
         position = self.position
         position.begun_marker = point.marker
         position.reached_marker = point.marker
+        position.reached_ms = point.created_ms
         if isinstance(changes, PointChain):
             position.whole = None
         self.save()
@@ -176,10 +177,12 @@ class Standby:
         else:
             self._copy(point, changes, changes.count, lambda: None)
         problems += self.indexes.create_missing(ready_indexes(point))
-        for problem in problems[:PROBLEMS_MAX]:
+        if len(problems) > PROBLEMS_MAX:
+            problems[PROBLEMS_MAX:] = [f"{len(problems) - PROBLEMS_MAX} more users, tokens or indexes differ"]
+        for problem in problems:
             if problem not in position.problems:
                 self._events.note(f"warning: {problem}")
-        position.problems = problems[:PROBLEMS_MAX]
+        position.problems = problems
         position.begun_marker = 0
         position.whole = WholePoint(
             name=point.name,
@@ -250,7 +253,8 @@ class Standby:
         call = self._patience.call
         admin = self._client.admin
         position = self.position
-        plan = plan_access(point.access, call(admin.list_access), position.access, call(self._client.whoami).user)
+        caller = call(self._client.whoami).user
+        plan = plan_access(point.access, call(admin.list_access), position.access, caller)
         if plan.operations:
             # Saved first: after a crash, a token that passed for the standby's own would never be revoked.
             position.access = united(position.access, plan.copied)
@@ -261,4 +265,5 @@ class Standby:
         except (ChangeRefused, InvalidRequest) as error:
             return [f"the users are not those of the source: {error.message}"]
         position.access = plan.copied
+        position.has_copied_users |= bool(caller and point.access.users)
         return plan.problems

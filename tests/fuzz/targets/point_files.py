@@ -30,7 +30,7 @@ POINT = HEAD | {
     "marker": 2,
     "every_ms": 1,
     "frozen_step": 0,
-    "moved_from": ["b", 1],
+    "moved_from": ["b", 1, True],
     "indexes": INVENTORY["indexes"],
     "unready": ["n"],
     "access": ACCESS,

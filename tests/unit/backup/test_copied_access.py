@@ -58,3 +58,8 @@ def test_the_token_that_goes_back_is_named_and_never_revoked():
     assert after(old, old, copied=copied, caller="root") == (old, [])
     problem = f"token {own.id} is valid here, but no longer in the source: revoke it"
     assert after(old, old, rules(ROOT), copied=copied, caller="root") == (old, [problem])
+
+
+def test_an_expired_token_needs_no_revocation():
+    old = rules(ROOT, Token(bytes(32), "root", expires_at_ms=1))
+    assert after(old, rules(ROOT), copied=all_as_copied(listed(old), "root"), caller="root") == (old, [])
