@@ -33,7 +33,7 @@ PARTITIONS = 128 if HOSTS * PROCESSES > 20 else 32
 
 NODES_PER_CORE_MAX = 8
 PATIENCE = 1 if (HOSTS + 1) * PROCESSES / (os.cpu_count() or 1) <= NODES_PER_CORE_MAX else 6
-"""Multiplies all deadlines. 27 nodes on two cores wait for a core nine tenths of the time."""
+"""Multiplies the deadlines. 27 nodes on two cores wait for a core nine tenths of the time."""
 
 SEEDS = 3
 PRELOADED_RECORDS = 2_000
@@ -139,7 +139,7 @@ def lose_a_host_and_gain_one(cluster: ChangingCluster, client: Client, founders:
     killed = leading_host(client, founders)
     with cluster.timed(f"{killed.name} is killed"):
         killed.kill()
-        wait_until(lambda: serves_without(client, killed), "the others serve", SETTLE_TIMEOUT_S)
+        wait_until(lambda: serves_without(client, killed), "the others serve", PATIENCE * SETTLE_TIMEOUT_S)
         cluster.wait_for_load()
         cluster.wait_for_index_reads(1)
         cluster.check_no_failures()

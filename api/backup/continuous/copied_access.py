@@ -53,13 +53,13 @@ def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, 
     ]
     left_out = [f"role {name}" for name in sorted(other_roles)]
     left_out += [f"user {each.name}" for each in source.users if each.name not in user_names]
-    problems = [f"{each} is not copied, because it would have other rights in the standby" for each in left_out]
     own_users = users.keys() - copied.users
     own_roles = roles.keys() - copied.roles
     spared = copied.spared_tokens.intersection(tokens)
     expired = {each.id for each in present.tokens if 0 < each.expires_at_ms <= now_ms()}
     obsolete = sorted(spared - expired - {each.id for each in source.tokens})
-    problems += [f"token {each} is valid here, but no longer in the source: revoke it" for each in obsolete]
+    problems = [f"token {each} is valid here, but no longer in the source: revoke it" for each in obsolete]
+    problems += [f"{each} is not copied, because it would have other rights in the standby" for each in left_out]
     now_copied = CopiedAccess(user_names - own_users, role_names - own_roles, token_ids - spared, spared)
     return AccessPlan(operations, now_copied, problems)
 

@@ -47,6 +47,7 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
             if time.monotonic() >= give_up_at:
                 raise BackupError(f"`ringhold backup follow` has not stored the last point within {wait_s:g} s")
             time.sleep(POLL_S)
+        check_no_successor(client)
         if client.admin.backups.mode() != frozen:
             raise WrongMode("another command has changed the mode of the cluster meanwhile")
     except RingholdError as error:

@@ -119,8 +119,9 @@ class Standby:
             )
         if point.marker < position.reached_marker and not may_go_back:
             raise RestoreRefused(
-                f"the standby has records that are later than the last point in {destination}: name the present "
-                f"destination, or give them up with `ringhold backup promote --at {time_text(point.created_ms)}`"
+                f"the standby has records that are later than the last point in {destination}, or than a gap there: "
+                "name the destination that it has followed, "
+                f"or give them up with `ringhold backup promote --at {time_text(point.created_ms)}`"
             )
         whole = position.whole
         if whole and whole.journal == point.journal and point.marker >= max(whole.marker, position.begun_marker):
