@@ -19,7 +19,7 @@ from ..client import AnyOf, Client, DeclaredIndex
 from ..errors import InvalidRequest, format_key
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord
 from .contents import ArchivedIndex
-from .errors import RestoreRefused
+from .errors import BackupError, RestoreRefused
 from .patience import Patience
 from .seen_values import SeenValues
 
@@ -157,13 +157,15 @@ def check_room(indexes: Sequence[DeclaredIndex | ArchivedIndex], level: int) -> 
         )
 
 
-def check_no_rebuild(declared: Iterable[DeclaredIndex], target: bytes) -> None:
-    """Raises RestoreRefused. A successor refuses records too, and is about to replace the index that was checked."""
+def check_no_rebuild(
+    declared: Iterable[DeclaredIndex], target: bytes, refusal: type[BackupError] = RestoreRefused
+) -> None:
+    """Raises `refusal`. A successor refuses records too, and is about to replace the index that was checked."""
     for index in declared:
         if index.successor is None or index.successor.state == "FAILED":
             continue
         if any(each.startswith(target) or target.startswith(each) for each in (index.prefix, index.successor.prefix)):
-            raise RestoreRefused(f"index {index.name!r} is being rebuilt: wait for that, or cancel the rebuild")
+            raise refusal(f"index {index.name!r} is being rebuilt: wait for that, or cancel the rebuild")
 
 
 def holders_of(client: Client, patience: Patience, index: str, keys: dict[bytes, bytes]) -> list[tuple[bytes, bytes]]:

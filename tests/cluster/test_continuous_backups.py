@@ -106,6 +106,15 @@ def pair(tmp_path):
         yield Pair(tmp_path / "backups", (old, new), source, target)
 
 
+@pytest.fixture
+def admins(pair):
+    old_node, new_node = pair.nodes
+    root = pair.source.admin.create_user("root", roles=["admin"])
+    rescue = pair.target.admin.create_user("rescue", roles=["admin"])
+    with Client(old_node.grpc, token=root, timeout=60) as old, Client(new_node.grpc, token=rescue, timeout=60) as new:
+        yield old, new
+
+
 def change_in_every_way(client):
     client.touch("user/000001", 5 * TTL_S)
     client.touch("user/000004", None)
@@ -476,27 +485,24 @@ def test_a_process_that_was_cut_off_drops_no_index_after_the_promotion(pair, mon
 
 
 @pytest.mark.long
-def test_going_back_revives_no_user(pair):
+def test_going_back_revives_no_user(pair, admins):
     """Also after a late --no-users and a second freeze. The caller can't be deleted, so its token is named."""
-    old_node, new_node = pair.nodes
-    root = pair.source.admin.create_user("root", roles=["admin"])
-    rescue = pair.target.admin.create_user("rescue", roles=["admin"])
-    with Client(old_node.grpc, token=root, timeout=60) as old, Client(new_node.grpc, token=rescue, timeout=60) as new:
-        (of_root,) = old.admin.list_access().tokens
-        old.admin.create_user("leaver", roles=["admin"])
-        forth = Pair(pair.folder, pair.nodes, old, new)
-        forth.copy()
-        forth.apply(with_users=False)
-        forth.freeze()
-        backup.promote_standby(new, forth.destination)
-        forth.freeze()
-        new.admin.change_access(DeleteUser("leaver"), DeleteUser("root"))
-        back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
-        back.point()
-        back.apply(overwrite=True)
-        (problem,) = backup.promote_standby(old, back.destination).problems
-        assert problem == f"token {of_root.id} is valid here, but no longer in the source: revoke it"
-        assert {each.name for each in old.admin.list_access().users} == {"rescue", "root"}
+    old, new = admins
+    (of_root,) = old.admin.list_access().tokens
+    old.admin.create_user("leaver", roles=["admin"])
+    forth = Pair(pair.folder, pair.nodes, old, new)
+    forth.copy()
+    forth.apply(with_users=False)
+    forth.freeze()
+    backup.promote_standby(new, forth.destination)
+    forth.freeze()
+    new.admin.change_access(DeleteUser("leaver"), DeleteUser("root"))
+    back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
+    back.point()
+    back.apply(overwrite=True)
+    (problem,) = backup.promote_standby(old, back.destination).problems
+    assert problem == f"token {of_root.id} is valid here, but no longer in the source: revoke it"
+    assert {each.name for each in old.admin.list_access().users} == {"rescue", "root"}
 
 
 @pytest.mark.long
@@ -546,22 +552,19 @@ def test_a_repeated_freeze_waits_for_changed_users_and_indexes(pair):
 
 
 @pytest.mark.long
-def test_going_back_keeps_the_users_that_never_moved(pair):
-    old_node, new_node = pair.nodes
-    root = pair.source.admin.create_user("root", roles=["admin"])
-    rescue = pair.target.admin.create_user("rescue", roles=["admin"])
-    with Client(old_node.grpc, token=root, timeout=60) as old, Client(new_node.grpc, token=rescue, timeout=60) as new:
-        old.admin.create_user("shop")
-        forth = Pair(pair.folder, pair.nodes, old, new)
-        forth.point()
-        forth.apply(with_users=False)
-        forth.freeze()
-        backup.promote_standby(new, forth.destination)
-        back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
-        back.point()
-        back.apply(overwrite=True)
-        assert backup.promote_standby(old, back.destination).problems == ()
-        assert {each.name for each in old.admin.list_access().users} == {"rescue", "root", "shop"}
+def test_going_back_keeps_the_users_that_never_moved(pair, admins):
+    old, new = admins
+    old.admin.create_user("shop")
+    forth = Pair(pair.folder, pair.nodes, old, new)
+    forth.point()
+    forth.apply(with_users=False)
+    forth.freeze()
+    backup.promote_standby(new, forth.destination)
+    back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
+    back.point()
+    back.apply(overwrite=True)
+    assert backup.promote_standby(old, back.destination).problems == ()
+    assert {each.name for each in old.admin.list_access().users} == {"rescue", "root", "shop"}
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ from ...client import Client
 from ...client._core.access import access_list_of
 from ...errors import RingholdError
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
+from ..admissibility import check_no_rebuild
 from ..creating import now_ms
 from ..destination import BackupDestination
 from ..errors import BackupError, BackupInterrupted, BackupNotFound, BackupStopped, WrongMode
@@ -36,7 +37,7 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     last = newest_point_of(cluster_id, destination)
     if now_ms() > last.created_ms + last.every_ms + OVERDUE_MS_MAX:
         raise BackupError(f"the last point is from {time_text(last.created_ms)}: start `ringhold backup follow` first")
-    check_no_successor(client)
+    check_no_rebuild(client.list_indexes(), b"", BackupError)  # no point has the new definition
     give_up_at = time.monotonic() + wait_s
     try:
         client.admin.backups.change_mode(frozen)
@@ -47,7 +48,7 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
             if time.monotonic() >= give_up_at:
                 raise BackupError(f"`ringhold backup follow` has not stored the last point within {wait_s:g} s")
             time.sleep(POLL_S)
-        check_no_successor(client)
+        check_no_rebuild(client.list_indexes(), b"", BackupError)
         if client.admin.backups.mode() != frozen:
             raise WrongMode("another command has changed the mode of the cluster meanwhile")
     except RingholdError as error:
@@ -57,12 +58,6 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     except BackupError as error:
         raise type(error)(f"{error}; {HOW_TO_GO_ON}") from error
     return last.created_ms
-
-
-def check_no_successor(client: Client) -> None:
-    for index in client.list_indexes():
-        if index.successor is not None and index.successor.state != "FAILED":  # no point has its new definition
-            raise BackupError(f"index {index.name!r} is being rebuilt: wait for that, or cancel the rebuild")
 
 
 def has_present_rules(point: BackupPoint, client: Client) -> bool:
