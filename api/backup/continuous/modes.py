@@ -45,8 +45,8 @@ class StandbyPosition(msgspec.Struct, kw_only=True):
     with_users: bool = True
     whole: WholePoint | None = None
     """None if nothing is known of its records, so that all must be compared."""
-    begun_marker: Amount = 0
-    """Unless 0, some records are those of later points than `whole`, up to this marker."""
+    has_later_records: bool = False
+    """Whether some records are those of later points than `whole`, up to `reached_marker`."""
     reached_marker: Amount = 0
     """That of the last point that it has begun. It outlasts `whole`, so that no earlier destination undoes records."""
     reached_ms: Amount = 0

@@ -127,7 +127,7 @@ def take_over(
         standby = Standby(
             client=client, mode=mode, position=position, patience=patience, options=RestoreOptions(), events=events
         )
-        if must_be_whole and (position.whole is None or position.begun_marker):
+        if must_be_whole and (position.whole is None or position.has_later_records):
             raise RestoreRefused(
                 "the standby has only a part of a point: name the destination, or add --force to promote it as it is"
             )
@@ -184,7 +184,7 @@ def finish(
 ) -> Promotion:
     position = standby.position
     problems = list(position.problems)
-    if position.begun_marker:
+    if position.has_later_records:
         position.whole = None
     whole = position.whole
     if whole is None:

@@ -81,7 +81,7 @@ class Standby:
         lasting = self._patience.call(self._calls.advance_standby, mode)
         self.mode = mode
         whole = self.position.whole
-        if whole is not None and not self.position.begun_marker and lasting != whole.lasting:
+        if whole is not None and not self.position.has_later_records and lasting != whole.lasting:
             self.position.whole = None
             self.save()
             raise BackupError(
@@ -103,7 +103,7 @@ class Standby:
     def has(self, point: BackupPoint) -> bool:
         """Whether it is whole at this point, or at a later one."""
         whole = self.position.whole
-        if whole is None or self.position.begun_marker:
+        if whole is None or self.position.has_later_records:
             return False
         return whole.journal == point.journal and whole.marker >= point.marker
 
@@ -124,7 +124,7 @@ class Standby:
                 f"or give them up with `ringhold backup promote --at {time_text(point.created_ms)}`"
             )
         whole = position.whole
-        if whole and whole.journal == point.journal and point.marker >= max(whole.marker, position.begun_marker):
+        if whole and whole.journal == point.journal and point.marker >= position.reached_marker:
             with suppress(BackupDamaged):  # a later backup may lead past the file; otherwise the chain names it
                 changes = Spool(self._partitions)
                 if point.marker > whole.marker:
@@ -164,7 +164,7 @@ class Standby:
     def apply(self, point: BackupPoint, changes: Spool | PointChain) -> None:
         """Every part can be repeated, also for a later point."""
         position = self.position
-        position.begun_marker = point.marker
+        position.has_later_records = True
         position.reached_marker = point.marker
         position.reached_ms = point.created_ms
         if isinstance(changes, PointChain):
@@ -184,7 +184,7 @@ class Standby:
             if problem not in position.problems:
                 self._events.note(f"warning: {problem}")
         position.problems = problems
-        position.begun_marker = 0
+        position.has_later_records = False
         position.whole = WholePoint(
             name=point.name,
             journal=point.journal,
