@@ -11,9 +11,9 @@ from math import inf
 
 import pytest
 from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
-from support.recorded_shop import WRITERS, RecordedShop, state_of
+from support.recorded_shop import PREFIXES, WRITERS, RecordedShop, state_of
 
-from ringhold import Client, DuplicateValue, ReadOnly
+from ringhold import AccessDenied, Client, DuplicateValue, Grant, Increment, ReadOnly, Right, Role
 from ringhold.api import backup
 from ringhold.api.backup.continuous.moments import time_text
 from ringhold.api.backup.continuous.series import newest_points
@@ -38,6 +38,10 @@ class Site:
         self.new = node_processes(folder / "new", target_nodes, ["--partitions", "8", "--engine", "rocksdb"])
         stack.enter_context(running_nodes([*self.old, *self.new]))
         self.target = stack.enter_context(Client(endpoints_of(self.new), timeout=60))
+
+    def token_flags(self, name, token):
+        (self.folder / name).write_text(token)
+        return "--token-file", str(self.folder / name)
 
     def arguments(self, nodes, command, *flags):
         return ["backup", command, str(self.destination), *flags, "--endpoints", ",".join(endpoints_of(nodes))]
@@ -68,6 +72,17 @@ class Site:
         taken = next(iter(self.target.scan(prefix="name/")))
         with pytest.raises(DuplicateValue):
             self.target.set("name/late", taken.value)
+
+
+def create_users(endpoints):
+    """Returns their tokens by name."""
+    with Client(endpoints, timeout=60) as client:
+        root = client.admin.create_user("root", roles=["admin"])
+    grants = [Grant(right, prefix.encode()) for prefix in PREFIXES for right in (Right.READ, Right.WRITE)]
+    roles = Role("shop", (*grants, Grant(Right.INDEX, b"by_name"))), Role("saver", (Grant(Right.BACKUP),))
+    with Client(endpoints, token=root, timeout=60) as client:
+        client.admin.change_access(*roles)
+        return {"root": root} | {each.name: client.admin.create_user(each.name, roles=[each.name]) for each in roles}
 
 
 def test_each_point_is_a_prefix_of_the_history(tmp_path):
@@ -138,20 +153,31 @@ def test_a_standby_outlives_its_source(tmp_path, every):
 
 
 def test_a_planned_move_loses_nothing(tmp_path):
-    """The new cluster has each acknowledged transaction and no refused one, although a node dies at the freeze."""
+    """The new cluster has each acknowledged transaction and no refused one, although a node dies at the freeze.
+
+    The writers and the follower have only the rights that they need, and keep them.
+    """
     with ExitStack() as stack:
         site = Site(stack, tmp_path, 1)
-        with RecordedShop().running(endpoints_of(site.old)) as shop:
-            site.start(site.old, "follow", "--every", "1s")
+        tokens = create_users(endpoints_of(site.old))
+        tokens["rescue"] = site.target.admin.create_user("rescue", roles=["admin"])
+        site.target = stack.enter_context(Client(endpoints_of(site.new), token=tokens["rescue"], timeout=60))
+        as_user = {name: site.token_flags(name, token) for name, token in tokens.items()}
+        with RecordedShop().running(endpoints_of(site.old), tokens["shop"]) as shop:
+            site.start(site.old, "follow", "--every", "1s", *as_user["saver"])
             site.wait_for_points(1)
-            site.start(site.new, "restore", "--follow")
+            site.start(site.new, "restore", "--follow", *as_user["rescue"])
             site.wait_for_standby()
             site.old[1].kill()
-            site.run(site.old, "freeze")
-            assert site.run(site.new, "promote")["source_frozen"]
+            site.run(site.old, "freeze", *as_user["root"])
+            assert site.run(site.new, "promote", *as_user["rescue"])["source_frozen"]
             wait_until(lambda: len(shop.errors) == WRITERS, "all writers are refused", PATIENCE_S)
         assert {type(each) for each in shop.errors} == {ReadOnly}
         state = state_of(site.target)
         assert shop.check_prefix(state) == inf
         assert [int(state[f"step/{writer}"][0]) for writer in range(WRITERS)] == [len(each) - 1 for each in shop.steps]
         site.assert_names_are_unique()
+        with Client(endpoints_of(site.new), token=tokens["shop"], timeout=60) as moved:
+            assert moved.transact().then(Increment("account/0", -1), Increment("account/1", 1)).commit().succeeded
+            with pytest.raises(AccessDenied):
+                moved.transact().then(Increment("account/0", -1), Increment("elsewhere", 1)).commit()

@@ -16,6 +16,7 @@ ACCOUNTS = 12
 NAMES = 3
 LONG_TTL_S = 100_000
 FLEETING = "fleeting/"
+PREFIXES = ("account/", "name/", "session/", "step/", FLEETING)
 
 
 @dataclass
@@ -37,9 +38,9 @@ class RecordedShop:
         """The first of each writer, which ends it."""
 
     @contextmanager
-    def running(self, endpoints):
+    def running(self, endpoints, token=None):
         stop = Event()
-        with Client(endpoints, timeout=20) as client, ThreadPoolExecutor(WRITERS) as threads:
+        with Client(endpoints, token=token, timeout=20) as client, ThreadPoolExecutor(WRITERS) as threads:
             client.create_index("by_name", prefix="name/", fields=["name"], unique=True)
             writers = [threads.submit(self._write, client, writer, stop) for writer in range(WRITERS)]
             try:
