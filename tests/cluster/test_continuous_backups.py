@@ -16,10 +16,10 @@ from support.command_line import runner_for
 from support.nodes import metrics_of, node_processes, running_nodes, wait_until
 from support.transcripts import check_commands, check_transcript
 
-from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, PartlyPatched, ReadOnly, RingholdError, Set
+from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, PartlyPatched, ReadOnly, RingholdError, Set, User
 from ringhold.api import backup
 from ringhold.api._internal.restore_positions import RestorePosition, position_key
-from ringhold.api.backup.continuous import copied_records, following, promoting
+from ringhold.api.backup.continuous import copied_records, following, promoting, standby
 from ringhold.api.backup.continuous.modes import next_mode
 from ringhold.api.backup.continuous.moments import time_text
 from ringhold.api.errors import Reason, error_for
@@ -503,6 +503,37 @@ def test_going_back_revives_no_user(pair, admins):
     (problem,) = backup.promote_standby(old, back.destination).problems
     assert problem == f"token {of_root.id} is valid here, but no longer in the source: revoke it"
     assert {each.name for each in old.admin.list_access().users} == {"rescue", "root"}
+
+
+@pytest.mark.long
+def test_going_back_after_an_unfreeze_names_the_users_that_stay(pair, admins):
+    old, new = admins
+    old.admin.create_user("leaver", roles=["admin"])
+    forth = Pair(pair.folder, pair.nodes, old, new)
+    forth.copy()
+    forth.freeze()
+    backup.promote_standby(new, forth.destination)
+    assert [each for each in forth.notes if "warning" in each] == []
+    backup.unfreeze_cluster(old)
+    new.admin.change_access(DeleteUser("leaver"))
+    back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
+    back.point()
+    back.apply(overwrite=True)
+    assert "warning: the standby keeps what its source lacks or has revoked: user leaver" in back.notes
+
+
+@pytest.mark.long
+def test_problems_beyond_the_limit_are_counted(pair, admins):
+    old, new = admins
+    users = [f"user{number:02}" for number in range(standby.PROBLEMS_MAX + 3)]
+    forth = Pair(pair.folder, pair.nodes, old, new)
+    forth.copy()
+    old.admin.change_access(*(User(name, ("admin",)) for name in users))
+    new.admin.change_access(*(User(name, ()) for name in users))
+    forth.point()
+    *named, rest = backup.promote_standby(new, forth.destination).problems
+    assert [each.split()[1] for each in named] == users[:-3]
+    assert rest == "3 more users, tokens or indexes differ"
 
 
 @pytest.mark.long

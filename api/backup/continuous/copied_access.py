@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from ..._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
-from ...client import AccessList
+from ...client import AccessList, TokenDescription
 from ..creating import now_ms
 from .modes import CopiedAccess
 
@@ -56,12 +56,29 @@ def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, 
     own_users = users.keys() - copied.users
     own_roles = roles.keys() - copied.roles
     spared = copied.spared_tokens.intersection(tokens)
-    expired = {each.id for each in present.tokens if 0 < each.expires_at_ms <= now_ms()}
-    obsolete = sorted(spared - expired - {each.id for each in source.tokens})
+    obsolete = sorted(each.id for each in tokens_beyond(source, present) if each.id in spared)
     problems = [f"token {each} is valid here, but no longer in the source: revoke it" for each in obsolete]
     problems += [f"{each} is not copied, because it would have other rights in the standby" for each in left_out]
     now_copied = CopiedAccess(user_names - own_users, role_names - own_roles, token_ids - spared, spared)
     return AccessPlan(operations, now_copied, problems)
+
+
+def tokens_beyond(source: AccessRules, present: AccessList) -> list[TokenDescription]:
+    """Those that are valid in the standby, and that the source lacks."""
+    known = {each.id for each in source.tokens}
+    return [each for each in present.tokens if each.id not in known and not 0 < each.expires_at_ms <= now_ms()]
+
+
+def own_access(source: AccessRules, present: AccessList, caller: str) -> list[str]:
+    """The users and tokens that only a new standby has, and keeps. If it was the source once, they may be revoked ones.
+
+    The user `caller` is left out, and its token if it has only one.
+    """
+    own_users = {each.name for each in present.users} - {each.name for each in source.users} - {caller}
+    tokens = [each for each in tokens_beyond(source, present) if each.user not in own_users]
+    if sum(each.user == caller for each in tokens) == 1:
+        tokens = [each for each in tokens if each.user != caller]
+    return [f"user {name}" for name in sorted(own_users)] + [f"token {each.id} of {each.user}" for each in tokens]
 
 
 def all_as_copied(present: AccessList, caller: str) -> CopiedAccess:

@@ -2,7 +2,7 @@
 
 from ringhold import AccessList, Grant, Right, Role
 from ringhold.api._internal.access_rules import AccessRules, Token, User
-from ringhold.api.backup.continuous.copied_access import all_as_copied, plan_access
+from ringhold.api.backup.continuous.copied_access import all_as_copied, own_access, plan_access
 from ringhold.api.backup.continuous.modes import CopiedAccess
 
 ROOT, OPS, RESCUE = (User(name, ("admin",)) for name in ("root", "ops", "rescue"))
@@ -63,3 +63,13 @@ def test_the_token_that_goes_back_is_named_and_never_revoked():
 def test_an_expired_token_needs_no_revocation():
     old = rules(ROOT, Token(bytes(32), "root", expires_at_ms=1))
     assert after(old, rules(ROOT), copied=all_as_copied(listed(old), "root"), caller="root") == (old, [])
+
+
+def test_a_new_standby_names_what_only_it_has():
+    """All but the caller's token. Of two, nobody knows which one that is."""
+    own, second = (Token(bytes([number]) * 32, "rescue") for number in (1, 2))
+    source = rules(ROOT, READER, SHOP)
+    assert own_access(source, listed(rules(RESCUE, own)), "rescue") == []
+    present = rules(RESCUE, OPS, READER, SHOP, TOKEN, own, second, Token(bytes([3]) * 32, "ops"))
+    tokens = [f"token {each.id} of {each.user}" for each in (TOKEN, own, second)]
+    assert own_access(source, listed(present), "rescue") == ["user ops", *tokens]
