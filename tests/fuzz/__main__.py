@@ -6,10 +6,8 @@ there was any. See docs/internals/testing.md.
 """
 
 import argparse
-import os
+import multiprocessing
 import re
-import subprocess
-import sys
 import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -17,6 +15,7 @@ from pathlib import Path
 
 from .all_targets import TARGETS
 from .corpus import CORPUS, INPUT_BYTES_MAX, add_findings, keep_useful
+from .process import run_target
 
 SECONDS_MAX_PER_INPUT = 5
 MEMORY_MAX_MB = 1_024
@@ -36,16 +35,20 @@ def fuzz(target: str, seconds: int, work: Path) -> Outcome:
     inputs, findings, corpus = work / "inputs", work / "findings", CORPUS / target
     for folder in (inputs, findings, corpus):
         folder.mkdir(parents=True, exist_ok=True)
-    command = [
-        *(sys.executable, "-m", "fuzz.process", target, str(inputs), str(corpus)),
+    arguments = [
+        *(str(inputs), str(corpus), "-print_final_stats=1"),
         *(f"-max_total_time={seconds}", f"-max_len={INPUT_BYTES_MAX}", f"-timeout={SECONDS_MAX_PER_INPUT}"),
-        *(f"-rss_limit_mb={MEMORY_MAX_MB}", f"-artifact_prefix={findings}/", "-print_final_stats=1"),
+        f"-rss_limit_mb={MEMORY_MAX_MB}",
     ]
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))}
-    ended = subprocess.run(command, env=environment, capture_output=True, text=True, errors="replace", check=False)
-    output = ended.stdout + ended.stderr
+    log = work / "log"
+    forks = multiprocessing.get_context("forkserver")
+    forks.set_forkserver_preload([run_target.__module__])
+    process = forks.Process(target=run_target, args=(target, arguments, findings, log))
+    process.start()
+    process.join()
+    output = log.read_text(errors="replace")
     found = add_findings(target, findings)
-    if ended.returncode and not found:
+    if process.exitcode and not found:
         raise SystemExit(f"the target {target} did not run:\n{output}")
     keep_useful(target, inputs)
     executions = re.findall(r"^(?:stat::number_of_executed_units: |#)(\d+)", output, re.MULTILINE)
