@@ -10,6 +10,7 @@ from operator import attrgetter
 
 from .chains import verify_backup
 from .contents import BEGUN, CHUNK_SUFFIX, MANIFEST, BackupManifest
+from .continuous.series import series_ids
 from .destination import BackupDestination, BackupFiles
 from .errors import BackupDamaged, BackupTooNew, InvalidBackupOptions, WrongBackupKey
 from .origins import is_of_other_cluster
@@ -95,9 +96,10 @@ def prunable_backups(
     """The backups that `remove_backups` may remove, the newest first. Raises BackupError.
 
     These stay: the newest `keep` complete backups, those of the last `keep_within`, unfinished ones that were written
-    within `abandoned_after`, links, and all that one of these builds on. So do those of other clusters than that of the
-    newest backup, unless `all_clusters` is set. A damaged backup stays until `keep` complete ones are newer, because it
-    may have the only copy of some records. If a finished backup is returned, a newer one that stays was verified.
+    within `abandoned_after`, links, the newest that points can continue, and all that one of these builds on. So do
+    those of other clusters than that of the newest backup, unless `all_clusters` is set. A damaged backup stays until
+    `keep` complete ones are newer, because it may have the only copy of some records. If a finished backup is returned,
+    a newer one that stays was verified.
     """
     if keep < 1:
         raise InvalidBackupOptions("--keep is at least 1")
@@ -114,6 +116,9 @@ def prunable_backups(
             f"the backups of other clusters stay, {len(others)} up to {max(others)}; --all-clusters prunes them"
         )
         exempt |= others
+    if series_ids(destination) and (base := last_base_of_points(backups)):
+        events.note(f"{base} stays, because points can't continue the later backups, which version 0.2.0 has made")
+        exempt.add(base)
     now_s = time.time()
     rule = RetentionRule(
         keep=keep,
@@ -162,6 +167,13 @@ def of_other_clusters(backups: Sequence[ListedBackup]) -> set[str]:
     finished = [each for each in backups if each.state is not BackupState.UNFINISHED]
     origins = [each.manifest.origin for each in finished if each.manifest and each.manifest.origin]
     return {each.id for each in finished if origins and is_of_other_cluster(each.manifest, origins[-1])}
+
+
+def last_base_of_points(backups: Sequence[ListedBackup]) -> str | None:
+    """The id of the newest complete backup that points can continue, unless it is the newest of all."""
+    complete = [each.manifest for each in backups if each.state is BackupState.COMPLETE and each.manifest]
+    base = next((each for each in reversed(complete) if each.marker), None)
+    return None if base is None or base is complete[-1] else base.id
 
 
 def with_newest_verified(
