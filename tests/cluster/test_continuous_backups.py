@@ -14,6 +14,7 @@ import pytest
 from support.backups import TTL_S, assert_same_records, entries_in_hex, fill, flip_bit, index_contents
 from support.command_line import runner_for
 from support.nodes import metrics_of, node_processes, running_nodes, wait_until
+from support.releases import FORMAT_3
 from support.transcripts import check_commands, check_transcript
 
 from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, PartlyPatched, ReadOnly, RingholdError, Set, User
@@ -658,6 +659,49 @@ def test_a_repeated_freeze_does_not_wait_for_a_rare_point(pair, monkeypatch):
         finally:
             stop.set()
     follower.result()
+
+
+@pytest.mark.long
+def test_no_point_of_the_old_cluster_hides_a_backup_of_the_new_one(pair, monkeypatch):
+    """The old follower stops, but may have begun a point before."""
+    pair.copy()
+    pair.freeze()
+    backup.promote_standby(pair.target, pair.destination)
+    pair.target.set("after the move", "x")
+    newest = backup.create_backup(pair.target, pair.destination, backup.BackupOptions(new_cluster=True))
+    with monkeypatch.context() as patch:
+        patch.setattr(following, "is_taken_over", lambda *_: False)
+        pair.point()
+    for at in ("latest", None):
+        options = backup.RestoreOptions(at=at, overwrite=True)
+        plan = backup.plan_restore(pair.target, pair.destination, options, pair.events)
+        assert backup.run_restore(pair.target, plan).manifest.id == newest.id
+        assert pair.target.exists("after the move")
+    assert [each for each in pair.notes if "leaves out" in each] == []
+    with pytest.raises(backup.FollowerSuperseded, match="another cluster"):
+        pair.point()
+    pair.restart_follower()
+    with pytest.raises(backup.DestinationTaken):
+        pair.point()
+    pair.restart_follower(new_cluster=True)
+    assert pair.plan(pair.point()).records == pair.source.count()
+
+
+@pytest.mark.long
+def test_backups_of_version_0_2_do_not_displace_the_base_of_the_points(pair):
+    """A schedule may still have the old command."""
+    pair.destination = backup.BackupDestination(pair.folder)
+    pair.restart_follower()
+    pair.point()
+    for _ in range(2):
+        create = "-P", "-m", "ringhold", "backup", "create", str(pair.folder), "--endpoints", pair.nodes[0].grpc
+        assert FORMAT_3.python(*create).returncode == 0
+    pruned = backup.prunable_backups(pair.destination)
+    assert [each.id for each in pruned] == [backup.list_backups(pair.destination)[1].id]
+    backup.remove_backups(pair.destination, pruned)
+    pair.source.set("later", "x")
+    backup.run_restore(pair.target, pair.plan(pair.point()))
+    assert_same_records(list(pair.source.scan()), pair.target)
 
 
 def stored_state(client):

@@ -171,6 +171,14 @@ def stored_base(destination: BackupDestination, base: BackupManifest) -> Stored:
     )
 
 
+def is_taken_over(destination: BackupDestination, stored: Stored) -> bool:
+    """Whether another cluster has made the newest backup, with `--new-cluster`. No later point would be restored."""
+    for manifest in readable_manifests(destination):
+        if manifest.origin is not None:
+            return manifest.id > stored.base and manifest.origin.cluster_id != stored.cluster_id
+    return False
+
+
 class Follower:
     """Its methods raise BackupError and RingholdError."""
 
@@ -216,6 +224,8 @@ class Follower:
             if newest < self._series.id:  # as if a volume was unmounted
                 raise BackupDamaged(f"{self._series.id} has vanished from {self._destination}")
             raise FollowerSuperseded(f"another process follows to {self._destination} now, so this one has stopped")
+        if self._stored is not None and is_taken_over(self._destination, self._stored):
+            raise FollowerSuperseded(f"another cluster is backed up to {self._destination} now, so this has stopped")
 
     def _find_start(self, *, lost: Stored | None) -> Stored:
         """The instant to continue from. A follower that is just being replaced may have stored one after `lost`."""
@@ -235,6 +245,8 @@ class Follower:
             note(f"warning: the points can't be continued, which leaves a gap: {error}")
             stored = None
             is_unreadable = True
+        if stored is not None and is_taken_over(self._destination, stored):
+            stored = None
         if stored is not None and stored != lost and stored.cluster_id == call(self._client.admin.topology).cluster_id:
             note(f"continuing from {time_text(stored.created_ms)}")
             return stored

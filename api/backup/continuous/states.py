@@ -5,6 +5,7 @@ point before it, and every backup that was made while the cluster was followed c
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from datetime import timedelta
 from typing import NamedTuple
 
@@ -156,7 +157,7 @@ def note_if_early(chosen_ms: int, at_ms: int, note: Callable[[str], object]) -> 
 
 
 def point_after(backup: BackupManifest, file: PointFile) -> BackupPoint | None:
-    """The point, unless the backup is later. Clocks decide only between two clusters, or if the point is unreadable."""
+    """The point, unless the backup is later. Clocks decide only for a backup of 0.2.0, or an unreadable point."""
     seems_later = file.created_ms >= backup.created_ms
     try:
         point = file.read()
@@ -164,15 +165,23 @@ def point_after(backup: BackupManifest, file: PointFile) -> BackupPoint | None:
         if seems_later:
             raise
         return None
-    is_comparable = backup.marker and backup.origin is not None and backup.origin.cluster_id == point.cluster_id
-    is_later = point.marker > backup.marker if is_comparable else seems_later
+    if backup.origin is not None and backup.origin.cluster_id != point.cluster_id:
+        is_later = point.base > backup.id  # a cluster that was replaced may have been followed for a little longer
+    elif backup.origin is not None and backup.marker:
+        is_later = point.marker > backup.marker
+    else:
+        is_later = seems_later
     return point if is_later else None
 
 
 def note_later_points(destination: BackupDestination, backup: BackupManifest, note: Callable[[str], object]) -> None:
     last = next(newest_points(destination), None)
-    if last is not None and last.created_ms > backup.created_ms:
-        note(f"warning: this leaves out the changes up to {time_text(last.created_ms)}, which --at latest restores")
+    if last is None or last.created_ms <= backup.created_ms:
+        return
+    with suppress(BackupDamaged, WrongBackupKey):  # the backup can be restored all the same
+        if point_after(backup, last) is None:
+            return
+    note(f"warning: this leaves out the changes up to {time_text(last.created_ms)}, which --at latest restores")
 
 
 class VerifiedPoints(NamedTuple):
