@@ -76,7 +76,7 @@ def own_access(source: AccessRules, present: AccessList, caller: str) -> list[st
     """
     own_users = {each.name for each in present.users} - {each.name for each in source.users} - {caller}
     tokens = [each for each in tokens_beyond(source, present) if each.user not in own_users]
-    if sum(each.user == caller for each in tokens) == 1:
+    if sum(each.user == caller for each in present.tokens) == 1:
         tokens = [each for each in tokens if each.user != caller]
     return [f"user {name}" for name in sorted(own_users)] + [f"token {each.id} of {each.user}" for each in tokens]
 

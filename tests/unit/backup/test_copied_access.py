@@ -73,3 +73,9 @@ def test_a_new_standby_names_what_only_it_has():
     present = rules(RESCUE, OPS, READER, SHOP, TOKEN, own, second, Token(bytes([3]) * 32, "ops"))
     tokens = [f"token {each.id} of {each.user}" for each in (TOKEN, own, second)]
     assert own_access(source, listed(present), "rescue") == ["user ops", *tokens]
+
+
+def test_a_second_token_of_the_caller_is_named():
+    shared, revoked = (Token(bytes([number]) * 32, "root") for number in (1, 2))
+    present = listed(rules(ROOT, shared, revoked))
+    assert own_access(rules(ROOT, shared), present, "root") == [f"token {revoked.id} of root"]
