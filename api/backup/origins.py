@@ -49,6 +49,11 @@ def may_have_made(destination: BackupDestination, manifest: BackupManifest, begu
     return all(now.revision >= then.revision for now, then in zip(partitions, segments, strict=True))
 
 
+def has_replaced(manifest: BackupManifest, cluster_id: str, base: str) -> bool:
+    """Whether another cluster has made a backup after `base`. A follower may store a few more points, in vain."""
+    return manifest.origin is not None and manifest.origin.cluster_id != cluster_id and manifest.id > base
+
+
 def is_of_other_cluster(manifest: BackupManifest | None, newest: BackupOrigin) -> bool:
     """Whether a backup is not of the cluster that has made the newest one. `manifest` is None if it is lost."""
     if manifest is None or manifest.origin is None:

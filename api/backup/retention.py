@@ -116,9 +116,6 @@ def prunable_backups(
             f"the backups of other clusters stay, {len(others)} up to {max(others)}; --all-clusters prunes them"
         )
         exempt |= others
-    if series_ids(destination) and (base := last_base_of_points(backups)):
-        events.note(f"{base} stays, because points can't continue the later backups, which version 0.2.0 has made")
-        exempt.add(base)
     now_s = time.time()
     rule = RetentionRule(
         keep=keep,
@@ -128,6 +125,12 @@ def prunable_backups(
     )
     if any(each.state is not BackupState.UNFINISHED for each in rule.prunable(backups)):
         backups = with_newest_verified(destination, backups, exempt, events)
+        if series_ids(destination) and last_base_of_points(backups):
+            no_bases = {each.id for each in backups if each.manifest and not each.manifest.marker}
+            backups = with_newest_verified(destination, backups, exempt | no_bases, events)
+            if base := last_base_of_points(backups):
+                events.note(f"{base} stays, because points can't continue the later backups of version 0.2.0")
+                rule = replace(rule, exempt=exempt | {base})
     return rule.prunable(backups)
 
 

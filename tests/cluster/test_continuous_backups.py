@@ -661,44 +661,71 @@ def test_a_repeated_freeze_does_not_wait_for_a_rare_point(pair, monkeypatch):
     follower.result()
 
 
-@pytest.mark.long
-def test_no_point_of_the_old_cluster_hides_a_backup_of_the_new_one(pair, monkeypatch):
-    """The old follower stops, but may have begun a point before."""
+def take_over_after_a_move(pair, monkeypatch, key):
+    """Returns the backup of the new cluster, and a point that the old follower has begun just before its end."""
     pair.copy()
     pair.freeze()
     backup.promote_standby(pair.target, pair.destination)
     pair.target.set("after the move", "x")
-    newest = backup.create_backup(pair.target, pair.destination, backup.BackupOptions(new_cluster=True))
+    with_key = backup.BackupDestination(pair.folder, key)
+    newest = backup.create_backup(pair.target, with_key, backup.BackupOptions(new_cluster=True))
     with monkeypatch.context() as patch:
         patch.setattr(following, "is_taken_over", lambda *_: False)
-        pair.point()
+        return newest, pair.point()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("key", [KEY, backup.BackupKey(b"n" * 32)], ids=["same key", "new key"])
+def test_no_point_of_the_old_cluster_hides_a_backup_of_the_new_one(pair, monkeypatch, key):
+    newest, _ = take_over_after_a_move(pair, monkeypatch, key)
+    destination = backup.BackupDestination(pair.folder, key)
     for at in ("latest", None):
-        options = backup.RestoreOptions(at=at, overwrite=True)
-        plan = backup.plan_restore(pair.target, pair.destination, options, pair.events)
+        plan = backup.plan_restore(pair.target, destination, backup.RestoreOptions(at=at, overwrite=True), pair.events)
         assert backup.run_restore(pair.target, plan).manifest.id == newest.id
         assert pair.target.exists("after the move")
-    assert [each for each in pair.notes if "leaves out" in each] == []
+    assert backup.verify_points(destination).points == 0
+    assert [each for each in pair.notes if "warning" in each] == []
+
+
+@pytest.mark.long
+def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeypatch):
+    newest, late = take_over_after_a_move(pair, monkeypatch, KEY)
+    with pytest.raises(backup.RestoreRefused, match=f"{newest.id} is later than the last point"):
+        backup.promote_standby(pair.target, pair.destination)
+    assert promoting.last_point(pair.destination, late.created_ms) == late
+    flip_bit(pair.folder / newest.id / "manifest")
+    backup.plan_restore(pair.target, pair.destination, backup.RestoreOptions(at="latest", overwrite=True), pair.events)
+    assert any(each.startswith("warning: the newest backup is left out") for each in pair.notes)
+
+
+@pytest.mark.long
+def test_the_follower_of_a_replaced_cluster_stops(pair, monkeypatch):
+    """While that is frozen, also one whose supervisor restarts it with --new-cluster."""
+    take_over_after_a_move(pair, monkeypatch, KEY)
     with pytest.raises(backup.FollowerSuperseded, match="another cluster"):
         pair.point()
-    pair.restart_follower()
-    with pytest.raises(backup.DestinationTaken):
-        pair.point()
-    pair.restart_follower(new_cluster=True)
+    for new_cluster in (False, True):
+        pair.restart_follower(new_cluster=new_cluster)
+        with pytest.raises(backup.DestinationTaken):
+            pair.point()
+    backup.unfreeze_cluster(pair.source)
     assert pair.plan(pair.point()).records == pair.source.count()
 
 
 @pytest.mark.long
 def test_backups_of_version_0_2_do_not_displace_the_base_of_the_points(pair):
-    """A schedule may still have the old command."""
+    """A schedule may still have the old command. A damaged backup is no base either."""
     pair.destination = backup.BackupDestination(pair.folder)
     pair.restart_follower()
-    pair.point()
+    base = pair.point().base
+    damaged = backup.create_backup(pair.source, pair.destination)
+    flip_bit(next((pair.folder / damaged.id).glob("*.chunk")))
     for _ in range(2):
         create = "-P", "-m", "ringhold", "backup", "create", str(pair.folder), "--endpoints", pair.nodes[0].grpc
         assert FORMAT_3.python(*create).returncode == 0
-    pruned = backup.prunable_backups(pair.destination)
-    assert [each.id for each in pruned] == [backup.list_backups(pair.destination)[1].id]
-    backup.remove_backups(pair.destination, pruned)
+    backup.remove_backups(pair.destination, backup.prunable_backups(pair.destination))
+    first, _ = backup.list_backups(pair.destination)
+    assert first.id == base
     pair.source.set("later", "x")
     backup.run_restore(pair.target, pair.plan(pair.point()))
     assert_same_records(list(pair.source.scan()), pair.target)

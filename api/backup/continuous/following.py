@@ -30,7 +30,7 @@ from ..errors import (
     WrongMode,
 )
 from ..instants import BEGIN_TIMEOUT_S, records_in_page
-from ..origins import readable_manifests
+from ..origins import has_replaced, readable_manifests
 from ..patience import Patience
 from ..workers import BackupEvents, SegmentWorkers, pause_work
 from .modes import moved_from
@@ -173,10 +173,8 @@ def stored_base(destination: BackupDestination, base: BackupManifest) -> Stored:
 
 def is_taken_over(destination: BackupDestination, stored: Stored) -> bool:
     """Whether another cluster has made the newest backup, with `--new-cluster`. No later point would be restored."""
-    for manifest in readable_manifests(destination):
-        if manifest.origin is not None:
-            return manifest.id > stored.base and manifest.origin.cluster_id != stored.cluster_id
-    return False
+    newest = next((each for each in readable_manifests(destination) if each.origin), None)
+    return newest is not None and has_replaced(newest, stored.cluster_id, stored.base)
 
 
 class Follower:
@@ -254,20 +252,21 @@ class Follower:
             note("warning: the cluster no longer has the changes since the last point, so a backup is made")
         if lost is not None or is_unreadable:
             call(end_journals, self._client, self._destination)
-        base = call(self._make_base)
+        # A supervisor restarts the follower of a cluster that has moved away, which must not displace its successor.
+        base = call(self._make_base, new_cluster=self._options.new_cluster and mode.kind != ClusterMode.KIND_FROZEN)
         if lost is not None:
             note(f"warning: there is a gap from {time_text(lost.created_ms)} to {time_text(base.created_ms)}")
         note(f"continuing from the new backup {base.id}")
         return stored_base(self._destination, base)
 
-    def _make_base(self) -> BackupManifest:
+    def _make_base(self, *, new_cluster: bool) -> BackupManifest:
         while True:
             options = BackupOptions(
                 incremental=True,
                 chain_max=self._options.chain_max,
                 resume=self._has_unfinished_base(),
                 bytes_per_s_max=self._options.bytes_per_s_max,
-                new_cluster=self._options.new_cluster,
+                new_cluster=new_cluster,
                 begins_journal=True,
             )
             try:

@@ -21,7 +21,7 @@ from ..errors import (
     RestoreRefused,
     WrongMode,
 )
-from ..origins import readable_manifests
+from ..origins import has_replaced, readable_manifests
 from ..patience import PASSING_ERRORS, Patience
 from ..restore_options import RestoreOptions
 from ..workers import BackupEvents
@@ -98,8 +98,10 @@ def last_point(destination: BackupDestination, at_ms: int) -> BackupPoint:
     check_none_missing(destination, last, following, last.created_ms, at_ms)
     point = last.read()
     newest = next((each for each in readable_manifests(destination) if each.created_ms <= at_ms), None)
-    is_later = newest is not None and point_after(newest, last) is None
-    if newest and is_later and newest.created_ms > point.created_ms + point.every_ms + LATE_POINT_MS_MAX:
+    if newest is None or at_ms == point.created_ms or point_after(newest, last) is not None:
+        return point
+    is_point_overdue = newest.created_ms > point.created_ms + point.every_ms + LATE_POINT_MS_MAX
+    if is_point_overdue or has_replaced(newest, point.cluster_id, point.base):
         raise RestoreRefused(
             f"backup {newest.id} is later than the last point: restore it into a new cluster, or give up its writes "
             f"with --at {time_text(point.created_ms)}"

@@ -13,8 +13,8 @@ from ....ring.hashing import partition_of
 from ..chains import BackupChain, newest_of_each_key
 from ..contents import ArchivedRecord, BackupInventory, BackupManifest
 from ..destination import BackupDestination
-from ..errors import BackupDamaged, BackupNotFound, InvalidBackupOptions, WrongBackupKey
-from ..origins import readable_manifests
+from ..errors import BackupDamaged, BackupNotFound, BackupTooNew, InvalidBackupOptions, WrongBackupKey
+from ..origins import has_replaced, readable_manifests
 from ..workers import BackupEvents
 from .moments import LATEST_MS, time_text
 from .points import BackupPoint
@@ -140,6 +140,8 @@ def chain_at(
     if backup is None:
         destination.finished()
         raise BackupNotFound(f"{destination} has no state as early as {time_text(at_ms)}: see `ringhold backup list`")
+    if backup_id is None:
+        note_if_newest_is_unreadable(destination, note)
     last, following = points_around(destination, at_ms)
     point = None if last is None else point_after(backup, last)
     chosen_ms = (point or backup).created_ms
@@ -148,6 +150,13 @@ def chain_at(
     if point is None:
         return BackupChain(destination, destination.backup(backup.id))
     return PointChain(destination=destination, point=point, backup_id=backup_id)
+
+
+def note_if_newest_is_unreadable(destination: BackupDestination, note: Callable[[str], object]) -> None:
+    try:
+        destination.finished()
+    except (BackupDamaged, BackupTooNew) as error:
+        note(f"warning: the newest backup is left out, and may have a later state: {error}")
 
 
 def note_if_early(chosen_ms: int, at_ms: int, note: Callable[[str], object]) -> None:
@@ -163,10 +172,12 @@ def point_after(backup: BackupManifest, file: PointFile) -> BackupPoint | None:
         point = file.read()
     except (BackupDamaged, WrongBackupKey):
         if seems_later:
-            raise
+            head = file.series.head()  # the new cluster may have a new key
+            if not has_replaced(backup, head.cluster_id, head.base):
+                raise
         return None
     if backup.origin is not None and backup.origin.cluster_id != point.cluster_id:
-        is_later = point.base > backup.id  # a cluster that was replaced may have been followed for a little longer
+        is_later = not has_replaced(backup, point.cluster_id, point.base)
     elif backup.origin is not None and backup.marker:
         is_later = point.marker > backup.marker
     else:
