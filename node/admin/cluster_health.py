@@ -280,7 +280,8 @@ def mode_problems(report: ClusterReport) -> Iterator[Problem]:
     elif points is not None and points.is_standby:
         yield DEGRADED, "STANDBY_INCOMPLETE", "this standby is being filled, so records may be missing"
     elif read_only and SYSTEM_GROUP in report.led:
-        yield DEGRADED, "FROZEN", f"writes are refused in {read_only} of {report.topology.partitions} partitions"
+        refused = f"writes are refused in {read_only} of {report.topology.partitions} partitions"
+        yield DEGRADED, "FROZEN", f"this cluster is frozen: {refused}"
 
 
 def instant_problems(report: ClusterReport) -> Iterator[Problem]:
