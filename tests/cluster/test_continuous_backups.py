@@ -176,7 +176,9 @@ def test_each_point_is_restored(pair):
     backup.remove_series(pair.destination, series)
     assert [(each.points, each.problem) for each in backup.list_series(pair.destination)] == [(2, "")]
     assert pair.plan(states[2][0]).records == len(states[2][1])
-    with pytest.raises(backup.BackupNotFound, match="no state as early"):
+    with pytest.raises(
+        backup.BackupNotFound, match=f"no state as early.*earliest is {time_text(scheduled.created_ms)}"
+    ):
         pair.plan(states[1][0])
 
 
@@ -520,7 +522,8 @@ def test_going_back_after_an_unfreeze_names_the_users_that_stay(pair, admins):
     back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
     back.point()
     back.apply(overwrite=True)
-    assert "warning: the standby keeps what its source lacks or has revoked: user leaver" in back.notes
+    backup.promote_standby(old, back.destination, back.events)
+    assert sum(each.startswith("warning: this cluster keeps user leaver,") for each in back.notes) == 2
 
 
 @pytest.mark.long
@@ -693,6 +696,9 @@ def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeyp
     with pytest.raises(backup.RestoreRefused, match=f"{newest.id} is later than the last point"):
         backup.promote_standby(pair.target, pair.destination)
     assert promoting.last_point(pair.destination, late.created_ms) == late
+    frozen = promoting.last_point(pair.destination, newest.created_ms - 1)
+    pair.plan(frozen)
+    assert pair.notes[-1].startswith("warning: the cluster was frozen at that point")
     flip_bit(pair.folder / newest.id / "manifest")
     backup.plan_restore(pair.target, pair.destination, backup.RestoreOptions(at="latest", overwrite=True), pair.events)
     assert any(each.startswith("warning: the newest backup is left out") for each in pair.notes)
@@ -708,6 +714,9 @@ def test_the_follower_of_a_replaced_cluster_stops(pair, monkeypatch):
         pair.restart_follower(new_cluster=new_cluster)
         with pytest.raises(backup.DestinationTaken):
             pair.point()
+    assert [each.message.partition(":")[0] for each in pair.source.admin.status().problems] == [
+        "this cluster is frozen"
+    ]
     backup.unfreeze_cluster(pair.source)
     assert pair.plan(pair.point()).records == pair.source.count()
 

@@ -1,9 +1,10 @@
 """Which changes give a standby the users, roles and tokens of its source, beside its own."""
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from ..._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
-from ...client import AccessList, TokenDescription
+from ...client import AccessList, Client, TokenDescription
 from ..creating import now_ms
 from .modes import CopiedAccess
 
@@ -70,7 +71,7 @@ def tokens_beyond(source: AccessRules, present: AccessList) -> list[TokenDescrip
 
 
 def own_access(source: AccessRules, present: AccessList, caller: str) -> list[str]:
-    """The users and tokens that only a new standby has, and keeps. If it was the source once, they may be revoked ones.
+    """The users and tokens that only a standby has, and keeps. If it was the source once, they may be revoked ones.
 
     The user `caller` is left out, and its token if it has only one.
     """
@@ -79,6 +80,15 @@ def own_access(source: AccessRules, present: AccessList, caller: str) -> list[st
     if sum(each.user == caller for each in present.tokens) == 1:
         tokens = [each for each in tokens if each.user != caller]
     return [f"user {name}" for name in sorted(own_users)] + [f"token {each.id} of {each.user}" for each in tokens]
+
+
+def note_own_access(client: Client, source: AccessRules, note: Callable[[str], object]) -> None:
+    """Raises RingholdError."""
+    if source.users and (own := own_access(source, client.admin.list_access(), client.whoami().user)):
+        note(
+            f"warning: this cluster keeps {', '.join(own)}, which the source lacks. If the source has revoked one, run "
+            "`ringhold token revoke` or `ringhold user delete` here too"
+        )
 
 
 def all_as_copied(present: AccessList, caller: str) -> CopiedAccess:

@@ -13,7 +13,7 @@ from ..restore_options import RestoreOptions, check_options
 from ..restored_access import missing_access
 from ..saved_positions import has_records
 from ..workers import BackupEvents
-from .copied_access import all_as_copied, own_access
+from .copied_access import all_as_copied, note_own_access
 from .modes import StandbyPosition, next_mode, position_of
 from .moments import time_text
 from .points import BackupPoint, PlannedMove
@@ -92,13 +92,11 @@ def begin_standby(
         raise RestoreRefused(NOT_EMPTY)
     if is_new and options.with_users:
         caller = call(client.whoami).user
-        present = call(client.admin.list_access)
         if move and move.with_users and caller and point.access.users:
-            position.access = all_as_copied(present, caller)
+            position.access = all_as_copied(call(client.admin.list_access), caller)
         else:
             call(missing_access, client, point.access, caller)
-            if point.access.users and (own := own_access(point.access, present, caller)):
-                events.note(f"warning: the standby keeps what its source lacks or has revoked: {', '.join(own)}")
+            call(note_own_access, client, point.access, events.note)
     standby = Standby(client=client, mode=mode, position=position, patience=patience, options=options, events=events)
     changes = None if standby.has(point) else standby.read_changes(destination, point)
     try:

@@ -25,6 +25,7 @@ from ..origins import has_replaced, readable_manifests
 from ..patience import PASSING_ERRORS, Patience
 from ..restore_options import RestoreOptions
 from ..workers import BackupEvents
+from .copied_access import note_own_access
 from .copied_indexes import digest_of
 from .modes import CopiedAccess, next_mode, position_of
 from .moments import LATEST_MS, time_ms_of, time_text
@@ -204,6 +205,8 @@ def finish(
     position.problems = problems
     position.access = CopiedAccess()  # each follower of this cluster will read the mode twice a second
     standby.change_mode(ClusterMode.KIND_NORMAL)
+    if point is not None and position.with_users:
+        patience.call(note_own_access, client, point.access, events.note)
     if building:
         events.note("the cluster takes writes; waiting for its indexes")
     while building:

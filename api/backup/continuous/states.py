@@ -135,11 +135,15 @@ def chain_at(
     """The last point or backup up to a time. With `backup_id`, no other backup is used. Raises BackupError."""
     if backup_id is not None:
         destination.finished(backup_id)
-    allowed = (each for each in readable_manifests(destination) if backup_id in (None, each.id))
-    backup = next((each for each in allowed if each.created_ms <= at_ms), None)
+
+    def allowed() -> Iterator[BackupManifest]:
+        return (each for each in readable_manifests(destination) if backup_id in (None, each.id))
+
+    backup = next((each for each in allowed() if each.created_ms <= at_ms), None)
     if backup is None:
         destination.finished()
-        raise BackupNotFound(f"{destination} has no state as early as {time_text(at_ms)}: see `ringhold backup list`")
+        earliest = min((time_text(each.created_ms) for each in allowed()), default="gone")
+        raise BackupNotFound(f"{destination} has no state as early as {time_text(at_ms)}: the earliest is {earliest}")
     if backup_id is None:
         note_if_newest_is_unreadable(destination, note)
     last, following = points_around(destination, at_ms)
@@ -149,6 +153,8 @@ def chain_at(
     note_if_early(chosen_ms, at_ms, note)
     if point is None:
         return BackupChain(destination, destination.backup(backup.id))
+    if point.frozen_step:  # its time keeps advancing, and its records do not
+        note("warning: the cluster was frozen at that point, so this lacks the writes of one that has replaced it")
     return PointChain(destination=destination, point=point, backup_id=backup_id)
 
 
