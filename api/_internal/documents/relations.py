@@ -71,6 +71,8 @@ def field_relates(field: bytes | None, relation: int, operand: bytes) -> bool:
     (True, False)
     >>> field_relates(b'"10.00"', kv_pb2.OPERATOR_GREATER, b'{"$numberDecimal": "9.5"}')
     True
+    >>> [each for each in OPERATORS if field_relates(b"NaN", each, b"7.0")] == [kv_pb2.OPERATOR_NOT_EQUAL]
+    True
     """
     if field is None:
         return False

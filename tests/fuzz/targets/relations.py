@@ -26,7 +26,9 @@ async def check(data: bytes) -> None:
     """A relation is refused as invalid, or has an answer. The answers for the six operators fit together."""
     choices = Choices(data)
     async with small_cluster("a") as cluster:
-        await cluster.store(kv_pb2.SetRequest(key=b"k", value=choices.pick(SHAPES) % scalar(choices)))
+        shape = choices.pick(SHAPES)
+        stored = scalar(choices)
+        await cluster.store(kv_pb2.SetRequest(key=b"k", value=shape % stored))
         field, operand = choices.pick(("", "a", "a.b", None)), scalar(choices).decode(errors="replace")
         relation, answers = {"field": choices.text() if field is None else field, "operand": operand}, []
         for operator in ORDER:
@@ -39,4 +41,8 @@ async def check(data: bytes) -> None:
         assert not (equal and differs)
         if less is not None:
             assert less + equal + greater <= 1
-            assert (at_most, at_least, differs) == (less or equal, greater or equal, less or greater)
+            assert (at_most, at_least) == (less or equal, greater or equal)
+            if stored.strip() == b"NaN":  # it has no order, and differs from all numbers
+                assert not (less or equal or greater)
+            else:
+                assert differs == (less or greater)
