@@ -44,7 +44,7 @@ BUDGET_MIB = 512
 SHOWN_FACTS = ("MB of the largest node", "Set of a new indexed value", *FILTER_FACTS)
 """The beginnings of the titles of the facts that the page shows. The printed report has all."""
 SHORTCUT_ROUNDS = 9
-FOLLOW_ROUNDS = 8
+FOLLOW_ROUNDS = 16
 HEADLINE_LOOKUPS = ("unique_16", "equality_16")
 SCALING_RUN_S = 2.0
 """The system counts CPU time in steps of 10 ms, and one of nine nodes gets little of it."""
