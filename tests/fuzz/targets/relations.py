@@ -43,6 +43,6 @@ async def check(data: bytes) -> None:
             assert less + equal + greater <= 1
             assert (at_most, at_least) == (less or equal, greater or equal)
             if stored.strip() == b"NaN":  # it has no order, and differs from all numbers
-                assert not (less or equal or greater)
+                assert less + equal + greater == 0
             else:
                 assert differs == (less or greater)
