@@ -5,9 +5,10 @@ recorded no cluster. See docs/operate/backup-destinations.md.
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 from ..proto.ringhold.v1.backups_pb2 import BeginInstantResponse
-from .contents import BackupManifest, BackupOrigin
+from .contents import BEGUN, BackupManifest, BackupOrigin
 from .destination import BackupDestination
 from .errors import BackupDamaged, BackupTooNew, WrongBackupKey
 
@@ -27,12 +28,26 @@ def continued_origin(
     destination: BackupDestination, cluster_id: str, begun: BeginInstantResponse
 ) -> BackupOrigin | None:
     """The origin of the next backup of a cluster. None if the destination has last served another cluster."""
+    if is_being_taken_over(destination, cluster_id):
+        return None
     for newer, manifest in enumerate(readable_manifests(destination)):
         if manifest.origin is not None:
             return manifest.origin if manifest.origin.cluster_id == cluster_id else None
         if newer == 0 and not may_have_made(destination, manifest, begun):
             return None
     return BackupOrigin(cluster_id)
+
+
+def is_being_taken_over(destination: BackupDestination, cluster_id: str) -> bool:
+    """Whether another cluster has begun its first backup. One of the old cluster would get a later id, and hide it."""
+    for backup in reversed(destination.backups()):
+        with suppress(BackupDamaged, BackupTooNew):  # as in `readable_manifests`
+            if backup.manifest() is not None:
+                break
+            begun = backup.manifest(BEGUN)
+            if begun is not None and begun.origin is not None:
+                return begun.origin.took_over and begun.origin.cluster_id != cluster_id
+    return False
 
 
 def may_have_made(destination: BackupDestination, manifest: BackupManifest, begun: BeginInstantResponse) -> bool:

@@ -20,6 +20,7 @@ from support.transcripts import check_commands, check_transcript
 from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, PartlyPatched, ReadOnly, RingholdError, Set, User
 from ringhold.api import backup
 from ringhold.api._internal.restore_positions import RestorePosition, position_key
+from ringhold.api.backup import creating
 from ringhold.api.backup.continuous import copied_records, following, promoting, standby
 from ringhold.api.backup.continuous.modes import next_mode
 from ringhold.api.backup.continuous.moments import time_text
@@ -717,8 +718,26 @@ def test_the_follower_of_a_replaced_cluster_stops(pair, monkeypatch):
     assert [each.message.partition(":")[0] for each in pair.source.admin.status().problems] == [
         "this cluster is frozen"
     ]
+    assert "frozen, so --new-cluster" in pair.notes[-1]
     backup.unfreeze_cluster(pair.source)
     assert pair.plan(pair.point()).records == pair.source.count()
+
+
+@pytest.mark.long
+def test_the_old_schedule_does_not_overtake_the_first_backup_of_the_new_cluster(pair, monkeypatch):
+    backup.create_backup(pair.source, pair.destination)
+    begin_backup = creating.begin_backup
+
+    def run_old_schedule_meanwhile(*arguments):
+        monkeypatch.undo()
+        begun = begin_backup(*arguments)
+        with pytest.raises(backup.DestinationTaken):
+            backup.create_backup(pair.source, pair.destination)
+        return begun
+
+    monkeypatch.setattr(creating, "begin_backup", run_old_schedule_meanwhile)
+    newest = backup.create_backup(pair.target, pair.destination, backup.BackupOptions(new_cluster=True))
+    assert backup.list_backups(pair.destination)[-1].id == newest.id
 
 
 @pytest.mark.long

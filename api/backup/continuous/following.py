@@ -252,8 +252,12 @@ class Follower:
             note("warning: the cluster no longer has the changes since the last point, so a backup is made")
         if lost is not None or is_unreadable:
             call(end_journals, self._client, self._destination)
+        new_cluster = self._options.new_cluster
         # A supervisor restarts the follower of a cluster that has moved away, which must not displace its successor.
-        base = call(self._make_base, new_cluster=self._options.new_cluster and mode.kind != ClusterMode.KIND_FROZEN)
+        if new_cluster and mode.kind == ClusterMode.KIND_FROZEN:
+            note("warning: this cluster is frozen, so --new-cluster has effect only for `ringhold backup create`")
+            new_cluster = False
+        base = call(self._make_base, new_cluster=new_cluster)
         if lost is not None:
             note(f"warning: there is a gap from {time_text(lost.created_ms)} to {time_text(base.created_ms)}")
         note(f"continuing from the new backup {base.id}")

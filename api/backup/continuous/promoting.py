@@ -197,6 +197,8 @@ def finish(
         problems.append("the declared indexes are not those of the source: see `ringhold index list`")
     building = {each.name for each in declared if each.state != "READY"}
     if point is not None and whole is not None and point.name == whole.name:
+        if position.with_users:
+            patience.call(note_own_access, client, point.access, events.note)
         for index in (each for each in point.indexes if each.name in point.unready):
             began = f"index {index.name!r} was not ready in the source, and is being built"
             events.note(f"warning: {standby.indexes.create(index, wait=False) or began}")
@@ -205,8 +207,6 @@ def finish(
     position.problems = problems
     position.access = CopiedAccess()  # each follower of this cluster will read the mode twice a second
     standby.change_mode(ClusterMode.KIND_NORMAL)
-    if point is not None and position.with_users:
-        patience.call(note_own_access, client, point.access, events.note)
     if building:
         events.note("the cluster takes writes; waiting for its indexes")
     while building:

@@ -13,7 +13,7 @@ from ....ring.hashing import partition_of
 from ..chains import BackupChain, newest_of_each_key
 from ..contents import ArchivedRecord, BackupInventory, BackupManifest
 from ..destination import BackupDestination
-from ..errors import BackupDamaged, BackupNotFound, BackupTooNew, InvalidBackupOptions, WrongBackupKey
+from ..errors import BackupDamaged, BackupError, BackupNotFound, BackupTooNew, InvalidBackupOptions, WrongBackupKey
 from ..origins import has_replaced, readable_manifests
 from ..workers import BackupEvents
 from .moments import LATEST_MS, time_text
@@ -195,7 +195,7 @@ def note_later_points(destination: BackupDestination, backup: BackupManifest, no
     last = next(newest_points(destination), None)
     if last is None or last.created_ms <= backup.created_ms:
         return
-    with suppress(BackupDamaged, WrongBackupKey):  # the backup can be restored all the same
+    with suppress(BackupError):  # the backup can be restored all the same
         if point_after(backup, last) is None:
             return
     note(f"warning: this leaves out the changes up to {time_text(last.created_ms)}, which --at latest restores")
