@@ -65,3 +65,4 @@ class Release:
 FORMAT_1 = Release("21e0793")
 FORMAT_2 = Release("8549a2d")
 FORMAT_3 = Release("305be814")
+FORMAT_4 = Release("28b76f57")
