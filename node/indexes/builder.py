@@ -4,6 +4,7 @@ A step is made from the leader's rows, which may be outdated: the replicas check
 """
 
 from ...api._internal.indexes.index_derivation import NotIndexable, check_total, deriver_of
+from ...api._internal.slicing import Sliced
 from ...api.errors import Reason, RingholdError
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
@@ -13,6 +14,7 @@ from ..gateway.routing.failures import PEER_ERRORS
 from ..gateway.submitter import Submitter
 from ..replication.pending import keys_locked
 from ..replication.replication import Replication
+from ..runtime.event_loop import with_pauses
 from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_copy
 from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, cost_to_append, decoding_work
 from ..statemachine.encoding import (
@@ -101,7 +103,9 @@ class IndexBuilder:
         try:
             if (index := load_copy(engine, group).unfinished) is None:
                 return False
-            step = next_step(engine, group, stamp, index)
+            step = await with_pauses(next_step(engine, group, stamp, index))
+            if not self._has_work(group):
+                return False
             unfit = [record.key for record in step.records if record.problem]
             expired = [key for key in unfit if is_expired(key, group, self._context, self._router)]
         except Damaged as error:
@@ -115,6 +119,10 @@ class IndexBuilder:
             await claim_entries(step, group, self._submitter, self._context.rng, timeout_s)
         if not self._has_work(group):
             return False
+        await self._propose(group, index, step)
+        return True
+
+    async def _propose(self, group: int, index: LocalIndex, step: IndexStep) -> None:
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)
         cost = cost_to_append(
             len(command), [(each.key, with_derived(NO_INDEXES, each.entries)) for each in step.records]
@@ -126,13 +134,12 @@ class IndexBuilder:
             figures = {"partition": partition_of_group(group), "index": index.entry.name}
             self._context.log("index_pass_ending", **figures, records=index.records_done + step.examined)
         await applied
-        return True
 
 
-def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> IndexStep:
+def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Sliced[IndexStep]:
     """The step at the position of an index that is being built or dropped. Raises Damaged.
 
-    It ends after a slice of work, here and at the replicas, which apply a step without a pause.
+    It reads all its rows before the first pause. It ends after a slice of work, because replicas apply it at once.
     """
     entry = index.entry
     name = stored_name(entry)
@@ -149,7 +156,7 @@ def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Inde
             raise Damaged(f"a row can't be read: {error}") from error
         cost.work += decoding_work(row[ROW_HEAD_BYTES:])
         try:
-            entries = cost.run(deriver.entries_sliced(key, record.value))
+            entries = yield from cost.counting(deriver.entries_sliced(key, record.value))
             if entries:
                 check_total(entry.name, [*(each for each in derived if each[0] != name), *entries])
         except NotIndexable as error:

@@ -17,6 +17,7 @@ from google.protobuf.message import DecodeError
 from ...api._internal.indexes.index_definitions import IndexDefinition
 from ...api._internal.indexes.index_derivation import NotIndexable, deriver_of
 from ...api._internal.keys import prefix_end
+from ...api._internal.slicing import Sliced
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Claim,
@@ -315,6 +316,7 @@ def check_record_rows(
     cost, count = Cost(), 0
     findings: list[ScrubFinding] = []
     wanted: dict[bytes, bytes] = {}
+    readable: list[tuple[bytes, bytes, list[IndexEntry]]] = []
     try:
         catalog = load_copy(view, group).outline
     except Damaged:
@@ -337,34 +339,45 @@ def check_record_rows(
             )
         derived = derived_entries(stored)
         cost.work += decoding_work(stored[HEADER_BYTES + ROW_HEAD_BYTES :])
-        if catalog is not None and (problem := (yield from check_derived(catalog, key, record.value, derived, cost))):
-            findings.append(ScrubFinding(DamagedPart.ROWS, f"the record of {abbreviate(key)} {problem}", stored_key))
+        readable.append((key, record.value, derived))
         wanted |= {keyspace.index_key(group, name, value, key): key for name, value in (*record.indexes, *derived)}
-    findings += yield from check_entries_exist(view, wanted, cost)
+    missing = yield from in_steps(check_entries_exist(view, wanted), cost)
+    # Deriving comes last and needs no view. It can outlast one, and would then begin again and again.
+    for key, value, derived in readable:
+        if catalog is not None and (
+            problem := (yield from in_steps(check_derived(catalog, key, value, derived), cost))
+        ):
+            description = f"the record of {abbreviate(key)} {problem}"
+            findings.append(ScrubFinding(DamagedPart.ROWS, description, keyspace.row_key(group, key)))
+    findings += missing
     return ScrubStep(count, size_of(rows[:count]) + sum(map(len, wanted)), findings)
 
 
-def check_entries_exist(
-    view: EngineView, wanted: Mapping[bytes, bytes], cost: Cost
-) -> Generator[ScrubStep, None, list[ScrubFinding]]:
+def check_entries_exist(view: EngineView, wanted: Mapping[bytes, bytes]) -> Sliced[list[ScrubFinding]]:
     """`wanted` has the stored keys of index entries, each with the key of its record."""
     findings, entries = [], list(wanted)
     for start in range(0, len(entries), ENTRIES_PER_LOOKUP):
-        some, work_before = entries[start : start + ENTRIES_PER_LOOKUP], cost.work
+        some = entries[start : start + ENTRIES_PER_LOOKUP]
         for entry, found in zip(some, view.get_many(some), strict=True):
             if found is None and not is_postponed(view, keyspace.group_of(entry), wanted[entry]):
                 name = keyspace.split_index_key(entry)[1]
                 description = f"the record of {abbreviate(wanted[entry])} has no entry in index {public_name(name)}"
                 findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))
-        cost.work += sum(map(len, some)) + len(some) * ROW_WORK
-        yield from pause_if_due(work_before, cost)
+        yield sum(map(len, some)) + len(some) * ROW_WORK
     return findings
 
 
-def pause_if_due(work_before: int, cost: Cost) -> ScrubSteps:
-    """Pause if another slice has been completed since `work_before`."""
-    if cost.work // SLICE_WORK_MAX > work_before // SLICE_WORK_MAX:
-        yield ScrubStep(0, 0)
+def in_steps(steps: Sliced[Content], cost: Cost) -> Generator[ScrubStep, None, Content]:
+    """Run a computation, and pause whenever `cost` has the work of a slice."""
+    while True:
+        try:
+            cost.work += next(steps)
+        except StopIteration as end:
+            result: Content = end.value
+            return result
+        if cost.work >= SLICE_WORK_MAX:
+            cost.work = 0
+            yield ScrubStep(0, 0)
 
 
 def derived_entries(stored: bytes) -> list[IndexEntry]:
@@ -375,9 +388,7 @@ def derived_entries(stored: bytes) -> list[IndexEntry]:
         return []  # their index keys are then reported as having no record
 
 
-def check_derived(
-    catalog: Outline, key: bytes, value: bytes, derived: Sequence[IndexEntry], cost: Cost
-) -> Generator[ScrubStep, None, str]:
+def check_derived(catalog: Outline, key: bytes, value: bytes, derived: Sequence[IndexEntry]) -> Sliced[str]:
     """How the derived entries of a record contradict the catalog of its partition (P15). Empty if they do not."""
     by_name: dict[str, set[IndexEntry]] = {}
     for entry in derived:
@@ -386,21 +397,19 @@ def check_derived(
         position = catalog.declared.get(name)
         if position is None or catalog.states[position] != DROPPING:
             definition = None if position is None else catalog.definitions[position]
-            work_before = cost.work
-            if problem := derivation_problem(name, definition, key, value, by_name.get(name, set()), cost):
+            if problem := (yield from derivation_problem(name, definition, key, value, by_name.get(name, set()))):
                 return problem
-            yield from pause_if_due(work_before, cost)
     return ""
 
 
 def derivation_problem(
-    name: str, definition: IndexDefinition | None, key: bytes, value: bytes, found: set[IndexEntry], cost: Cost
-) -> str:
+    name: str, definition: IndexDefinition | None, key: bytes, value: bytes, found: set[IndexEntry]
+) -> Sliced[str]:
     """As `check_derived`, for the entries in one index."""
     if definition is None:
         return f"has a derived entry in index {public_name(name)}, which is not declared"
     try:
-        if found != set(cost.run(deriver_of(definition).entries_sliced(key, value))):
+        if found != set((yield from deriver_of(definition).entries_sliced(key, value))):
             return f"does not have the entries that the definition of index {definition.name} gives"
     except NotIndexable as error:
         return f"can't be indexed: {error}"

@@ -54,11 +54,13 @@ class Cost(msgspec.Struct):
         """What the limit of a role counts."""
         return self.written + self.deleted
 
-    def run(self, steps: Sliced[Result]) -> Result:
-        """Run a computation without pauses, and count its work, also if it raises."""
+    def counting(self, steps: Sliced[Result]) -> Sliced[Result]:
+        """The same computation, whose work is also added to this tally."""
         try:
             while True:
-                self.work += next(steps)
+                work = next(steps)
+                self.work += work
+                yield work
         except StopIteration as end:
             result: Result = end.value
             return result

@@ -16,7 +16,7 @@ from ...api.errors import InvalidRequest
 from ...api.limits import MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import TransactionStep
 from ..storage.checksums import Damaged
-from .cost import ENTRY_WORK, PATCH_WORK, ROW_WORK, parsing_work
+from .cost import ENTRY_WORK, PATCH_WORK, ROW_WORK, Cost, parsing_work
 from .encoding import (
     CONDITION_NOT_MET,
     NO_INDEXES,
@@ -213,7 +213,7 @@ class PatchingRehearsal(Rehearsal):
         self._value_bytes_max = value_bytes_max
         self._room = max(LOGGED_BYTES_MAX, 3 * value_bytes_max) - logged_bytes
         self._patcher = Patcher(max(WORK_BYTES_MAX, 8 * value_bytes_max))
-        self._filter_work = 0
+        self._filter_cost = Cost()
         self._unique_names: PrefixTable[bytes] | None = None
         self._long_list_values = 0
         self._additions: list[Addition] = []
@@ -330,15 +330,9 @@ class PatchingRehearsal(Rehearsal):
 
     def _matches(self, wanted: Filter, value: bytes) -> Sliced[bool]:
         """Raises TooMuchWork, but not for the first record: a filter that has found one can also delete or patch it."""
-        if self._filter_work > FILTER_WORK_MAX:
+        if self._filter_cost.work > FILTER_WORK_MAX:
             raise TooMuchWork
-        steps = wanted.matches_sliced(value)
-        try:
-            while True:
-                self._filter_work += (work := next(steps))
-                yield work
-        except StopIteration as end:
-            return bool(end.value)
+        return (yield from self._filter_cost.counting(wanted.matches_sliced(value)))
 
 
 def too_much(position: int, operation: Operation) -> Addition:

@@ -115,8 +115,8 @@ class Ledgers:
     def _report_scrubs(self, original: Any) -> Any:
         """The nemesis makes no damage with a valid checksum, so only a bug lets a scrub find wrong entries."""
 
-        def derivation_problem(*arguments: Any) -> str:
-            if problem := original(*arguments):
+        def derivation_problem(*arguments: Any) -> Any:
+            if problem := (yield from original(*arguments)):
                 self.documents.report(f"a scrub says: {problem}")
             return problem
 

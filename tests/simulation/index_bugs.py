@@ -47,7 +47,7 @@ def changing_steps(state: int, change: Any) -> Any:
 
     def make(original: Any) -> Any:
         def next_step(reader: Any, group: int, stamp: int, index: Any, *arguments: Any) -> Any:
-            step = original(reader, group, stamp, index, *arguments)
+            step = yield from original(reader, group, stamp, index, *arguments)
             if index.state == state:
                 change(step)
             return step

@@ -8,6 +8,7 @@ from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
+from ringhold.api._internal.filters import evaluation
 from ringhold.api._internal.indexes import field_values, index_derivation
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB
@@ -386,6 +387,31 @@ async def test_a_scrub_pauses_between_the_indexes_of_a_record(derived):
     assert (findings, counted.keys, sum(derived.sums)) == ([], 5, 5 * 32)
     assert 5 * 32 * 10 < records < 5 * 32 * 10 + 20
     assert max(derived.sums) <= ARRAYS_PER_SLICE + 1
+
+
+@virtual_time
+async def test_all_users_of_a_partial_index_pause_within_its_filter(monkeypatch):
+    """One record can take seconds. A build is taken up again after a restart, so it would stop the cluster for good."""
+    tested, values_at = Tally(), evaluation.values_at
+
+    def counting(*arguments):
+        for value in values_at(*arguments):
+            tested.add(1)
+            yield value
+
+    monkeypatch.setattr(evaluation, "values_at", counting)
+    value = json.dumps({"t": 1, "cells": [0] * 1_999}).encode()
+    wanted = json.dumps({"cells": {"$in": [[100, number] for number in range(60)]}})
+    async with cluster(1) as made:
+        await put(node := made.node(0), b"k", value)
+        definition = {"name": "i", "fields": ["t"], "filter": wanted}
+        await node.indexes.create(indexes_pb2.CreateIndexRequest(partial_definition=definition), soon(node))
+        await settle(node, [indexes_pb2.INDEX_STATE_READY])
+        assert {each.damage_found async for each in node.scrubber.scrub(0)} == {0}
+        await put(node, b"k", value)
+        assert await batch(node, [{"patch": {"key": b"k", "merge": b'{"t":2}'}}]) == []
+    assert sum(tested.sums) == 4 * 2_000
+    assert max(tested.sums) < 400
 
 
 @virtual_time

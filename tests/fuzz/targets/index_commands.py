@@ -35,7 +35,7 @@ def command(choices: Choices, group: Group) -> bytes:
     if kind == 1:
         return encode_index_command(choices.message(IndexCommand))
     if kind == 2 and (index := load_copy(group.rows, GROUP).unfinished) is not None:
-        return encode_index_command(IndexCommand(step=next_step(group.rows, GROUP, stamp, index)))
+        return encode_index_command(IndexCommand(step=finished(next_step(group.rows, GROUP, stamp, index))))
     explicit = [(choices.pick("ac"), b"v")] if kind == 3 else []
     written = (
         operation(choices) if kind == 4 else encode_set(choices.pick((b"k", b"l")), choices.pick(VALUES), explicit)

@@ -91,7 +91,7 @@ def test_a_step_leaves_a_record_that_has_changed():
     group.run(encode_set(b"k", b'{"a": {"b": "old"}}'), encode_set(b"l", b'{"a": {"b": "old"}}'))
     group.apply(DECLARE)
     for _ in range(2):
-        step = next_step(group.rows, GROUP, 1, load_catalog(group.rows, GROUP).indexes[0])
+        step = finished(next_step(group.rows, GROUP, 1, load_catalog(group.rows, GROUP).indexes[0]))
         command = encode_index_command(IndexCommand(step=step))
         group.apply(wrapped(b"new", b"k", b'{"a": {"b": "new"}}'), command, command)
     (index,) = load_catalog(group.rows, GROUP).indexes
