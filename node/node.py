@@ -374,6 +374,7 @@ class RunningNode:
         self._are_groups_open = True
         spawn("write_loop", replication.write_loop.run())
         spawn("raft_ticks", replication.run_ticks())
+        spawn("replica_sizes", replication.replica_set.sizes.run())
         spawn("replica_deletion", replication.replica_set.run_deletion())
         spawn("heartbeats", replication.liveness.run())
         spawn("links", self.peering.watch_links())

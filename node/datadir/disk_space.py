@@ -8,7 +8,7 @@ import asyncio
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
-from math import inf
+from math import ceil, inf
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
@@ -19,6 +19,7 @@ from ..raft.support import DiskRoom
 from ..runtime.clock import Clock
 from ..statemachine.cost import DISK_FACTOR
 from ..storage.folder_lock import folder_error
+from ..storage.space import FILL_FACTOR
 
 RESERVE_BYTES_DEFAULT_MAX = 256 * MIB
 """The default reserve: more than a busy node writes between two checks."""
@@ -28,6 +29,15 @@ RESERVE_SHARE_OF_DEVICE = 20
 
 RECOVERED_PERCENT = 110
 """Space is sufficient again at this percentage of the reserve. At 100 % the state could change at every check."""
+
+COPY_FLOOR_PERCENT = 125
+"""A copy stops when only this percentage of the reserve is free, so that clients can still write (P22)."""
+
+MOVE_FLOOR_PERCENT = 200
+"""A move begins only if it leaves this percentage of the reserve. The difference is for the errors of estimates."""
+
+CHECKS_PER_COPIED_RESERVE = 16
+"""How often the device is checked while copies write the size of the reserve. Other nodes may copy to it as well."""
 
 CHECK_INTERVAL_S = 1.0
 CHECK_INTERVAL_S_MIN = 0.02
@@ -47,6 +57,14 @@ class DiskSpace(NamedTuple):
 
     free_bytes: int
     total_bytes: int
+
+
+class NoRoom(Exception):
+    """A copy would take the disk space that clients need."""
+
+    def __init__(self, missing_bytes: int) -> None:
+        super().__init__(f"the disk is full: the copy needs at least {ceil(missing_bytes / MIB)} MiB more")
+        self.missing_bytes = missing_bytes
 
 
 class Device(Protocol):
@@ -132,6 +150,8 @@ class Reserve:
         self.is_short = False
         self.unchecked_bytes = 0
         """What the node may have used of the device since `space` was read."""
+        self.reserved_bytes = 0
+        """What the running copies are still expected to write."""
         self.is_check_due = asyncio.Event()
         self._above_reserve_bytes = self._above_half_bytes = inf
 
@@ -176,6 +196,20 @@ class Reserve:
             return self.space.free_bytes >= self.bytes // 4
         return not self.is_short and self.space.free_bytes + self.reusable_bytes - growth_bytes >= self.bytes
 
+    def bytes_above(self, percent: int) -> int:
+        """The free space above this percentage of the reserve, as of the last check. Negative if it is below."""
+        floor = self.bytes * percent // 100
+        above = self.space.free_bytes + self.reusable_bytes - floor
+        on_device = self.space.free_bytes - self.bytes * COPY_FLOOR_PERCENT // 200
+        return above if on_device >= 0 else min(above, on_device)
+
+    def reserve_copy(self, expected_bytes: int, *, replaced_bytes: int = 0) -> "Reservation":
+        """Reserve the space for a copy, before it deletes or writes anything. Raises NoRoom.
+
+        The sizes are the `ReplicaSet.disk_bytes` of the source, 0 if unknown, and of the rows that the copy replaces.
+        """
+        return Reservation(reserve=self, expected_bytes=expected_bytes, replaced_bytes=replaced_bytes)
+
     def update(self, space: DiskSpace, reusable_bytes: int) -> bool:
         """Update `is_short`. Returns whether it has changed."""
         before = self.is_short
@@ -185,6 +219,60 @@ class Reserve:
         required = self.bytes * RECOVERED_PERCENT // 100 if before else self.bytes
         self.is_short = space.free_bytes < required // 2 or space.free_bytes + reusable_bytes < required
         return self.is_short != before
+
+
+class Reservation:
+    """The space of one running copy. It is kept from other copies, but not from clients: they come first.
+
+    Rows that replace at least as many are also accepted on a full disk, but not if the device has almost no space: an
+    engine needs some before it reuses that of deleted rows.
+    """
+
+    def __init__(self, *, reserve: Reserve, expected_bytes: int, replaced_bytes: int) -> None:
+        self._reserve = reserve
+        self._left_bytes = 0
+        self._replaceable_bytes: float = replaced_bytes
+        if replaced_bytes and expected_bytes <= replaced_bytes:
+            self._check_replacing()
+            if reserve.is_short:  # clients have no room to lose here, and the group would lose a replica
+                self._replaceable_bytes = inf
+        else:
+            self._check_growing(expected_bytes - replaced_bytes + reserve.reserved_bytes)
+        self._hold(expected_bytes)
+
+    def use(self, row_bytes: int) -> None:
+        """Count keys and values of this size, before they are written. Raises NoRoom, and then counts nothing."""
+        reserve = self._reserve
+        size = ceil(row_bytes * FILL_FACTOR)
+        if row_bytes <= self._replaceable_bytes:
+            self._check_replacing()
+        elif size <= self._left_bytes:
+            self._check_growing(size)
+        else:  # the estimate was too low, which the other copies must not pay for
+            self._check_growing(size - self._left_bytes + reserve.reserved_bytes)
+        self._replaceable_bytes -= row_bytes
+        self._hold(max(0, self._left_bytes - size))
+        reserve.charge(row_bytes)
+        if reserve.unchecked_bytes * CHECKS_PER_COPIED_RESERVE > reserve.bytes:
+            reserve.is_check_due.set()
+
+    def release(self) -> None:
+        """Give back what is left, however the copy has ended. Further calls have no effect."""
+        self._hold(0)
+
+    def _hold(self, left_bytes: int) -> None:
+        self._reserve.reserved_bytes += left_bytes - self._left_bytes
+        self._left_bytes = left_bytes
+
+    def _check_growing(self, size: int) -> None:
+        self._check(size + self._reserve.unchecked_bytes - self._reserve.bytes_above(COPY_FLOOR_PERCENT))
+
+    def _check_replacing(self) -> None:
+        self._check(self._reserve.bytes // 4 - self._reserve.space.free_bytes)
+
+    def _check(self, missing_bytes: int) -> None:
+        if missing_bytes > 0 and self._reserve.space.total_bytes:  # or the device was not checked yet
+            raise NoRoom(missing_bytes)
 
 
 @dataclass(frozen=True, slots=True)

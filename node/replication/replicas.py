@@ -43,6 +43,7 @@ from .events import ReplicaStatusChanged
 from .pending import NotLeader, PendingCommand
 from .raft_storage import RaftStateLost, delete_entries, load_replica
 from .repair import ReplicaRepair
+from .replica_sizes import ReplicaSizes
 from .write_loop import BACKLOG_CHECK_S, WriteLoop, not_leader
 
 ReplicaFactory: TypeAlias = Callable[[int, RecoveredReplica, float], Replica[PendingCommand]]
@@ -82,6 +83,7 @@ class ReplicaSet:
         self.records: dict[int, ReplicaRecord] = {}
         """The record of the last replica of each group. A destroyed replica has status GONE."""
         self.repair = ReplicaRepair(engine=engine, replicas=replicas, records=self.records)
+        self.sizes = ReplicaSizes(reader=engine, state_machines=self.state_machines, clock=clock)
         self._deleting: dict[int, None] = {}
         self._deletion_due = asyncio.Event()
 
@@ -205,6 +207,13 @@ class ReplicaSet:
         """The size of the records of the local replica; 0 if its rows can't be used."""
         state_machine = self._applier.state_machines.get(group)
         return state_machine.state.bytes if state_machine is not None else 0
+
+    def disk_bytes(self, group: int) -> int:
+        """About how much disk space the local replica takes, without its log; 0 if its rows can't be used.
+
+        Reads nothing. The first answer may lack the index rows, unless `sizes.measure` has preceded it.
+        """
+        return self.sizes.disk_bytes(group)
 
     def needs_snapshot(self, group: int, index: int) -> bool:
         """Whether a snapshot at `index` would help the local replica."""

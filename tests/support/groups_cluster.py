@@ -55,6 +55,7 @@ class GroupsNode:
             replication.run_ticks(),
             replication.liveness.run(),
             replication.replica_set.run_deletion(),
+            replication.replica_set.sizes.run(),
             source.run(),
             installer.run(),
         )

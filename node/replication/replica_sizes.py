@@ -1,0 +1,151 @@
+"""Estimates the disk space that a copy of a replica takes, so that it can be reserved first (P22).
+
+A group's state counts its records, but not their index rows, which can be many times as large. A sample of the records
+supplies what the counters lack. It is drawn only when somebody asks. See docs/internals/cluster.md, "Room for copies".
+"""
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass
+from math import ceil, inf
+
+from ...api.limits import KIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ..runtime.clock import Clock
+from ..statemachine.contract import StateMachine
+from ..statemachine.cost import entries_in
+from ..statemachine.encoding import NUMBER_BYTES, SIZE_BYTES
+from ..statemachine.sizes import CONTENT_AT, ENTRIES_AT
+from ..storage.engine import Reader
+from ..storage.keyspace import PREFIX_BYTES, Kind, kind_range
+from ..storage.sampling import sample_rows
+from ..storage.space import FILL_FACTOR, row_disk_bytes
+
+SAMPLED_RANGES_MIN = 2
+SAMPLED_RANGES_MAX = 64
+SAMPLED_BYTES = 512 * KIB
+"""A sample follows as many ranges as average records fit into this size. Large records take long to read."""
+
+UNSAMPLED_BYTES_MAX = 8 * KIB
+"""Records of this size in total are not worth a sample."""
+
+RENEWAL_S = 10.0
+RENEWAL_SHARE = 0.125
+"""A sample is drawn again if it has this age, and this share of the records has changed."""
+
+EXPIRY_S = 60.0
+"""At this age, a sample that is due for renewal is no longer a basis for decisions."""
+
+OUTCOME_BYTES = 80
+"""The usual row of an outcome or a decision. The state has the size only of those outcomes that have an owner."""
+
+EMPTY_REPLICA_BYTES = KIB
+"""For the state, the vote and the catalog."""
+
+
+@dataclass(slots=True)
+class RecordSample:
+    """Weighted sums over some records of a group, and its state at that time."""
+
+    state: GroupState
+    drawn_at: float = -inf
+    records: float = 0.0
+    key_bytes: float = 0.0
+    row_bytes: float = 0.0
+    row_disk_bytes: float = 0.0
+    entries: float = 0.0
+    index_disk_bytes: float = 0.0
+
+    def add(self, key: bytes, stored: bytes, weight: float) -> None:
+        """Count a row as the engine has it. A damaged one gives wrong numbers, and no error."""
+        self.records += weight
+        self.key_bytes += weight * len(key)
+        self.row_bytes += weight * (len(key) + len(stored))
+        self.row_disk_bytes += weight * row_disk_bytes(len(key), len(stored))
+        entries, size = entries_in(stored[CONTENT_AT:])
+        if entries:
+            entry_bytes = min(size, len(stored)) // entries - SIZE_BYTES
+            self.entries += weight * entries
+            self.index_disk_bytes += weight * entries * row_disk_bytes(len(key) + entry_bytes, 0)
+
+    def is_outdated(self, state: GroupState) -> bool:
+        """Building an index changes the size, and no revision. Replacing records may do the reverse."""
+        if max(state.bytes, self.state.bytes) <= UNSAMPLED_BYTES_MAX:
+            return False
+        is_resized = abs(state.bytes - self.state.bytes) > RENEWAL_SHARE * self.state.bytes
+        is_rewritten = abs(state.revision - self.state.revision) > RENEWAL_SHARE * self.state.keys
+        is_indexed_anew = self.state.has_unfinished_index or state.catalogs_adopted != self.state.catalogs_adopted
+        return is_resized or is_rewritten or is_indexed_anew
+
+    def disk_bytes(self, state: GroupState) -> int:
+        """The size of a replica with this state, if its records are like these."""
+        records = max(1.0, self.records)
+        row_factor = self.row_disk_bytes / self.row_bytes if self.records else FILL_FACTOR
+        rows = state.bytes + state.keys * (PREFIX_BYTES + ENTRIES_AT) + state.expiring_keys * NUMBER_BYTES
+        kept_rows = state.history_bytes + state.prepared_bytes + sum(each.preserved_bytes for each in state.instants)
+        kept_rows += sum(each.current_bytes + each.earlier_bytes for each in state.journals)
+        index = state.keys * self.index_disk_bytes / records
+        expiries = state.expiring_keys * row_disk_bytes(ceil(self.key_bytes / records) + NUMBER_BYTES, 0)
+        claims = state.claims * (self.index_disk_bytes / max(1.0, self.entries) + OUTCOME_BYTES)
+        outcomes = max(state.dedupe_bytes, state.dedupe_records * OUTCOME_BYTES) + state.decisions * OUTCOME_BYTES
+        others = index + expiries + claims + outcomes * FILL_FACTOR + EMPTY_REPLICA_BYTES
+        return ceil((rows + kept_rows) * row_factor + others)
+
+
+class ReplicaSizes:
+    """The samples of a node's healthy replicas. They are kept in memory only."""
+
+    def __init__(self, *, reader: Reader, state_machines: Mapping[int, StateMachine], clock: Clock) -> None:
+        self._reader = reader
+        self._state_machines = state_machines
+        self._clock = clock
+        self._samples: dict[int, RecordSample] = {}
+        self._wanted: dict[int, None] = {}
+        self._is_wanted = asyncio.Event()
+
+    def disk_bytes(self, group: int) -> int:
+        """The estimate from the last sample; 0 without a healthy replica. Asks `run` for a new sample if one is due."""
+        machine = self._state_machines.get(group)
+        if machine is None:
+            return 0
+        if self._is_outdated(group, RENEWAL_S):
+            self._wanted[group] = None
+            self._is_wanted.set()
+        return self._sample_of(group).disk_bytes(machine.state)
+
+    def is_known(self, group: int) -> bool:
+        """Whether `disk_bytes` rests on a sample of the present records. Before the first, it lacks the index rows."""
+        return not self._is_outdated(group, EXPIRY_S)
+
+    def _sample_of(self, group: int) -> RecordSample:
+        return self._samples.get(group) or RecordSample(GroupState())
+
+    def _is_outdated(self, group: int, age_s: float) -> bool:
+        machine, sample = self._state_machines.get(group), self._sample_of(group)
+        is_old = self._clock.now() - sample.drawn_at >= age_s
+        return machine is not None and is_old and sample.is_outdated(machine.state)
+
+    async def run(self) -> None:
+        """Draw the samples that were asked for, until cancelled. Raises EngineFailed."""
+        while True:
+            await self._is_wanted.wait()
+            self._is_wanted.clear()
+            for group in list(self._wanted):
+                await self.measure(group)
+                del self._wanted[group]
+
+    async def measure(self, group: int) -> None:
+        """Draw a sample now, if one is due. Raises EngineFailed."""
+        if not self._is_outdated(group, RENEWAL_S):
+            return
+        machine = self._state_machines[group]
+        sample = RecordSample(GroupState.FromString(machine.state.SerializeToString()))
+        fitting = SAMPLED_BYTES * machine.state.keys // max(1, machine.state.bytes)
+        ranges_max = min(max(SAMPLED_RANGES_MIN, fitting), SAMPLED_RANGES_MAX)
+        for rows, weight in sample_rows(self._reader, *kind_range(Kind.ROW, group), ranges_max=ranges_max):
+            for key, stored in rows:
+                sample.add(key, stored, weight)
+            await asyncio.sleep(0)
+        if self._state_machines.get(group) is machine:  # otherwise its rows were being deleted
+            sample.drawn_at = self._clock.now()
+            self._samples[group] = sample

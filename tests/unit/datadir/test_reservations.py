@@ -1,0 +1,74 @@
+"""Copies reserve their disk space, and stop before clients lose the room to write (P22)."""
+
+import pytest
+
+from ringhold.node.datadir.disk_space import DiskSpace, NoRoom, Reservation, Reserve
+
+RESERVE, FLOOR, TOTAL = 1_000, 1_250, 100_000
+
+
+def reserve_with(free_bytes: int) -> Reserve:
+    reserve = Reserve(RESERVE)
+    reserve.update(DiskSpace(free_bytes, TOTAL), 0)
+    return reserve
+
+
+def write(reserve: Reserve, reservation: Reservation, size: int) -> None:
+    """Write small chunks, and check the device whenever the reserve asks for it."""
+    free_bytes = reserve.space.free_bytes
+    for _ in range(size // 20):
+        reservation.use(20)
+        free_bytes -= 25
+        if reserve.is_check_due.is_set():
+            reserve.is_check_due.clear()
+            reserve.unchecked_bytes = 0
+            reserve.update(DiskSpace(free_bytes, TOTAL), 0)
+
+
+def test_reservations_add_up_until_they_are_released() -> None:
+    reserve = reserve_with(FLOOR + 1_000)
+    first = reserve.reserve_copy(600)
+    with pytest.raises(NoRoom) as refused:
+        reserve.reserve_copy(600)
+    assert refused.value.missing_bytes == 200
+    first.release()
+    first.release()
+    reserve.reserve_copy(600)
+    assert reserve.reserved_bytes == 600
+
+
+def test_what_a_copy_has_written_does_not_count_twice() -> None:
+    reserve = reserve_with(FLOOR + 1_000)
+    write(reserve, reserve.reserve_copy(600), 400)
+    reserve.reserve_copy(400)
+    assert reserve.reserved_bytes == 500
+
+
+@pytest.mark.parametrize(("expected", "replaced"), [(0, 0), (100, 0), (100, 100), (0, 100)])
+def test_a_copy_that_outgrows_its_estimate_leaves_room_for_clients_and_other_copies(expected, replaced) -> None:
+    reserve = reserve_with(FLOOR + 2_000)
+    reserve.reserve_copy(500)
+    reservation = reserve.reserve_copy(expected, replaced_bytes=replaced)
+    with pytest.raises(NoRoom):
+        write(reserve, reservation, 2_000)
+    assert FLOOR + 500 <= reserve.space.free_bytes < FLOOR + 600
+
+
+def test_clients_may_take_what_a_copy_has_reserved() -> None:
+    reserve = reserve_with(FLOOR + 1_000)
+    reservation = reserve.reserve_copy(1_000)
+    assert reserve.admits(500)
+    reserve.charge(500)
+    with pytest.raises(NoRoom):
+        reservation.use(20)
+
+
+def test_a_full_member_replaces_its_rows_by_no_larger_ones_until_the_device_has_almost_no_space() -> None:
+    reserve = reserve_with(RESERVE - 1)
+    for expected, replaced in [(101, 100), (0, 0)]:
+        with pytest.raises(NoRoom):
+            reserve.reserve_copy(expected, replaced_bytes=replaced)
+    reservation = reserve.reserve_copy(100, replaced_bytes=100)
+    write(reserve, reservation, 400)
+    with pytest.raises(NoRoom):
+        write(reserve, reservation, 400)
