@@ -2,7 +2,6 @@
 
 import json
 import re
-from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -14,15 +13,37 @@ from ringhold.api import errors
 from ringhold.api.backup import RestoreCounts
 from ringhold.api.cli import deprecated as cli_aliases
 from ringhold.api.cli.errors import ExitCode
+from ringhold.api.proto.api import distributed_storage_engine_pb2
+from ringhold.api.proto.ringhold.v1 import (
+    aggregates_pb2,
+    auth_pb2,
+    backups_pb2,
+    cluster_pb2,
+    indexes_pb2,
+    kv_pb2,
+    queries_pb2,
+    turns_pb2,
+    usage_pb2,
+)
 from ringhold.node.cli import deprecated as setting_aliases
 
 PACKAGE = Path(ringhold.__file__).parent
 TEXTS = {file.stem: file.read_text() for file in sorted(facts.RELEASES.glob("*.txt"))}
 RELEASES = {commit: facts.parse(text) for commit, text in TEXTS.items()}
 STUBS = {
-    file.stem.removesuffix("_pb2"): import_module(f"ringhold.api.proto.{package}.{file.stem}")
-    for package in ("api", "ringhold.v1")
-    for file in PACKAGE.joinpath("api", "proto", *package.split(".")).glob("*_pb2.py")
+    module.__name__.rpartition(".")[2].removesuffix("_pb2"): module
+    for module in (
+        aggregates_pb2,
+        auth_pb2,
+        backups_pb2,
+        cluster_pb2,
+        indexes_pb2,
+        kv_pb2,
+        queries_pb2,
+        turns_pb2,
+        usage_pb2,
+        distributed_storage_engine_pb2,
+    )
 }
 
 each_release = pytest.mark.parametrize("commit", RELEASES)
