@@ -53,7 +53,7 @@ from .replication.events import (
 )
 from .replication.leadership_log import LeadershipLog
 from .replication.replication import GroupsConfig, NodeProcess, Replication
-from .runtime.clock import Clock
+from .runtime.clock import Clock, wall_clock_ms
 from .runtime.events import EventLog
 from .runtime.supervisor import ErrorHandler, Supervisor
 from .scrub.scrubber import Scrubber
@@ -109,6 +109,7 @@ class NodeParts:
     report_ready: Callable[[bool], Coroutine[Any, Any, None]]
     run_in_thread: RunInThread = run_inline
     security: Callable[[], ConnectionSecurity] = ConnectionSecurity
+    wall_clock_ms: Callable[[], int] = wall_clock_ms
 
 
 class RunningNode:
@@ -235,6 +236,7 @@ class RunningNode:
             latency=replication.command_latency,
             claims=self.claim_audit,
             bytes_per_s=settings.scrub_bytes_per_s,
+            wall_clock_ms=self._parts.wall_clock_ms,
         )
         self.backups = BackupService(context=context, replication=replication, submitter=self.gateway.submitter)
         access = self.administration.access_commands
@@ -311,6 +313,8 @@ class RunningNode:
             await self.supervisor.stop()
             with suppress(EngineFailed):  # the failure has already been reported, and is the reason for this stop
                 self.membership.reported_positions.save()
+                if self._are_groups_open:
+                    self.scrubber.save()
 
     @property
     def is_ready(self) -> bool:
@@ -372,6 +376,7 @@ class RunningNode:
         for group in load_replica_records(self._parts.engine):
             replication.replica_set.open(group, is_new=group in self.topology_store.groups_created_here)
         self._are_groups_open = True
+        self.scrubber.start()
         spawn("write_loop", replication.write_loop.run())
         spawn("raft_ticks", replication.run_ticks())
         spawn("replica_sizes", replication.replica_set.sizes.run())

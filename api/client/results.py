@@ -321,7 +321,7 @@ class NodeStatus:
 
     `keys` and `bytes` count the records of the partitions that the node leads. `leadership_blockers` has the reasons
     why the node does not accept leaderships, such as "disk full". `scrub_age_s` is the time since the last complete
-    scrub, None if there was none since the process started; `damage_found` counts the damaged records since then.
+    scrub, None if there was none; `damage_found` counts the damaged records since the process started.
     `unreachable` has the nodes that this node is not connected to. `certificate_expires_in_s` is None without TLS;
     `insecure` is true if other machines can connect without TLS. `feature_level_max` is the highest feature level that
     its release supports, 0 if the node that was asked does not report levels. `outcomes` and `transactions` are

@@ -7,7 +7,8 @@ from ...api.errors import InvalidRequest, Reason
 from ...api.proto.ringhold.internal.v1.peer_pb2 import UnhealthyReplica
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..scrub.scrubber import Damage, Scrubber, ScrubPass
+from ..scrub.progress import Damage, ScrubPass
+from ..scrub.scrubber import Scrubber
 from .status import encode_unhealthy_replicas
 
 

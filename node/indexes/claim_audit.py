@@ -13,6 +13,7 @@ from ..context import NodeContext
 from ..gateway.routing.router import Router
 from ..gateway.transactions.coordinator import Coordinator
 from ..scrub.checks import DamagedPart, ScrubFinding, ScrubStep, abbreviate, size_of
+from ..scrub.progress import unread
 from ..statemachine.catalog import READY, load_copy
 from ..statemachine.stored_names import public_name
 from ..storage.checksums import Damaged
@@ -58,14 +59,24 @@ class ClaimAudit:
     def indexes_with_duplicates(self) -> list[str]:
         return sorted({public_name(part.name) for part in self._first_duplicates})
 
-    async def compare(self, group: int) -> AsyncGenerator[ScrubStep, None]:
-        """Compare all unique entries of a replica. Raises RingholdError if their claims can't be read or locked."""
-        for number, name in enumerate(self._unique_indexes(group), 1):
+    @property
+    def duplicates(self) -> list[bytes]:
+        return list(self._first_duplicates.values())
+
+    def recall(self, duplicates: Sequence[bytes]) -> None:
+        for _, stored_key in held_entries(duplicates):
+            group, name, _, _ = split_index_key(stored_key)
+            self._watch(IndexPart(group, name), stored_key)
+
+    async def compare(self, group: int, rest: Bounds | None) -> AsyncGenerator[ScrubStep, None]:
+        """Compare the unique entries of a replica. Raises RingholdError if their claims can't be read or locked."""
+        for number, name in enumerate(sorted(self._unique_indexes(group)), 1):
             if number % INDEXES_PER_SLICE == 0:  # an index without entries here has no step of its own
                 yield ScrubStep(0, 0)
             part = IndexPart(group, name)
-            is_first = True
-            async with aclosing(self._compare_from(part, part.bounds.start)) as steps:
+            start = unread(part.bounds, rest).start
+            is_first = self._first_duplicates.get(part, start) >= start
+            async with aclosing(self._compare_from(part, start)) as steps:
                 async for step in steps:
                     if is_first and (duplicate := first_duplicate(step)):
                         is_first = False
@@ -84,8 +95,8 @@ class ClaimAudit:
             stored_keys = dict(held_entries([stored_key for stored_key, _ in rows]))
             doubtful = await self.lookup.doubtful(list(stored_keys), self._deadline())
             findings = await self._examine(part, {each: stored_keys[each] for each in doubtful}) if doubtful else []
-            yield ScrubStep(len(rows), size_of(rows), findings)
             start = rows[-1][0] + b"\x00"
+            yield ScrubStep(len(rows), size_of(rows), findings, Bounds(start, part.bounds.end))
 
     async def _examine(self, part: IndexPart, suspects: dict[HeldEntry, bytes]) -> list[ScrubFinding]:
         """Lock the claims and the records, which shows what is true, and correct the claims. Raises RingholdError."""

@@ -1,9 +1,15 @@
 """Clocks are injected: shells call a `Clock`, cores receive `now`. No decision depends on the wall clock (P7)."""
 
 import asyncio
+import time
 from typing import Protocol
 
 from ...api._internal.host.system import now_s
+
+
+def wall_clock_ms() -> int:
+    """Only for what outlasts a process: the expiry of tokens and sessions, and the reported age of a scrub."""
+    return time.time_ns() // 1_000_000
 
 
 class Clock(Protocol):

@@ -48,6 +48,7 @@ from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, decode_message, verify_checksum
 from ..storage.engine import Engine, EngineView, Row, ViewClosed
 from ..storage.keyspace import Bounds, Kind
+from .progress import unread
 
 ROWS_PER_SLICE_MAX = 32
 BYTES_PER_SLICE_MAX = 256 * KIB
@@ -92,11 +93,15 @@ class ScrubFinding(NamedTuple):
 
 
 class ScrubStep(NamedTuple):
-    """The result of one slice. A check that ends early has verified the first `records` of its rows."""
+    """The result of one slice. A check that ends early has verified the first `records` of its rows.
+
+    `rest` is what is left of the slice's range, and lets a later check continue. It is None if that has not changed.
+    """
 
     records: int
     bytes: int
     findings: Sequence[ScrubFinding] = ()
+    rest: Bounds | None = None
 
 
 ScrubSteps: TypeAlias = Generator[ScrubStep, None, None]
@@ -133,29 +138,31 @@ COUNTED_KINDS = {
 }
 
 
-def check_group(open_view: OpenView, now: Now, group: int, counted: RecordCount) -> ScrubSteps:
-    """Verify the rows of a healthy replica."""
-    yield from check_records(open_view, now, group, counted)
-    yield from check_range(open_view, keyspace.kind_range(Kind.INDEX, group), check_index_rows)
-    yield from check_range(open_view, keyspace.kind_range(Kind.EXPIRY, group), check_expiry_rows)
+def check_group(
+    open_view: OpenView, now: Now, group: int, counted: RecordCount, rest: Bounds | None = None
+) -> ScrubSteps:
+    """Verify the rows of a healthy replica. The ranges must ascend, so that `rest` says which are done."""
+    yield from check_records(open_view, now, group, counted, rest)
+    yield from check_range(open_view, keyspace.kind_range(Kind.INDEX, group), check_index_rows, rest)
+    yield from check_range(open_view, keyspace.kind_range(Kind.EXPIRY, group), check_expiry_rows, rest)
     table, shares = keyspace.kind_range(Kind.DEDUPE, group), keyspace.dedupe_key(group, SHARES_MINUTE, b"")
     check_outcomes = content_check(decode_stored_outcome, DamagedPart.ROWS, lambda _: "the outcome of a request")
-    yield from check_range(open_view, Bounds(table.start, shares), check_outcomes)
+    yield from check_range(open_view, Bounds(table.start, shares), check_outcomes, rest)
     check_shares = content_check(decode_share, DamagedPart.ROWS, lambda _: "a user's share of the outcomes")
-    yield from check_range(open_view, Bounds(shares, table.end), check_shares)
+    yield from check_range(open_view, Bounds(shares, table.end), check_shares, rest)
     check_changes = content_check(decode_change, DamagedPart.ROWS, lambda _: "a change in the history")
-    yield from check_range(open_view, keyspace.kind_range(Kind.HISTORY, group), check_changes)
+    yield from check_range(open_view, keyspace.kind_range(Kind.HISTORY, group), check_changes, rest)
     check_catalog = content_check(decode_catalog, DamagedPart.ROWS, lambda _: "the catalog of indexes")
     if findings := catalog_findings(open_view, group):
         yield ScrubStep(0, 0, findings)
-    yield from check_range(open_view, keyspace.kind_range(Kind.CATALOG, group), check_catalog)
+    yield from check_range(open_view, keyspace.kind_range(Kind.CATALOG, group), check_catalog, rest)
     check_preserved = content_check(decode_preserved, DamagedPart.ROWS, lambda _: "a row of an instant")
-    yield from check_range(open_view, keyspace.kind_range(Kind.PRESERVED, group), check_preserved)
+    yield from check_range(open_view, keyspace.kind_range(Kind.PRESERVED, group), check_preserved, rest)
     for kind in COUNTED_KINDS:
-        yield from check_counted_rows(open_view, now, group, kind, counted)
+        yield from check_counted_rows(open_view, now, group, kind, counted, rest)
 
 
-def check_log_and_vote(open_view: OpenView, group: int) -> ScrubSteps:
+def check_log_and_vote(open_view: OpenView, group: int, rest: Bounds | None) -> ScrubSteps:
     """Verify the log, the vote and the record that every replica has."""
     vote, replica = keyspace.vote_key(group), keyspace.replica_key(group)
     with closing(open_view()) as view:
@@ -174,7 +181,7 @@ def check_log_and_vote(open_view: OpenView, group: int) -> ScrubSteps:
         DamagedPart.LOG,
         lambda stored_key: f"entry {keyspace.split_log_key(stored_key)[1]} of the log",
     )
-    yield from check_range(open_view, keyspace.kind_range(Kind.LOG, group), check_entries)
+    yield from check_range(open_view, keyspace.kind_range(Kind.LOG, group), check_entries, rest)
 
 
 def check_node_records(open_view: OpenView) -> ScrubSteps:
@@ -183,11 +190,12 @@ def check_node_records(open_view: OpenView) -> ScrubSteps:
     yield from check_range(open_view, Bounds(start, prefix_end(start)), check_node_rows)
 
 
-def check_range(open_view: OpenView, bounds: Bounds, check: CheckRows) -> ScrubSteps:
+def check_range(open_view: OpenView, bounds: Bounds, check: CheckRows, rest: Bounds | None = None) -> ScrubSteps:
     """Verify all rows that a range contains now. Each slice has its own view.
 
     The end is fixed at the start, because a log may grow as fast as a slow scrub reads it.
     """
+    bounds = unread(bounds, rest)
     start, end = bounds.start, current_end(open_view, bounds)
     limit = ROWS_PER_SLICE_MAX
     while True:
@@ -197,7 +205,7 @@ def check_range(open_view: OpenView, bounds: Bounds, check: CheckRows) -> ScrubS
                 return
             step = check(view, rows)
         start, limit = rows[step.records - 1][0] + b"\x00", next_limit(limit, step.bytes)
-        yield step
+        yield step._replace(rest=Bounds(start, end))
 
 
 def current_end(open_view: OpenView, bounds: Bounds) -> bytes:
@@ -207,9 +215,10 @@ def current_end(open_view: OpenView, bounds: Bounds) -> bytes:
     return last[0][0] + b"\x00" if last else bounds.start
 
 
-def check_records(open_view: OpenView, now: Now, group: int, counted: RecordCount) -> ScrubSteps:
+def check_records(open_view: OpenView, now: Now, group: int, counted: RecordCount, rest: Bounds | None) -> ScrubSteps:
     """Verify the state and the records of a group, in one view for up to COUNT_S_MAX, so that they can be counted."""
-    bounds = keyspace.kind_range(Kind.ROW, group)
+    bounds = unread(keyspace.kind_range(Kind.ROW, group), rest)
+    counted.is_one_view = rest is None
     start, limit, began = bounds.start, ROWS_PER_SLICE_MAX, now()
     end = current_end(open_view, bounds)
     view = open_view()
@@ -232,16 +241,21 @@ def check_records(open_view: OpenView, now: Now, group: int, counted: RecordCoun
             if not rows:
                 break
             start, limit = rows[step.records - 1][0] + b"\x00", next_limit(limit, step.bytes)
-            yield step
+            yield step._replace(rest=Bounds(start, end))
     finally:
         view.close()
     yield ScrubStep(0, 0, count_findings(group, counted))
 
 
-def check_counted_rows(open_view: OpenView, now: Now, group: int, kind: Kind, counted: RecordCount) -> ScrubSteps:
+def check_counted_rows(
+    open_view: OpenView, now: Now, group: int, kind: Kind, counted: RecordCount, rest: Bounds | None
+) -> ScrubSteps:
     """Verify the rows of transactions or unique indexes, and their counters if one view lasts for all of them."""
     (start, end), of_kind = keyspace.kind_range(kind, group), COUNTED_KINDS[kind]
     check, began, count, size = partial(check_rows_of_kind, of_kind), now(), 0, 0
+    if rest is not None and rest.start >= start:  # some were read in an earlier view
+        yield from check_range(open_view, Bounds(start, end), check, rest)
+        return
     with closing(open_view()) as view, suppress(ViewClosed):
         state = readable_state(view, group)
         while now() - began <= COUNT_S_MAX:
@@ -250,7 +264,7 @@ def check_counted_rows(open_view: OpenView, now: Now, group: int, kind: Kind, co
                     yield ScrubStep(0, 0, [ScrubFinding(DamagedPart.ROWS, problem, keyspace.state_key(group))])
                 return
             start, count, size = rows[-1][0] + b"\x00", count + len(rows), size + sum(len(each) for _, each in rows)
-            yield check(view, rows)
+            yield check(view, rows)._replace(rest=Bounds(start, end))
     counted.is_one_view = False
     yield from check_range(open_view, Bounds(start, end), check)
 

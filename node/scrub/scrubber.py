@@ -1,14 +1,15 @@
 """Reads all data of a node, slowly in the background or at once on request, and has damage repaired.
 
 Damaged rows are rebuilt from another replica, and damaged Raft state is rewritten from memory, before a second replica
-is damaged as well. One scrub runs at a time. A requested scrub interrupts the one in the background.
+is damaged as well. One scrub runs at a time. A requested scrub interrupts the one in the background, which
+continues at its position afterwards, as it does after a restart.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Generator
+from collections.abc import AsyncGenerator, Callable, Generator, Sequence
 from contextlib import aclosing, closing
-from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol
+from dataclasses import replace
+from typing import Protocol
 
 from ...api.errors import Conflict, Reason, RingholdError, Unavailable
 from ...api.limits import KIB
@@ -19,6 +20,8 @@ from ..replication.command_latency import CommandLatency
 from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
 from ..storage import keyspace
+from ..storage.checksums import Damaged
+from ..storage.engine import WriteBatch
 from ..storage.replica_records import GONE, HEALTHY
 from .checks import (
     DamagedPart,
@@ -30,12 +33,19 @@ from .checks import (
     check_node_records,
     is_damaged,
 )
+from .progress import SCRUB_KEY, Damage, ScrubPass, ScrubRecord, Stage
 
 FIRST_PASS_DELAY_S = 60.0
 """The time from the start of the process to the first scrub in the background."""
 
 PASS_INTERVAL_S = 3_600.0
 """The pause between two scrubs in the background."""
+
+SAVE_INTERVAL_S = 10.0
+"""How much of a scrub in the background a crash undoes. Each save costs a sync."""
+
+DUPLICATES_SAVED_MAX = 32
+"""Keeps the stored record small. After a restart, the next scrub finds further ones again."""
 
 RECORD_OVERHEAD_BYTES = KIB
 """Bytes that each record counts towards the read rate in addition to its size, because small records take time too."""
@@ -64,33 +74,15 @@ class ClaimChecks(Protocol):
     def indexes_with_duplicates(self) -> list[str]:
         """The unique indexes in which `compare` has found duplicates that still exist."""
 
-    def compare(self, group: int) -> AsyncGenerator[ScrubStep, None]:
+    @property
+    def duplicates(self) -> list[bytes]:
+        """The stored keys of the index entries for which these indexes are reported."""
+
+    def recall(self, duplicates: Sequence[bytes]) -> None:
+        """Report the `duplicates` of an earlier process, until they are corrected."""
+
+    def compare(self, group: int, rest: keyspace.Bounds | None) -> AsyncGenerator[ScrubStep, None]:
         """Compare the unique entries of a replica with their claims, and correct these. Raises RingholdError."""
-
-
-class Damage(NamedTuple):
-    """A damaged record and how it was handled. `group` is None for a record of the node itself."""
-
-    group: int | None
-    description: str
-    action: str
-
-
-@dataclass(slots=True)
-class ScrubPass:
-    """The progress of one scrub and the damage that it has found."""
-
-    started_at: float
-    groups_total: int
-    groups_done: int = 0
-    records: int = 0
-    bytes: int = 0
-    groups_uncounted: int = 0
-    groups_uncompared: int = 0
-    damage_found: int = 0
-    unreported_damage: list[Damage] = field(default_factory=list)
-    seconds: float = 0.0
-    is_done: bool = False
 
 
 class ScrubThrottle:
@@ -122,6 +114,7 @@ class Scrubber:
         latency: CommandLatency,
         claims: ClaimChecks,
         bytes_per_s: int,
+        wall_clock_ms: Callable[[], int],
     ) -> None:
         self.bytes_read = 0
         """Bytes that were read since the process started."""
@@ -135,22 +128,58 @@ class Scrubber:
         self._clock = context.clock
         self._log = context.log
         self._bytes_per_s = bytes_per_s
-        self._created_at = context.clock.now()
-        self._last_pass_at: float | None = None
+        self._wall_clock_ms = wall_clock_ms
+        stored = self._load()
+        self._unscrubbed_since = context.clock.now() - stored.age_s(wall_clock_ms())
+        self._has_completed = stored.has_completed
+        self._background = stored.background
+        self._duplicates_to_recall = stored.duplicates
+        self._saved_at = context.clock.now()
         self._requested: ScrubPass | None = None
         self._is_free = asyncio.Event()
         self._is_free.set()
         self._is_closed = False
 
+    def _load(self) -> ScrubRecord:
+        """No data depends on this record, so a node also starts if it is damaged."""
+        if (stored := self._engine.get(SCRUB_KEY)) is not None:
+            try:
+                return ScrubRecord.decode(stored)
+            except Damaged as error:
+                self.damage_found += 1
+                self._log_damage(Damage(None, f"the node's record scrub: {error}", "the scrub begins again"))
+        return ScrubRecord(saved_at_ms=self._wall_clock_ms())
+
+    def start(self) -> None:
+        """Called when the replicas are open, also if `run` is not. Raises EngineFailed."""
+        self.claims.recall(self._duplicates_to_recall)
+        self.save()  # a node that never gets to a scrub must age too
+
+    def save(self) -> None:
+        """Store the position and the age, which are durable with the next sync. Raises EngineFailed."""
+        record = ScrubRecord(
+            saved_at_ms=self._wall_clock_ms(),
+            age_ms=round(1000 * self.unscrubbed_s),
+            has_completed=self._has_completed,
+            background=replace(self._background, unreported_damage=[]),  # the log has it
+            duplicates=tuple(self.claims.duplicates[:DUPLICATES_SAVED_MAX]),
+        )
+        self._engine.write(WriteBatch({SCRUB_KEY: record.encode()}))
+        self._saved_at = self._clock.now()
+
+    async def _save_durably(self) -> None:
+        self.save()
+        await self._engine.sync()
+
     @property
     def last_pass_age_s(self) -> float | None:
-        """Seconds since the last complete scrub. None if there was none since the process started."""
-        return None if self._last_pass_at is None else self._clock.now() - self._last_pass_at
+        """Seconds since the last complete scrub. None if there was none."""
+        return self.unscrubbed_s if self._has_completed else None
 
     @property
     def unscrubbed_s(self) -> float:
-        """Seconds since the last complete scrub, or since the process started."""
-        return self._clock.now() - (self._created_at if self._last_pass_at is None else self._last_pass_at)
+        """Seconds since the last complete scrub, or since the first start of the node."""
+        return self._clock.now() - self._unscrubbed_since
 
     @property
     def is_request_running(self) -> bool:
@@ -166,12 +195,14 @@ class Scrubber:
         await self._clock.sleep(FIRST_PASS_DELAY_S)
         while self._bytes_per_s and not self._is_closed:
             await self._is_free.wait()
-            scrub_pass = self._new_pass()
+            scrub_pass = self._background
             async with aclosing(self._steps(scrub_pass, self._bytes_per_s)) as steps:
                 async for _ in steps:
+                    if self._clock.now() - self._saved_at >= SAVE_INTERVAL_S:
+                        await self._save_durably()
                     await self._wait_for_snapshots()
                     if self._requested is not None or self._is_closed:
-                        break  # the next scrub in the background starts from the beginning
+                        break
             if scrub_pass.is_done:
                 await self._clock.sleep(PASS_INTERVAL_S)
 
@@ -188,7 +219,7 @@ class Scrubber:
         """
         if self._requested is not None:
             raise Conflict(Reason.SCRUB_RUNNING, "a scrub of this node is already running")
-        scrub_pass = self._requested = self._new_pass()
+        scrub_pass = self._requested = ScrubPass(groups_total=len(self._replica_set.records))
         self._is_free.clear()
         try:
             reported_at = self._clock.now()
@@ -204,25 +235,25 @@ class Scrubber:
             self._requested = None
             self._is_free.set()
 
-    def _new_pass(self) -> ScrubPass:
-        return ScrubPass(self._clock.now(), len(self._replica_set.records))
-
     async def _steps(self, scrub_pass: ScrubPass, bytes_per_s: int) -> AsyncGenerator[None, None]:
-        """One scrub. Each step is a slice."""
+        """One scrub, from its position on. Each step is a slice. The node's own few records are always read."""
         throttle = ScrubThrottle(self._clock, bytes_per_s)
-        for group in (None, *sorted(self._replica_set.records)):
+        started_at = self._clock.now() - scrub_pass.seconds
+        groups = sorted(group for group in self._replica_set.records if group >= scrub_pass.position.group)
+        for group in (None, *groups):
             async with aclosing(self._checks_of(scrub_pass, group)) as steps:
                 async for step in steps:
+                    if group is not None and step.rest is not None:
+                        scrub_pass.position = scrub_pass.position._replace(rest=step.rest)
                     scrub_pass.records += step.records
                     scrub_pass.bytes += step.bytes
-                    scrub_pass.seconds = self._clock.now() - scrub_pass.started_at
+                    scrub_pass.seconds = self._clock.now() - started_at
                     self.bytes_read += step.bytes
                     yield
                     await throttle.spend(step)
             scrub_pass.groups_done += group is not None
-        if scrub_pass.damage_found:
-            await self._engine.sync()  # makes the repair durable
-        self._end(scrub_pass)
+        scrub_pass.seconds = self._clock.now() - started_at
+        await self._end(scrub_pass)
         yield
 
     async def _checks_of(self, scrub_pass: ScrubPass, group: int | None) -> AsyncGenerator[ScrubStep, None]:
@@ -232,8 +263,9 @@ class Scrubber:
                 yield step
         if group is None or group == SYSTEM_GROUP or self._replica_set.records[group].status != HEALTHY:
             return
+        scrub_pass.enter(group, Stage.CLAIMS)
         try:
-            async with aclosing(self.claims.compare(group)) as steps:
+            async with aclosing(self.claims.compare(group, scrub_pass.position.rest)) as steps:
                 async for step in steps:
                     for finding in step.findings:
                         # `damage_found` of the node does not count these, because they say nothing about its disk.
@@ -242,10 +274,13 @@ class Scrubber:
         except RingholdError:
             scrub_pass.groups_uncompared += 1
 
-    def _end(self, scrub_pass: ScrubPass) -> None:
+    async def _end(self, scrub_pass: ScrubPass) -> None:
         scrub_pass.is_done = True
-        self._last_pass_at = self._clock.now()
-        scrub_pass.seconds = self._last_pass_at - scrub_pass.started_at
+        self._has_completed = True
+        self._unscrubbed_since = self._clock.now()
+        if scrub_pass is self._background:
+            self._background = ScrubPass()
+        await self._save_durably()  # and with it the repairs
         self._log(
             "scrub_completed",
             records=scrub_pass.records,
@@ -263,12 +298,14 @@ class Scrubber:
             yield from self._handle_findings(scrub_pass, None, None, check_node_records(view))
             return
         record = self._replica_set.records[group]
-        if record.status == HEALTHY:
+        if record.status == HEALTHY and scrub_pass.enter(group, Stage.ROWS):
             counted = RecordCount()
-            yield from self._handle_findings(scrub_pass, group, record, check_group(view, now, group, counted))
+            steps = check_group(view, now, group, counted, scrub_pass.position.rest)
+            yield from self._handle_findings(scrub_pass, group, record, steps)
             scrub_pass.groups_uncounted += not counted.is_one_view
-        if record.status != GONE:
-            yield from self._handle_findings(scrub_pass, group, None, check_log_and_vote(view, group))
+        if record.status != GONE and scrub_pass.enter(group, Stage.LOG):
+            steps = check_log_and_vote(view, group, scrub_pass.position.rest)
+            yield from self._handle_findings(scrub_pass, group, None, steps)
 
     def _handle_findings(
         self,
@@ -299,8 +336,10 @@ class Scrubber:
         scrub_pass.damage_found += 1
         if scrub_pass.damage_found <= DAMAGE_REPORTED_MAX:
             scrub_pass.unreported_damage.append(damage)
-            where = place_of(damage.group)
-            self._log("damage_found", where=where, description=damage.description, action=damage.action)
+            self._log_damage(damage)
+
+    def _log_damage(self, damage: Damage) -> None:
+        self._log("damage_found", where=place_of(damage.group), description=damage.description, action=damage.action)
 
     def _repair(self, group: int | None, finding: ScrubFinding) -> str | None:
         """Repair the damage and return what was done. None if the value is no longer damaged or no longer needed."""
@@ -312,6 +351,9 @@ class Scrubber:
             return "rebuilding from another replica" if is_rebuilding else "kept: there is no other copy"
         if not is_damaged(self._engine, finding.stored_key):
             return None
+        if finding.stored_key == SCRUB_KEY:
+            self.save()
+            return REWRITTEN
         if finding.part is DamagedPart.NODE:
             return REWRITTEN if self._store.repair(finding.stored_key) else "not repaired"
         assert group is not None

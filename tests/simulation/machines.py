@@ -307,6 +307,7 @@ class Machine:
             )
 
         parts = NodeParts(
+            wall_clock_ms=lambda: int(1000 * asyncio.get_running_loop().time()),
             engine=engine,
             progress=engine,
             device=self.device,

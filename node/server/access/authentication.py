@@ -2,20 +2,15 @@
 
 from collections.abc import Callable, Mapping
 from hashlib import sha256
-from time import time
 
 from ....api._internal.access_rules import TOKEN_ID_CHARACTERS, AccessRules, Permissions, has_ended
 from ....api.errors import Reason, RingholdError, error_for
+from ...runtime.clock import wall_clock_ms
 from .caller import Caller
 
 SCHEME = "bearer "
 CREDENTIALS_MAX = 10_000
 """Headers that are remembered. A token can be written in several ways, for example with spaces."""
-
-
-def wall_clock_ms() -> int:
-    """Milliseconds since the Unix epoch. Used only for the expiry of tokens."""
-    return int(time() * 1000)
 
 
 class Authentication:

@@ -12,7 +12,7 @@ from ....api._internal.access_rules import Permissions, Right
 from ....api.cli.errors import UsageError
 from ....api.errors import InvalidRequest, Reason, RingholdError
 from ....api.proto.ringhold.v1.cluster_pb2 import TopologyRequest
-from ..access.authentication import wall_clock_ms
+from ...runtime.clock import wall_clock_ms
 from ..methods import METHODS
 from ..rest.api import CONSOLE_PREFIX
 from ..rest.call import RestCall

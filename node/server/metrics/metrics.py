@@ -330,7 +330,7 @@ class NodeCollector:
         scrubber = self._node.scrubber
         yield counter("ringhold_scrub_read_bytes", "Data read by scrubs.", scrubber.bytes_read)
         yield counter("ringhold_scrub_damage", "Damaged records found by scrubs.", scrubber.damage_found)
-        age = "Time since the last complete scrub, or since the start."
+        age = "Time since the last complete scrub, or since the node's first start."
         yield gauge("ringhold_scrub_age_seconds", age, scrubber.unscrubbed_s)
 
     def _backups(self, described: DescribeReply) -> Iterable[Family]:

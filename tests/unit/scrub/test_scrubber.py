@@ -26,7 +26,8 @@ from ringhold.node.replication.replication import Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.scrub import checks
 from ringhold.node.scrub.checks import is_damaged
-from ringhold.node.scrub.scrubber import FIRST_PASS_DELAY_S, Damage, Scrubber, ScrubPass
+from ringhold.node.scrub.progress import Damage, ScrubPass
+from ringhold.node.scrub.scrubber import FIRST_PASS_DELAY_S, Scrubber
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.operations import encode_set
 from ringhold.node.storage import keyspace
@@ -43,9 +44,12 @@ GROUP = 3
 class NoUniqueIndexes:
     """These replicas have no gateway. simulation/test_claim_audit.py covers the checks that span partitions."""
 
-    indexes_with_duplicates = ()
+    indexes_with_duplicates = duplicates = ()
 
-    async def compare(self, group):
+    def recall(self, duplicates):
+        assert not duplicates
+
+    async def compare(self, group, rest):
         for step in ():
             yield step
 
@@ -64,6 +68,7 @@ def scrubber(
         latency=replication.command_latency,
         claims=NoUniqueIndexes(),
         bytes_per_s=bytes_per_s,
+        wall_clock_ms=lambda: int(1000 * LoopClock().now()),
     )
     scrubs.logged = logged  # type: ignore[attr-defined]
     return scrubs
@@ -438,7 +443,7 @@ async def test_the_background_scrub_waits_for_snapshots() -> None:
 
 @virtual_time
 async def test_a_requested_scrub_interrupts_the_background_scrub() -> None:
-    """A second request is refused. The background scrub starts again when the request has ended or was cancelled."""
+    """A second request is refused. The background scrub continues when the request has ended or was cancelled."""
     engine = MemoryEngine()
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 100)

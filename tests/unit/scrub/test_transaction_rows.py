@@ -85,7 +85,7 @@ async def test_rows_are_verified_if_they_cannot_be_counted_in_time() -> None:
         engine, key, stored = row_of(cluster, Kind.CLAIM)
         write(engine, key + b"more", stored[:-1])
         counted, times = RecordCount(), count(0, COUNT_S_MAX * 0.6)
-        steps = list(check_counted_rows(engine.snapshot, lambda: next(times), group_of(key), Kind.CLAIM, counted))
+        steps = list(check_counted_rows(engine.snapshot, lambda: next(times), group_of(key), Kind.CLAIM, counted, None))
         assert ([each.stored_key for step in steps for each in step.findings], counted.is_one_view) == (
             [key + b"more"],
             False,

@@ -8,7 +8,8 @@ from aiohttp import web
 from .....api._internal.access_rules import EndSession
 from .....api.client._core.access import change_access_request, check_token
 from .....api.errors import Reason, RingholdError
-from ...access.authentication import token_id, wall_clock_ms
+from ....runtime.clock import wall_clock_ms
+from ...access.authentication import token_id
 from ...rest.api import CONSOLE_PREFIX
 from ..sessions import session_cookie
 from ..visit import PageRoute, RenderedPage, Visit, link, page

@@ -1,0 +1,23 @@
+"""The record with which a scrub continues after a restart. Its checksum is right."""
+
+import json
+
+from fuzz.choices import Choices
+
+from ringhold.node.scrub.progress import ScrubPass, ScrubPosition, ScrubRecord, Stage
+from ringhold.node.storage.checksums import Damaged, add_checksum, verify_checksum
+from ringhold.node.storage.keyspace import Kind, kind_range
+
+POSITION = ScrubPosition(1, Stage.LOG, kind_range(Kind.LOG, 1))
+RECORD = ScrubRecord(saved_at_ms=5, background=ScrubPass(POSITION), duplicates=(b"key",))
+DOCUMENT = json.loads(verify_checksum(RECORD.encode()))
+
+
+def check(data: bytes) -> None:
+    """It is refused as damaged, or it has an age and can be stored again."""
+    try:
+        record = ScrubRecord.decode(add_checksum(Choices(data).json_text(DOCUMENT)))
+    except Damaged:
+        return
+    assert record.age_s(1_000) >= 0
+    assert ScrubRecord.decode(record.encode()) == record
