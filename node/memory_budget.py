@@ -43,6 +43,11 @@ class MemoryBudget:
         return self.total_bytes // 32
 
     @property
+    def changed_key_bytes(self) -> int:
+        """The keys that all snapshots of a node must send again. They pile up only while a stream stands still."""
+        return self.total_bytes // 16
+
+    @property
     def request_bytes(self) -> int:
         """Requests in progress. A command is also in the logs of its replicas, encoded and parsed."""
         return self.total_bytes // 32

@@ -169,7 +169,6 @@ class RunningNode:
             config=GroupsConfig.of(settings),
         )
         self.groups = self.replication.groups
-        replica_set, latency = self.replication.replica_set, self.replication.command_latency
         self._leadership_log = LeadershipLog(log=context.log, clock=clock, supervisor=self.supervisor)
         self.disk_space = DiskSpaceMonitor(
             device=self._parts.device,
@@ -178,10 +177,8 @@ class RunningNode:
             clock=clock,
             publish=self._handle_event,
         )
-        fetch, reserve = self.peering.transport.fetch_snapshot, self.disk_space.reserve
-        self.snapshots = Snapshots(
-            context=context, replica_set=replica_set, latency=latency, fetch=fetch, disk_reserve=reserve
-        )
+        fetch = self.peering.transport.fetch_snapshot
+        self.snapshots = Snapshots(context=context, replication=self.replication, fetch=fetch)
 
     def _connect_services(self, context: NodeContext) -> None:
         """The parts that answer requests: those of clients, of operators, and of other nodes."""

@@ -184,18 +184,6 @@ class Reserve:
         usable = min(free + self.reusable_bytes, 2 * free)
         return DiskRoom(for_reads=max(0, usable - last), for_deletes=max(0, usable - last // 2))
 
-    def has_room_for(self, growth_bytes: int) -> bool:
-        """Whether this much more data leaves the reserve as it is.
-
-        Data that replaces at least as much is also accepted on a full disk, but not if the device has almost no space:
-        an engine needs some before it reuses that of deleted rows.
-        """
-        if not self.space.total_bytes:
-            return not self.is_short  # the device was not checked yet
-        if growth_bytes <= 0:
-            return self.space.free_bytes >= self.bytes // 4
-        return not self.is_short and self.space.free_bytes + self.reusable_bytes - growth_bytes >= self.bytes
-
     def bytes_above(self, percent: int) -> int:
         """The free space above this percentage of the reserve, as of the last check. Negative if it is below."""
         floor = self.bytes * percent // 100

@@ -19,7 +19,7 @@ from .peer_methods import PeerMethod, call_peer
 from .streams import AcceptedStream, ByteStream, raise_if_cancelled
 from .transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused, SnapshotServer
 
-WINDOW_BYTES = 256 * 1024
+WINDOW_BYTES = 1024 * 1024
 """Bytes in transit to a receiver. A higher value is faster only on connections with a high latency."""
 
 CHANNEL_OPTIONS = (

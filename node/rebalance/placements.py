@@ -18,7 +18,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ..own_records.topology_store import TopologyStore
 from ..replication.membership_change import LedGroup, MembershipChangeRefused, MembershipChanges
 from ..replication.replicas import ReplicaSet
-from ..snapshots.installer import InstallCounts
+from ..snapshots.installation import InstallCounts
 from .steps import Placement
 
 

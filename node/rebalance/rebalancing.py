@@ -4,7 +4,7 @@ from ..context import NodeContext
 from ..gateway.routing.router import Router
 from ..membership.cluster_membership import ClusterMembership
 from ..replication.replication import Replication
-from ..snapshots.installer import InstallCounts
+from ..snapshots.installation import InstallCounts
 from .admin_commands import AdminCommands
 from .cluster_upgrade import ClusterUpgrade
 from .decommission import Decommission

@@ -44,7 +44,7 @@ from .pending import NotLeader, PendingCommand
 from .raft_storage import RaftStateLost, delete_entries, load_replica
 from .repair import ReplicaRepair
 from .replica_sizes import ReplicaSizes
-from .write_loop import BACKLOG_CHECK_S, WriteLoop, not_leader
+from .write_loop import WriteLoop, not_leader
 
 ReplicaFactory: TypeAlias = Callable[[int, RecoveredReplica, float], Replica[PendingCommand]]
 
@@ -232,16 +232,11 @@ class ReplicaSet:
         if replica is not None:
             replica.record_snapshot_progress(node_id, index, self._clock.now())
 
-    async def wait_for_sync(self) -> None:
-        """Return when everything that has been written so far is durable."""
-        done = asyncio.get_running_loop().create_future()
-        self._write_loop.call_after_sync(lambda: None if done.done() else done.set_result(None))
-        await done
-
-    async def wait_for_compactions(self) -> None:
-        """Return when the engine can be written to without blocking the event loop."""
-        while self._write_loop.is_paused:
-            await self._clock.sleep(BACKLOG_CHECK_S)
+    def request_sync(self) -> asyncio.Event:
+        """The event is set when everything that has been written so far is durable."""
+        synced = asyncio.Event()
+        self._write_loop.call_after_sync(synced.set)
+        return synced
 
     def begin_install(self, group: int) -> None:
         """Mark the rows as unusable, because a snapshot is going to replace them.

@@ -23,6 +23,7 @@ See docs/internals/consensus.md. The rules of Raft are in node/raft/, the change
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import Protocol
 
@@ -127,6 +128,11 @@ class WriteLoop:
         """Groups that apply committed entries in the next cycle, in this order."""
         self._deferred: dict[int, None] = {}
         """Followers that have committed entries to apply later."""
+        self._suspended: Counter[int] = Counter()
+        """Groups that store nothing for now, each with the number of callers that want it so."""
+        self._storing_once: set[int] = set()
+        self.observe_batch: Callable[[WriteBatch], None] | None = None
+        """While there are snapshots, gets each write of a cycle. No other changes the rows of a healthy replica."""
         self._sync_task: asyncio.Task[None] | None = None
         self._syncing: Sequence[tuple[Replica[PendingCommand], Writes]] = ()
         """What the running sync makes durable."""
@@ -236,6 +242,10 @@ class WriteLoop:
         if self._sync_task is None and self._to_write:
             groups, self._to_write = self._to_write, {}
             to_store = self._replicas_of(groups)
+            if self._suspended:
+                waiting = self._suspended.keys() - self._storing_once
+                to_store = [replica for replica in to_store if replica.group not in waiting]
+                self._storing_once.clear()
         if last_slice or to_store or self._next_sync_callbacks:
             self._write(last_slice, to_store)
         if self._applier.backlog:
@@ -268,6 +278,8 @@ class WriteLoop:
         if batch:
             self._engine.write(batch)
             self._admission.reserve.charge(stored_bytes(batch))
+            if self.observe_batch is not None:
+                self.observe_batch(batch)
         for replica, writes in stored:
             if (
                 replica.leader_state is not None
@@ -438,6 +450,19 @@ class WriteLoop:
         """Have the replica of the group store what it has in the next write cycle."""
         self._to_write[group] = None
         self._wake.set()
+
+    def suspend(self, group: int) -> None:
+        """Store nothing for the group until `resume`. To its replica and its writers, that is a slow disk."""
+        self._suspended[group] += 1
+
+    def store_once(self, group: int) -> None:
+        """Let a suspended group take part in the next cycle that stores anything."""
+        self._storing_once.add(group)
+        self.schedule(group)
+
+    def resume(self, group: int) -> None:
+        self._suspended -= Counter([group])
+        self.schedule(group)
 
     def schedule_deferred(self) -> None:
         """Have followers apply their deferred entries in the next write cycle."""

@@ -1,21 +1,27 @@
 """Divides the rows of a group into the chunks of a snapshot, and validates received chunks.
 
 Each checksum covers the chunk and the checksum of the previous one, so that a damaged, missing, repeated or misplaced
-chunk is detected. All rows must be in ascending order and belong to the group. Pure. See docs/internals/consensus.md.
+chunk is detected. All rows must belong to the group. Loops over the rows of a live copy run in C. Pure. See
+docs/internals/consensus.md.
 """
 
-from collections.abc import Callable, Sequence
+from bisect import bisect_left
+from collections.abc import Sequence
+from itertools import accumulate
+from operator import add, itemgetter
 from struct import Struct
 
+from google.protobuf.message import DecodeError
 from xxhash import xxh3_64
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, StoredRow
+from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk, StoredRow
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..raft.validation import NUMBER_MAX, InvalidMessage, check_configuration
 from ..statemachine.instants import LISTED_MAX
-from ..storage.checksums import Damaged, decode_message, verify_checksum
-from ..storage.engine import Row
-from ..storage.keyspace import Bounds, Kind, kind_range
+from ..storage.checksums import Damaged, decode_message, verify_checksums
+from ..storage.engine import Reader, Row, WriteBatch
+from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, kind_range
+from ..storage.space import row_disk_bytes
 
 SNAPSHOT_KINDS = (
     Kind.ROW,
@@ -32,20 +38,21 @@ SNAPSHOT_KINDS = (
 )
 """The kinds of rows in a snapshot, in the order of their keys. The group's state is sent separately."""
 
-CHUNK_BYTES_MAX = 64 * 1024
-"""The size of a chunk, unless a single row is larger. Raising it means fewer but larger messages, and longer callbacks
-on both sides (P8)."""
+CHUNK_BYTES_MAX = 256 * 1024
+"""A chunk ends with the row with which it reaches this size. Raising it means fewer but larger messages, and longer
+callbacks on both sides (P8)."""
 
-CHUNK_ROWS_MAX = 256
+CHUNK_ROWS_MAX = 1024
 """Limits the time that a chunk of many small rows takes."""
 
-ROWS_PER_SCAN_MAX = 32
 CHECKSUMMED_KINDS = tuple(kind for kind in SNAPSHOT_KINDS if kind not in (Kind.INDEX, Kind.EXPIRY))
 """The kinds of rows that have a checksum. Index entries and expiry entries are keys without a value."""
 
 STATE_NUMBERS = tuple(each.name for each in GroupState.DESCRIPTOR.fields if each.cpp_type == each.CPPTYPE_UINT64)
 
 _LENGTH = Struct(">I").pack
+key_of, value_of = itemgetter(0), itemgetter(1)
+_prefix_of = itemgetter(slice(PREFIX_BYTES))
 _LAST, _NOT_LAST = b"\x01", b"\x00"
 
 
@@ -59,49 +66,72 @@ def snapshot_ranges(group: int) -> list[Bounds]:
 
 
 def checksum_of(chunk: SnapshotChunk, previous_checksum: int) -> int:
-    """xxh3_64 of `is_last`, state, keys and values, each with its length. The seed is the previous checksum."""
+    """xxh3_64 of `is_last`; state, keys and values, each with its length; and the changes."""
     digest = xxh3_64(_LAST if chunk.is_last else _NOT_LAST, seed=previous_checksum)
     parts = [chunk.state]
     for row in chunk.rows:
         parts += (row.key, row.value)
     digest.update(b"".join([piece for part in parts for piece in (_LENGTH(len(part)), part)]))
+    digest.update(chunk.changes)
     return digest.intdigest()
 
 
 def make_chunk(
     view: int, rows: Sequence[Row], previous_checksum: int, *, state: bytes = b"", is_last: bool = False
 ) -> SnapshotChunk:
-    """A chunk to send. `previous_checksum` is 0 for the first one."""
+    """A chunk of an engine view. `previous_checksum` is 0 for the first one."""
     stored = [StoredRow(key=key, value=value) for key, value in rows]
     chunk = SnapshotChunk(view=view, state=state, rows=stored, is_last=is_last)
     chunk.checksum = checksum_of(chunk, previous_checksum)
     return chunk
 
 
-def validate_chunk(chunk: SnapshotChunk, group: int, view: int, after_key: bytes, previous_checksum: int) -> None:
-    """Raises InvalidChunk unless this is the chunk of `view` that follows `after_key` and `previous_checksum`.
+def validate_chunk(chunk: SnapshotChunk, view: int, previous_checksum: int) -> None:
+    """Raises InvalidChunk unless this is the chunk of the copy `view` that follows `previous_checksum`.
 
-    `view` is 0 if the chunk begins a new view. `after_key` is empty before the first row.
+    `view` is 0 if the chunk begins a new copy.
     """
     if chunk.view == 0 or (view and chunk.view != view):
-        raise InvalidChunk(f"the chunk belongs to view {chunk.view}, but {view or 'a new one'} was requested")
+        raise InvalidChunk(f"the chunk belongs to copy {chunk.view}, but {view or 'a new one'} was requested")
     if chunk.checksum != checksum_of(chunk, previous_checksum):
         raise InvalidChunk("the chunk is damaged, or a chunk before it is missing")
-    if bool(chunk.state) is bool(after_key):
-        raise InvalidChunk("the first chunk must contain the state of the group, and no other may")
-    if not chunk.rows and not chunk.is_last:
-        raise InvalidChunk("only the last chunk may have no rows")
-    ranges = snapshot_ranges(group)
+    needs_state = not view or (chunk.is_last and chunk.HasField("changes"))
+    if bool(chunk.state) is not needs_state:
+        raise InvalidChunk("the chunk lacks the state of the group, or has one in the wrong place")
+    if max(chunk.disk_bytes, chunk.remaining_bytes) >= NUMBER_MAX:
+        raise InvalidChunk("a size in the chunk is not below 2^62")
+
+
+def batch_of(chunk: SnapshotChunk, group: int, after_key: bytes) -> WriteBatch:
+    """What the receiver of a chunk writes. `after_key` is the last of the earlier `rows`. Raises InvalidChunk."""
+    batch = _decode_changes(chunk.changes)
     for row in chunk.rows:
         if row.key <= after_key:
             raise InvalidChunk("the rows of the chunk are out of order")
-        if not any(start <= row.key < end for start, end in ranges):
-            raise InvalidChunk("the chunk contains a row of another group")
         after_key = row.key
+        batch.put(after_key, row.value)
+    if not batch and not chunk.is_last:
+        raise InvalidChunk("only the last chunk may have no rows")
+    ends = dict(snapshot_ranges(group))
+    has_own_ranges = all(start < end <= ends.get(_prefix_of(start), b"") for start, end in batch.range_deletes)
+    if not has_own_ranges or not set(map(_prefix_of, batch.changes)) <= ends.keys():
+        raise InvalidChunk("the chunk contains a row of another group")
+    return batch
+
+
+def _decode_changes(encoded: bytes) -> WriteBatch:
+    try:
+        changes = RowChanges.FromString(encoded)
+        rows: dict[bytes, bytes | None] = dict(zip(changes.keys[:], changes.values[:], strict=True))
+        ranges = list(zip(changes.deleted_starts, changes.deleted_ends, strict=True))
+    except (DecodeError, ValueError) as error:
+        raise InvalidChunk(f"the changes in the chunk can't be decoded: {error}") from error
+    rows.update(dict.fromkeys(changes.deleted_keys))
+    return WriteBatch(rows, ranges)
 
 
 def group_state_of(chunk: SnapshotChunk) -> GroupState:
-    """The state of the group in the first chunk. Raises InvalidChunk if it is damaged, or if no group can have it."""
+    """The state of the group in a chunk. Raises InvalidChunk if it is damaged, or if no group can have it."""
     try:
         state = decode_message(GroupState, chunk.state)
         check_configuration(state.configuration_index, state.configuration)
@@ -121,63 +151,66 @@ def group_state_of(chunk: SnapshotChunk) -> GroupState:
     return state
 
 
-def verify_row(key: bytes, value: bytes) -> None:
+def verify_rows(kind: int, values: Sequence[bytes]) -> None:
     """Raises Damaged if a stored row is not what was written. Rows are verified before they are sent."""
-    if key[0] in CHECKSUMMED_KINDS:
-        verify_checksum(value)
-    elif value:
+    if kind in CHECKSUMMED_KINDS:
+        verify_checksums(values)
+    elif any(values):
         raise Damaged("an index entry has a value")
 
 
 class SnapshotRows:
-    """Reads the rows of a group in the order of their keys, and returns as many as fit into a chunk.
+    """The *walk*: reads the rows of a group in the order of their keys, a chunk at a time, and verifies them.
 
-    `scan(start, end, limit)` reads a view of the engine, and may end at `CHUNK_BYTES_MAX`. Each row is verified. At
-    most `ROWS_PER_SCAN_MAX` rows are buffered.
+    It keeps no row from one call to the next, so `reader` may change in between.
     """
 
-    def __init__(
-        self, *, group: int, scan: Callable[[bytes, bytes, int], Sequence[Row]], after_key: bytes = b""
-    ) -> None:
-        self._scan = scan
+    def __init__(self, *, group: int, reader: Reader, after_key: bytes = b"") -> None:
+        self._reader = reader
         self._ranges = [
             (max(start, after_key + b"\x00"), end) for start, end in snapshot_ranges(group) if end > after_key
         ]
-        self._buffer: list[Row] = []
-        self._limit = 1
-
-    def next_rows(self) -> list[Row]:
-        """The rows of the next chunk. There is at least one, unless there are no more. Raises Damaged."""
-        rows: list[Row] = []
-        size = 0
-        while len(rows) < CHUNK_ROWS_MAX and self._fill_buffer():
-            key, value = self._buffer[0]
-            size += len(key) + len(value)
-            if rows and size > CHUNK_BYTES_MAX:
-                break
-            verify_row(key, value)
-            rows.append(self._buffer.pop(0))
-        return rows
+        self._limit = CHUNK_ROWS_MAX
+        """A scan counts only the bytes of values. So where keys are long, it asks for fewer rows."""
+        self._bytes_read = self._disk_bytes_read = 0
 
     @property
     def is_at_end(self) -> bool:
-        """Whether there are no more rows."""
-        return not self._fill_buffer()
+        return not self._ranges
 
-    def _fill_buffer(self) -> bool:
-        """Read rows if the buffer is empty. Returns whether it contains any."""
-        while not self._buffer and self._ranges:
+    @property
+    def position(self) -> bytes:
+        """The walk has passed all lower keys, and no other."""
+        return self._ranges[0][0] if self._ranges else b"\xff"
+
+    def next_rows(self) -> list[Row]:
+        """The rows of the next chunk. There is at least one, unless the walk ends. Raises Damaged."""
+        rows: list[Row] = []
+        bytes_left = CHUNK_BYTES_MAX
+        while self._ranges and bytes_left > 0 and len(rows) < CHUNK_ROWS_MAX:
             start, end = self._ranges[0]
-            self._buffer = list(self._scan(start, end, self._limit))
-            if len(self._buffer) < self._limit and sum(len(value) for _, value in self._buffer) < CHUNK_BYTES_MAX:
+            limit = min(self._limit, CHUNK_ROWS_MAX - len(rows))
+            found = self._reader.scan(start, end, limit=limit, bytes_max=bytes_left)
+            if not found:
                 del self._ranges[0]
-            else:
-                self._ranges[0] = (self._buffer[-1][0] + b"\x00", end)
-            self._adapt_limit()
-        return bool(self._buffer)
+                continue
+            values = list(map(value_of, found))
+            verify_rows(start[0], values)
+            sizes = list(accumulate(map(add, map(len, map(key_of, found)), map(len, values))))
+            last = min(bisect_left(sizes, bytes_left), len(found) - 1)
+            rows += found[: last + 1]
+            bytes_left -= sizes[last]
+            self._ranges[0] = (rows[-1][0] + b"\x00", end)
+            self._limit = 2 + CHUNK_BYTES_MAX * len(found) // sizes[-1]
+            self._count_read(last + 1, sizes[last], sum(map(len, values[: last + 1])))
+        return rows
 
-    def _adapt_limit(self) -> None:
-        """Read about one chunk with the next scan, estimated by the size of the previous rows."""
-        size = sum(len(key) + len(value) for key, value in self._buffer)
-        fitting = CHUNK_BYTES_MAX * len(self._buffer) // size if size else ROWS_PER_SCAN_MAX
-        self._limit = max(1, min(ROWS_PER_SCAN_MAX, 2 * self._limit, fitting))
+    def _count_read(self, rows: int, size: int, value_bytes: int) -> None:
+        self._bytes_read += size
+        self._disk_bytes_read += rows * row_disk_bytes((size - value_bytes) // rows, value_bytes // rows)
+
+    def remaining_bytes(self, disk_bytes: int) -> int:
+        """About how much is still to be read of a replica that has this size on disk."""
+        if self.is_at_end:
+            return 0
+        return max(0, disk_bytes - self._disk_bytes_read) * self._bytes_read // max(1, self._disk_bytes_read)

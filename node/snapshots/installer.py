@@ -1,45 +1,60 @@
-"""Receives snapshots and installs them: the rows of a replica are replaced by those of the leader.
+"""Receives snapshots and installs them: the rows of a replica are replaced by those of another.
 
-Nothing is deleted before the first chunk has arrived and shows that the snapshot helps. From then on the replica serves
-nothing until the last row is written. It keeps its log and its vote. If the node crashes in between, the replica starts
-without usable rows and is offered another snapshot. See docs/internals/consensus.md.
+Nothing is deleted before the first chunk has arrived and shows that the snapshot helps and fits. From then on the
+replica serves nothing until the last row is written. It keeps its log and its vote. If the node crashes in between, the
+replica starts without usable rows and is offered another snapshot. See docs/internals/consensus.md.
 """
 
 import asyncio
 from collections.abc import Callable
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, field
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
-from ..datadir.disk_space import Reserve
-from ..peers.transport import Chunks, SessionEnded, SnapshotRefused
+from ..datadir.disk_space import NoRoom, Reservation, Reserve
+from ..peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
 from ..replication.replicas import ReplicaSet
+from ..replication.write_loop import BACKLOG_ADMITTED_MAX, BACKLOG_CHECK_S
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
 from ..storage.range_deletion import delete_ranges
-from .chunks import InvalidChunk, group_state_of, snapshot_ranges, validate_chunk
+from ..storage.replica_records import INSTALLING
+from ..storage.space import FILL_FACTOR
+from .chunks import InvalidChunk, snapshot_ranges
+from .installation import Installation, InstallCounts, SnapshotNeed
+from .source import COPY_KEEP_S
 from .throttle import SnapshotThrottle
 
 INSTALLS_MAX = 2
 """Installations that run at the same time on a node. Other groups wait."""
 
 UNSYNCED_BYTES_MAX = 1024 * 1024
-"""Bytes that are written before the installer waits for a sync. Limits how long a sync, and so a command, can take."""
+"""After so many bytes the installer waits for its last sync, and asks for the next. Limits how long a sync, and so a
+command, can take."""
+
+BACKLOG_COPIED_MAX = 0.8 * BACKLOG_ADMITTED_MAX
+"""With a higher backlog of compactions, copies wait. Otherwise they would make this node refuse commands."""
 
 CHUNK_TIMEOUT_S = 10.0
 """A stream that delivers no chunk within this time is broken."""
 
 PROGRESS_TIMEOUT_S = 30.0
-"""An installation without a new chunk for this time is aborted. The next offer starts another one."""
+"""A broken stream is resumed for at least this time, unless another leader offers a snapshot."""
 
 RESUME_PAUSE_S = 0.2
 """The pause before a broken stream is resumed."""
 
+RELEASE_TIMEOUT_S = 1.0
+
+ROOM_WAIT_S = 2.0
+"""A running installation waits this long for room, because the next check of the device may find some."""
+
 FULL_DISK_PAUSE_S = 10.0
-"""The pause after an installation on a full disk. Most are aborted, and leaders offer another snapshot each second."""
+"""The pause of a group after an installation on a full disk. Leaders offer another snapshot each second."""
+
+NEED_KEEP_S = 10.0
+"""A replica that is offered no snapshot for this time no longer needs one."""
 
 FetchSnapshot = Callable[[str, SnapshotRequest], Chunks]
 
@@ -49,58 +64,6 @@ class InstallAborted(Exception):
 
     If the replica still needs a snapshot, its leader offers another one.
     """
-
-
-@dataclass(eq=False)
-class Installation:
-    """One snapshot that is being installed, and what has been received of it."""
-
-    group: int
-    source: str
-    replica_id: int
-    state: GroupState | None = None
-    view: int = 0
-    after_key: bytes = b""
-    after_checksum: int = 0
-    is_complete: bool = False
-    rows: int = 0
-    bytes: int = 0
-    unsynced_bytes: int = 0
-    growth_bytes: int = 0
-    """By how much the stored records increase, if the snapshot replaces others."""
-    progress_at: float = 0.0
-
-    @property
-    def request(self) -> SnapshotRequest:
-        """The request for the next chunk and all that follow it."""
-        return SnapshotRequest(
-            group=self.group,
-            replica_id=self.replica_id,
-            view=self.view,
-            after_key=self.after_key,
-            after_checksum=self.after_checksum,
-        )
-
-    def accept(self, chunk: SnapshotChunk) -> None:
-        """Validate a received chunk and note that it has arrived. Raises InvalidChunk."""
-        validate_chunk(chunk, self.group, self.view, self.after_key, self.after_checksum)
-        if self.state is None:
-            self.state = group_state_of(chunk)
-        self.view, self.after_checksum, self.is_complete = chunk.view, chunk.checksum, chunk.is_last
-        if chunk.rows:
-            self.after_key = chunk.rows[-1].key
-        self.rows += len(chunk.rows)
-        self.bytes += chunk.ByteSize()
-
-
-@dataclass
-class InstallCounts:
-    """The installations since the process started."""
-
-    completed: int = 0
-    aborted: int = 0
-    bytes_received: int = 0
-    running: dict[int, Installation] = field(default_factory=dict)
 
 
 class SnapshotInstaller:
@@ -117,7 +80,6 @@ class SnapshotInstaller:
         log: EventLog,
         disk_reserve: Reserve,
     ) -> None:
-        """An installation is aborted if it would use space of `disk_reserve`."""
         self._engine = engine
         self._replica_set = replica_set
         self._fetch = fetch
@@ -125,8 +87,13 @@ class SnapshotInstaller:
         self._throttle = throttle
         self._log = log
         self._disk_reserve = disk_reserve
-        self._queue: dict[int, str] = {}
+        self._needs: dict[int, SnapshotNeed] = {}
+        self._queue: dict[int, None] = {}
+        self._reservations: dict[int, Reservation] = {}
         self._offer_received = asyncio.Event()
+        self._unsynced_bytes = 0
+        self._synced = asyncio.Event()
+        self._synced.set()
         self.counts = InstallCounts()
 
     @property
@@ -134,10 +101,22 @@ class SnapshotInstaller:
         """The number of groups that were offered a snapshot and wait for their turn."""
         return len(self._queue)
 
+    def _is_needed(self, group: int) -> bool:
+        if group in self.counts.running or group in self._queue:
+            return True
+        return group in self._needs and self._clock.now() - self._needs[group].offered_at < NEED_KEEP_S
+
     def handle_offer(self, group: int, leader: str) -> None:
         """Queue the snapshot that a leader offers. It replaces a queued offer of an earlier leader."""
-        if group not in self.counts.running:
-            self._queue[group] = leader
+        now = self._clock.now()
+        if not self._is_needed(group):
+            self._needs[group] = SnapshotNeed(leader, offered_at=now, progress_at=now)
+        need = self._needs[group]
+        need.source, need.offered_at = leader, now
+        if group in self._queue and not need.obstacle:
+            need.advance(now)
+        if group not in self.counts.running and now >= need.retry_at:
+            self._queue[group] = None
             self._offer_received.set()
 
     async def run(self) -> None:
@@ -148,115 +127,169 @@ class SnapshotInstaller:
                 self._offer_received.clear()
                 continue
             group = next(iter(self._queue))
-            await self._install(group, self._queue.pop(group))
-            if self._disk_reserve.is_short:
-                await self._clock.sleep(FULL_DISK_PAUSE_S)
+            del self._queue[group]
+            if (replica_id := self._replica_set.replica_id(group)) is not None:
+                self.counts.running[group] = Installation(group, self._needs[group].source, replica_id)
+                try:
+                    await self._install(self.counts.running[group])
+                finally:
+                    del self.counts.running[group]
 
-    async def _install(self, group: int, source: str) -> None:
-        replica_id = self._replica_set.replica_id(group)
-        if replica_id is None:
-            return
-        installation = Installation(group, source, replica_id, progress_at=self._clock.now())
-        self.counts.running[group] = installation
-        started_at = self._clock.now()
+    async def _install(self, installation: Installation) -> None:
+        group, need, started_at = installation.group, self._needs[installation.group], self._clock.now()
+        await self._delete_partial_rows(installation)  # of an earlier process
         try:
             await self._receive_all(installation)
-        except InstallAborted as reason:
-            self.counts.aborted += 1
-            if installation.state is not None:
-                self._log("snapshot_aborted", group=group, source=source, rows=installation.rows, reason=str(reason))
+        except (InstallAborted, InvalidChunk, SnapshotRefused, NoRoom) as reason:
+            self._note_abort(installation, reason)
         else:
             self.counts.completed += 1
+            need.last_failure = "the leader no longer had the log after it"  # or no further attempt follows
             duration_s = round(self._clock.now() - started_at, 3)
             figures = {"rows": installation.rows, "bytes": installation.bytes, "duration_s": duration_s}
-            self._log("snapshot_completed", group=group, source=source, **figures)
+            self._log("snapshot_completed", group=group, source=installation.source, **figures)
         finally:
-            del self.counts.running[group]
+            if group in self._reservations:
+                self._reservations.pop(group).release()
+        await self._release(installation)
+        await self._delete_partial_rows(installation)
+        if self._disk_reserve.is_short:
+            need.retry_at = self._clock.now() + FULL_DISK_PAUSE_S
+
+    def _note_abort(self, installation: Installation, reason: Exception) -> None:
+        group, need = installation.group, self._needs[installation.group]
+        self.counts.aborted += 1
+        need.obstacle = str(reason)
+        if group in self._reservations:
+            need.last_failure = str(reason)
+        if isinstance(reason, SnapshotRefused) and reason.refusal is SnapshotRefusal.BUSY:
+            need.advance(self._clock.now())
+        if isinstance(reason, NoRoom):
+            need.retry_at = self._clock.now() + FULL_DISK_PAUSE_S
+        if installation.state is not None:
+            source = installation.source
+            self._log("snapshot_aborted", group=group, source=source, rows=installation.rows, reason=str(reason))
+
+    async def _release(self, installation: Installation) -> None:
+        """Let the source forget a live copy. If that fails, it does so after `COPY_KEEP_S`."""
+        if not installation.is_live:
+            return
+        request = SnapshotRequest(group=installation.group, view=installation.view, is_release=True)
+        with suppress(SessionEnded, SnapshotRefused, TimeoutError):
+            async with asyncio.timeout(RELEASE_TIMEOUT_S), aclosing(self._fetch(installation.source, request)) as end:
+                await anext(end, None)
+
+    async def _delete_partial_rows(self, installation: Installation) -> None:
+        """Give back the space of rows that are not, or no longer, those of a whole replica."""
+        group, need = installation.group, self._needs[installation.group]
+
+        def count_as_progress() -> None:
+            if not need.obstacle:
+                need.advance(self._clock.now())
+
+        if self._replica_set.records[group].status == INSTALLING:
+            await delete_ranges(self._engine, snapshot_ranges(group), after_slice=count_as_progress)
 
     async def _receive_all(self, installation: Installation) -> None:
-        """Receive all chunks, and resume the stream if it breaks. Raises InstallAborted."""
+        """Receive all chunks, and resume the stream if it breaks. Raises what `_install` catches."""
+        need = self._needs[installation.group]
         while True:
             try:
                 await self._receive_stream(installation)
-            except (SessionEnded, TimeoutError) as error:
-                broken = error
-            except (SnapshotRefused, InvalidChunk) as error:
-                raise InstallAborted(str(error)) from error
+            except SessionEnded as error:
+                need.obstacle = f"no chunk arrives from its source: {error}"
             else:
                 return
-            if installation.state is None:
-                raise InstallAborted(f"the first chunk did not arrive: {broken}") from broken
-            if self._clock.now() - installation.progress_at >= PROGRESS_TIMEOUT_S:
-                raise InstallAborted(f"no chunk arrived for {PROGRESS_TIMEOUT_S:g} s: {broken}") from broken
-            if self._replica_set.leader(installation.group) not in {installation.source, None}:
-                raise InstallAborted("the group has another leader") from broken
+            self._check_replica(installation)
+            if installation.state is None or self._clock.now() - need.progress_at >= self._patience_s(installation):
+                raise InstallAborted(need.obstacle)
             await self._clock.sleep(RESUME_PAUSE_S)
 
+    def _patience_s(self, installation: Installation) -> float:
+        """A source may be gone for good. It is waited for as long as it would take to get as far with another."""
+        need = self._needs[installation.group]
+        invested_s = min(need.progress_at - need.began_at, COPY_KEEP_S) if installation.is_live else 0.0
+        has_other_source = self._replica_set.leader(installation.group) not in {installation.source, None}
+        return invested_s if has_other_source else max(invested_s, PROGRESS_TIMEOUT_S)
+
     async def _receive_stream(self, installation: Installation) -> None:
-        """Receive chunks until the last one. Raises SessionEnded, TimeoutError, SnapshotRefused or InvalidChunk."""
+        """Receive chunks until the last one. Raises SessionEnded, and what `_install` catches."""
         async with aclosing(self._fetch(installation.source, installation.request)) as chunks:
             while not installation.is_complete:
                 chunk = await self._next_chunk(chunks)
-                began = self._clock.now()
-                is_first = installation.state is None
-                installation.accept(chunk)
-                installation.progress_at = began
-                worked_s = self._clock.now() - began
-                self.counts.bytes_received += chunk.ByteSize()
-                if is_first:
+                began, bytes_before = self._clock.now(), installation.bytes
+                batch = installation.accept(chunk)
+                worked_s, size = self._clock.now() - began, installation.bytes - bytes_before
+                self.counts.bytes_received += size
+                if not bytes_before:
                     await self._begin(installation)
-                await self._write(installation, chunk, worked_s)
+                worked_s += await self._write(installation, batch, size)
+                await self._throttle.spend(size, worked_s, is_urgent=chunk.is_urgent)
             self._finish(installation)
-            # Everything has arrived. Read the end of the stream, or the source keeps the view for a resumption.
-            with suppress(SessionEnded, SnapshotRefused, TimeoutError):
-                await self._next_chunk(chunks)
+            # Everything has arrived. Read the end of the stream, or the source keeps a view for a resumption.
+            if not installation.is_live:
+                with suppress(SessionEnded, SnapshotRefused):
+                    await self._next_chunk(chunks)
 
     async def _next_chunk(self, chunks: Chunks) -> SnapshotChunk:
-        async with asyncio.timeout(CHUNK_TIMEOUT_S):
-            try:
+        try:
+            async with asyncio.timeout(CHUNK_TIMEOUT_S):
                 return await anext(chunks)
-            except StopAsyncIteration as error:
-                raise SessionEnded("the stream ended before the last chunk") from error
+        except StopAsyncIteration as error:
+            raise SessionEnded("the stream ended before the last chunk") from error
+        except TimeoutError as error:
+            raise SessionEnded(f"the stream was silent for {CHUNK_TIMEOUT_S:g} s") from error
 
     async def _begin(self, installation: Installation) -> None:
-        """Delete the old rows, now that the first chunk is here. Raises InstallAborted if the snapshot is too old."""
-        state, group = installation.state, installation.group
-        assert state is not None
-        self._check_replica(installation)
-        if not self._replica_set.needs_snapshot(group, state.applied_index):
-            raise InstallAborted(f"the snapshot is not newer than the replica: index {state.applied_index}")
-        installation.growth_bytes = state.bytes - self._replica_set.stored_bytes(group)
-        if not self._disk_reserve.has_room_for(installation.growth_bytes):
-            raise InstallAborted("the disk is full")
-        figures = {"source": installation.source, "index": state.applied_index}
+        """Delete the old rows, now that the first chunk is here. Raises InstallAborted and NoRoom."""
+        group, need, replica_set = installation.group, self._needs[installation.group], self._replica_set
+        await replica_set.sizes.measure(group)
+        index = self._check_newer(installation)
+        # Both sizes must be of the same kind.
+        replaced_bytes = replica_set.disk_bytes(group) if installation.is_live else replica_set.stored_bytes(group)
+        expected_bytes = max(installation.disk_bytes, need.disk_bytes_min)
+        self._reservations[group] = self._disk_reserve.reserve_copy(expected_bytes, replaced_bytes=replaced_bytes)
+        figures = {"source": installation.source, "index": index}
         self._log("snapshot_started", group=group, replica=installation.replica_id, **figures)
-        self._replica_set.begin_install(group)
-        await delete_ranges(self._engine, snapshot_ranges(group))
-        await self._replica_set.wait_for_sync()
+        need.begin(self._clock.now())
+        replica_set.begin_install(group)
+        await self._delete_partial_rows(installation)
 
-    async def _write(self, installation: Installation, chunk: SnapshotChunk, worked_s: float) -> None:
-        """Write the rows of a chunk, of which receiving took the event loop `worked_s`. Raises InstallAborted."""
-        self._check_replica(installation)
-        size = chunk.ByteSize()
-        if not self._disk_reserve.has_room_for(size if installation.growth_bytes > 0 else 0):
-            raise InstallAborted("the disk is full")
-        await self._replica_set.wait_for_compactions()
+    async def _write(self, installation: Installation, batch: WriteBatch, size: int) -> float:
+        """Write a chunk of `size` bytes. Returns the time that this took the event loop. Raises as `_begin`."""
+        need = self._needs[installation.group]
+        await self._take_room(installation, size)
+        while self._engine.compaction_backlog() > BACKLOG_COPIED_MAX:
+            need.obstacle = "the storage engine is written to faster than it can compact its files"
+            await self._clock.sleep(BACKLOG_CHECK_S)
+        if self._unsynced_bytes >= UNSYNCED_BYTES_MAX:
+            need.obstacle = "a sync of the disk does not end"
+            await self._synced.wait()
+            self._unsynced_bytes = 0
+            self._synced = self._replica_set.request_sync()
         self._check_replica(installation)
         began = self._clock.now()
-        batch = WriteBatch()
-        for row in chunk.rows:
-            batch.put(row.key, row.value)
         self._engine.write(batch)
-        worked_s += self._clock.now() - began
-        installation.unsynced_bytes += size
-        if installation.unsynced_bytes >= UNSYNCED_BYTES_MAX:
-            installation.unsynced_bytes = 0
-            await self._replica_set.wait_for_sync()
-        await self._throttle.spend(size, worked_s)
+        self._unsynced_bytes += size
+        need.advance(self._clock.now(), size)
+        return self._clock.now() - began
+
+    async def _take_room(self, installation: Installation, size: int) -> None:
+        """Raises NoRoom."""
+        give_up_at = self._clock.now() + ROOM_WAIT_S
+        while True:
+            try:
+                return self._reservations[installation.group].use(size)
+            except NoRoom:
+                if self._clock.now() >= give_up_at:
+                    needed_bytes = installation.bytes + installation.remaining_bytes
+                    self._needs[installation.group].disk_bytes_min = int(needed_bytes * FILL_FACTOR)
+                    raise
+            await self._clock.sleep(BACKLOG_CHECK_S)
 
     def _finish(self, installation: Installation) -> None:
         """Make the written rows those of the replica. Raises InstallAborted."""
-        self._check_replica(installation)
+        self._check_newer(installation)
         assert installation.state is not None
         if self._replica_set.contradicts_committed(installation.group, installation.state):
             raise InstallAborted("the snapshot contradicts committed entries")
@@ -264,6 +297,15 @@ class SnapshotInstaller:
             self._replica_set.finish_install(installation.group, installation.state)
         except Damaged as error:
             raise InstallAborted(f"the rows of the snapshot can't be used: {error}") from error
+
+    def _check_newer(self, installation: Installation) -> int:
+        """Returns the index of the last state that has arrived. Raises InstallAborted unless it helps the replica."""
+        self._check_replica(installation)
+        assert installation.state is not None
+        index = installation.state.applied_index
+        if not self._replica_set.needs_snapshot(installation.group, index):
+            raise InstallAborted(f"the snapshot is not newer than the replica: index {index}")
+        return index
 
     def _check_replica(self, installation: Installation) -> None:
         """Raises InstallAborted if the replica was destroyed, because its rows are being deleted."""

@@ -3,9 +3,7 @@
 import asyncio
 
 from ..context import NodeContext
-from ..datadir.disk_space import Reserve
-from ..replication.command_latency import CommandLatency
-from ..replication.replicas import ReplicaSet
+from ..replication.replication import Replication
 from .installer import INSTALLS_MAX, FetchSnapshot, SnapshotInstaller
 from .pace import SnapshotPacer
 from .source import SnapshotSource
@@ -13,33 +11,30 @@ from .throttle import SnapshotThrottle
 
 
 class Snapshots:
-    """The source and the installer. Both slow down by one `pace`, which watches the `latency` of commands."""
+    """The source and the installer. Both slow down by one `pace`, which watches the latency of commands."""
 
-    def __init__(
-        self,
-        *,
-        context: NodeContext,
-        replica_set: ReplicaSet,
-        latency: CommandLatency,
-        fetch: FetchSnapshot,
-        disk_reserve: Reserve,
-    ) -> None:
+    def __init__(self, *, context: NodeContext, replication: Replication, fetch: FetchSnapshot) -> None:
         engine, clock, rate = context.engine, context.clock, context.settings.snapshot_bytes_per_s_max
         self._supervisor = context.supervisor
         self._installer_tasks: list[asyncio.Task[None]] = []
-        self.pace = SnapshotPacer(latency, clock.now())
+        self.pace = SnapshotPacer(replication.command_latency, clock.now())
         sending, receiving = (SnapshotThrottle(clock=clock, bytes_per_s_max=rate, pacer=self.pace) for _ in range(2))
         self.source = SnapshotSource(
-            engine=engine, replica_set=replica_set, clock=clock, rng=context.rng, throttle=sending
+            replica_set=replication.replica_set,
+            write_loop=replication.write_loop,
+            clock=clock,
+            rng=context.rng,
+            throttle=sending,
+            changed_bytes_max=context.settings.memory.changed_key_bytes,
         )
         self.installer = SnapshotInstaller(
             engine=engine,
-            replica_set=replica_set,
+            replica_set=replication.replica_set,
             fetch=fetch,
             clock=clock,
             throttle=receiving,
             log=context.log,
-            disk_reserve=disk_reserve,
+            disk_reserve=replication.admission.reserve,
         )
 
     def start(self) -> None:

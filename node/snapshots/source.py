@@ -1,166 +1,219 @@
-"""Sends snapshots: the rows of a group in one consistent view of the engine.
+"""Sends snapshots, from any healthy replica.
 
-If a stream breaks, its view is kept for a while, so that the stream can be resumed. Each row is verified before it is
+If a stream breaks, its copy is kept for a while, so that the stream can be resumed. Each row is verified before it is
 sent, so that damage is detected here and does not spread. See docs/internals/consensus.md.
 """
 
 import random
-from collections.abc import Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotRequest
+from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
 from ..peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
 from ..replication.replicas import ReplicaSet
+from ..replication.write_loop import WriteLoop
 from ..runtime.clock import Clock
-from ..statemachine.contract import load_state
-from ..storage import keyspace
+from ..statemachine.contract import StateMachine
 from ..storage.checksums import Damaged
-from ..storage.engine import Engine, EngineView, ViewClosed
-from .chunks import CHUNK_BYTES_MAX, SnapshotRows, make_chunk
+from ..storage.engine import ViewClosed, WriteBatch
+from .brake import Brake
+from .live_copy import LiveCopy
 from .throttle import SnapshotThrottle
+from .view_copy import ViewCopy
 
-VIEWS_MAX = 4
-"""Snapshots that a node sends at the same time. Each keeps a view open, and with it all data that was deleted or
-replaced since."""
+STREAMS_MAX = 4
+"""Snapshots that a node begins to send at the same time. As many more can wait for their streams to be resumed."""
+
+COPY_KEEP_S = 300.0
+"""How long a live copy waits for its stream to be resumed, if its changed keys fit into their memory."""
 
 VIEW_KEEP_S = 10.0
-"""How long a view waits for its stream to be resumed. Raising it avoids starting over, but keeps old data for
-longer."""
+"""The same for the copy of a view, which keeps all data that was deleted or replaced since."""
 
-VIEW_CHECK_INTERVAL_S = 1.0
+CHECK_INTERVAL_S = 1.0
 
 
 @dataclass(eq=False)
-class ServedView:
-    """A view that is being sent, or that waits for its stream to be resumed."""
+class ServedCopy:
+    """A copy that is being sent, or that waits for its stream to be resumed."""
 
     id: int
     peer_id: str
     group: int
-    view: EngineView
-    state: bytes
-    """The group's state in the view, as it is stored."""
-    applied_index: int
+    copy: LiveCopy | ViewCopy
+    state_machine: StateMachine
+    """Only write cycles change the rows, as long as the replica has this one."""
+    brake: Brake
     stream: object = field(default_factory=object)
-    """Identifies the stream that reads the view. An earlier stream is refused."""
-    idle_since: float | None = None
-    """When the last stream ended; None while one is reading."""
+    """Identifies the stream that reads the copy. An earlier stream is refused."""
+    bytes_sent: int = 0
+    kept_until: float | None = None
+    """None while a stream is reading."""
+    closed_because: str = ""
 
 
 class SnapshotSource:
     """Serves the snapshots of this node's groups."""
 
     def __init__(
-        self, *, engine: Engine, replica_set: ReplicaSet, clock: Clock, rng: random.Random, throttle: SnapshotThrottle
+        self,
+        *,
+        replica_set: ReplicaSet,
+        write_loop: WriteLoop,
+        clock: Clock,
+        rng: random.Random,
+        throttle: SnapshotThrottle,
+        changed_bytes_max: int,
     ) -> None:
-        self._engine = engine
+        """`changed_bytes_max` is the memory for the changed keys of all copies."""
         self._replica_set = replica_set
+        self._write_loop = write_loop
         self._clock = clock
         self._rng = rng
         self._throttle = throttle
-        self._views: dict[int, ServedView] = {}
+        self._changed_bytes_max = changed_bytes_max
+        self._copies: dict[int, ServedCopy] = {}
         self._is_closed = False
         self.bytes_sent = 0
 
     @property
-    def open_views(self) -> int:
+    def open_copies(self) -> int:
         """The number of snapshots that are being sent or can be resumed."""
-        return len(self._views)
+        return len(self._copies)
+
+    @property
+    def outrun_copies(self) -> int:
+        """The number of snapshots for which writers are slowed down."""
+        return sum(served.brake.has_priority for served in self._copies.values())
 
     async def run(self) -> None:
-        """Close views that were not resumed in time, until cancelled."""
+        """Close copies that were not resumed in time, until cancelled."""
         while True:
-            await self._clock.sleep(VIEW_CHECK_INTERVAL_S)
-            now = self._clock.now()
-            for served in list(self._views.values()):
-                if served.idle_since is not None and now - served.idle_since >= VIEW_KEEP_S:
-                    self._close(served)
+            await self._clock.sleep(CHECK_INTERVAL_S)
+            for served in list(self._copies.values()):
+                if served.kept_until is not None and self._clock.now() >= served.kept_until:
+                    self._close(served, "it was not resumed in time")
 
     def close(self) -> None:
-        """Close all views and refuse further requests."""
+        """Close all copies and refuse further requests."""
         self._is_closed = True
-        for served in list(self._views.values()):
-            self._close(served)
+        for served in list(self._copies.values()):
+            self._close(served, "the source is stopping")
 
     async def serve_snapshot(self, peer_id: str, request: SnapshotRequest) -> Chunks:
         """See `SnapshotServer`."""
-        served = self._resume_view(peer_id, request) if request.view else self._open_view(peer_id, request.group)
+        if request.is_release:
+            self._close(self._find(peer_id, request), "the target has released it")
+            return
+        if request.accepts_changes and not request.view:
+            await self._replica_set.sizes.measure(request.group)
+        served = self._resume(peer_id, request) if request.view else self._open(peer_id, request)
         stream = served.stream = object()
-        served.idle_since = None
-        rows = SnapshotRows(
-            group=served.group,
-            scan=lambda start, end, limit: served.view.scan(start, end, limit=limit, bytes_max=CHUNK_BYTES_MAX),
-            after_key=request.after_key,
-        )
-        checksum, state, is_last = request.after_checksum, b"" if request.after_key else served.state, False
+        served.kept_until = None
+        is_last = False
         try:
             while not is_last:
+                if served.stream is not stream:
+                    raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "a newer stream reads the copy")
                 began = self._clock.now()
-                with self._refuse_on_error(served, stream):
-                    chunk = make_chunk(served.id, rows.next_rows(), checksum, state=state, is_last=rows.is_at_end)
+                chunk = self._next_chunk(served)
+                size = chunk.ByteSize()
                 worked_s = self._clock.now() - began
-                self._replica_set.report_snapshot_progress(served.group, peer_id, served.applied_index)
                 yield chunk
-                checksum, state, is_last = chunk.checksum, b"", chunk.is_last
-                self.bytes_sent += chunk.ByteSize()
-                await self._throttle.spend(chunk.ByteSize(), worked_s)
+                is_last = chunk.is_last
+                served.bytes_sent += size
+                self.bytes_sent += size
+                await self._throttle.spend(size, worked_s, is_urgent=chunk.is_urgent)
         finally:
             if served.stream is stream:
-                served.idle_since = self._clock.now()
-                if is_last:
-                    self._close(served)
+                served.brake.reset()
+                is_live = isinstance(served.copy, LiveCopy)
+                served.kept_until = self._clock.now() + (COPY_KEEP_S if is_live else VIEW_KEEP_S)
+                if is_last and not is_live:  # such a target releases nothing
+                    self._close(served, "it is complete")
 
-    def _open_view(self, peer_id: str, group: int) -> ServedView:
-        """A new view for a peer. Closes an earlier one of the same peer and group. Raises SnapshotRefused."""
-        for earlier in list(self._views.values()):
+    def _next_chunk(self, served: ServedCopy) -> SnapshotChunk:
+        """Raises SnapshotRefused, which ends the stream with a reason."""
+        copy, group = served.copy, served.group
+        if self._replica_set.state_machines.get(group) is not served.state_machine:
+            self._close(served, "the source has lost its replica")
+        if served.closed_because:
+            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, served.closed_because)
+        try:
+            chunk = copy.next_chunk()
+        except ViewClosed as error:
+            self._close(served, str(error))
+            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, served.closed_because) from error
+        except Damaged as error:
+            self._close(served, f"a row of a snapshot is damaged: {error}")
+            self._replica_set.mark_damaged(group, served.closed_because)
+            raise SnapshotRefused(SnapshotRefusal.DAMAGED, served.closed_because) from error
+        if isinstance(copy, ViewCopy):
+            self._replica_set.report_snapshot_progress(group, served.peer_id, copy.applied_index)
+            return chunk
+        self._replica_set.report_snapshot_progress(group, served.peer_id, served.state_machine.state.applied_index)
+        chunk.is_urgent = chunk.is_urgent or served.brake.has_priority
+        served.brake.count_sent(is_urgent=chunk.is_urgent and not chunk.is_last)
+        chunk.disk_bytes = self._replica_set.disk_bytes(group)
+        chunk.remaining_bytes = copy.walk.remaining_bytes(chunk.disk_bytes)
+        return chunk
+
+    def _note(self, batch: WriteBatch) -> None:
+        held_bytes: dict[ServedCopy, int] = {}
+        for served in self._copies.values():
+            if isinstance(served.copy, LiveCopy):
+                served.brake.count_written(served.copy.note(batch))
+                held_bytes[served] = served.copy.changed.packed_bytes
+        if sum(held_bytes.values()) > self._changed_bytes_max:
+            largest = max(held_bytes, key=held_bytes.__getitem__)
+            self._close(largest, "more keys have changed while it stood still than the source can keep in memory")
+
+    def _open(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
+        """A new copy for a peer. Closes an earlier one of the same peer and group. Raises SnapshotRefused."""
+        group, engine = request.group, self._replica_set.engine
+        for earlier in list(self._copies.values()):
             if (earlier.peer_id, earlier.group) == (peer_id, group):
-                self._close(earlier)
+                self._close(earlier, "the target has begun another copy")
         if self._is_closed or not self._replica_set.is_healthy(group):
             raise SnapshotRefused(
                 SnapshotRefusal.NO_HEALTHY_REPLICA, f"this node has no healthy replica of group {group}"
             )
-        if len(self._views) >= VIEWS_MAX:
-            raise SnapshotRefused(SnapshotRefusal.BUSY, f"{len(self._views)} snapshots are already being sent")
-        view = self._engine.snapshot()
-        stored = view.get(keyspace.state_key(group))
-        try:
-            state = load_state(view, group)
-        except Damaged as error:
-            view.close()
-            raise self._report_damage(group, f"its state is damaged: {error}") from error
-        view_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
-        served = ServedView(view_id, peer_id, group, view, stored or b"", state.applied_index)
-        self._views[view_id] = served
+        waiting = [served for served in self._copies.values() if served.kept_until is not None]
+        if len(self._copies) - len(waiting) >= STREAMS_MAX:
+            raise SnapshotRefused(SnapshotRefusal.BUSY, f"{STREAMS_MAX} snapshots are already being sent")
+        if len(self._copies) >= 2 * STREAMS_MAX:
+            self._close(min(waiting, key=lambda served: served.bytes_sent), "too many copies wait to be resumed")
+        copy_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
+        copy: LiveCopy | ViewCopy
+        if request.accepts_changes:
+            copy = LiveCopy(copy_id=copy_id, group=group, reader=engine)
+        else:
+            copy = ViewCopy(copy_id=copy_id, group=group, view=engine.snapshot())
+        self._write_loop.observe_batch = self._note
+        brake = Brake(group=group, write_loop=self._write_loop, clock=self._clock)
+        served = ServedCopy(copy_id, peer_id, group, copy, self._replica_set.state_machines[group], brake)
+        self._copies[copy_id] = served
         return served
 
-    def _resume_view(self, peer_id: str, request: SnapshotRequest) -> ServedView:
-        """The view that a peer has read a part of. Raises SnapshotRefused if it was closed."""
-        served = self._views.get(request.view)
-        is_its_own = served is not None and (served.peer_id, served.group) == (peer_id, request.group)
-        if served is None or not is_its_own or not request.after_key:
-            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "the view was closed")
+    def _resume(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
+        """Raises SnapshotRefused."""
+        served = self._find(peer_id, request)
+        if not served.copy.rewind(request):
+            self._close(served, "the source no longer has the chunks that were lost")
+            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, served.closed_because)
         return served
 
-    @contextmanager
-    def _refuse_on_error(self, served: ServedView, stream: object) -> Iterator[None]:
-        """Turn errors while a chunk is made into SnapshotRefused, which ends the stream with a reason."""
-        try:
-            if served.stream is not stream:
-                raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "a newer stream reads the view")
-            yield
-        except ViewClosed as error:
-            self._close(served)
-            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, str(error)) from error
-        except Damaged as error:
-            self._close(served)
-            raise self._report_damage(served.group, f"a row of a snapshot is damaged: {error}") from error
+    def _find(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
+        """The copy that a peer has read a part of. Raises SnapshotRefused if it was closed."""
+        served = self._copies.get(request.view)
+        if served is None or (served.peer_id, served.group) != (peer_id, request.group):
+            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "the source has restarted, or has given the copy up")
+        return served
 
-    def _report_damage(self, group: int, reason: str) -> SnapshotRefused:
-        """Stop using the damaged rows of the local replica, and return the refusal."""
-        self._replica_set.mark_damaged(group, reason)
-        return SnapshotRefused(SnapshotRefusal.DAMAGED, reason)
-
-    def _close(self, served: ServedView) -> None:
-        served.view.close()
-        self._views.pop(served.id, None)
+    def _close(self, served: ServedCopy, reason: str) -> None:
+        if self._copies.pop(served.id, None) is None:
+            return
+        served.closed_because = reason
+        served.copy.close()
+        served.brake.reset()
+        if not self._copies:
+            self._write_loop.observe_batch = None

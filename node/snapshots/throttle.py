@@ -35,15 +35,21 @@ class SnapshotThrottle:
         self._pacer = pacer
         self._bytes_free_at = -inf
         self._loop_free_at = -inf
+        self._urgent_free_at = -inf
 
-    async def spend(self, size: int, worked_s: float) -> None:
+    async def spend(self, size: int, worked_s: float, *, is_urgent: bool = False) -> None:
         """Account for a chunk of `size` bytes that took the event loop `worked_s`, and wait until the next one may go.
 
-        Other tasks get a turn in any case, and in total at least as much time as all snapshots together.
+        Other tasks get a turn in any case, and in total at least as much time as all snapshots together. An
+        urgent chunk waits only for that, and neither for the rate limit nor for the pacer.
         """
         now = self._clock.now()
         factor = self._pacer.observe_chunk(now)
         worked_s = min(worked_s, CHUNK_WORK_S_MAX)
+        if is_urgent:
+            self._urgent_free_at = max(self._urgent_free_at, now - worked_s) + worked_s / LOOP_SHARE_MAX
+            await self._clock.sleep(max(0.0, self._urgent_free_at - now))
+            return
         self._loop_free_at = max(self._loop_free_at, now - worked_s) + worked_s / (LOOP_SHARE_MAX * factor)
         free_at = self._loop_free_at
         if self._bytes_per_s_max:

@@ -29,6 +29,7 @@ class CachedEngine:
         self.stats = engine.stats
         self.reusable_bytes = engine.reusable_bytes
         self.compaction_backlog = engine.compaction_backlog
+        self.deletes_ranges_at_once = engine.deletes_ranges_at_once
         self.allow_format = engine.allow_format
         self.maintain = engine.maintain
         self._engine = engine

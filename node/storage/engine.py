@@ -123,6 +123,9 @@ class Engine(Reader, Protocol):
     checkpoints and compactions run in other threads. Opening, `stats` and `close` access the file system.
     """
 
+    deletes_ranges_at_once: bool
+    """Whether `WriteBatch.delete_range` takes about the same time for any number of rows."""
+
     def write(self, batch: WriteBatch) -> None:
         """Apply a batch atomically. After a crash the engine has a prefix of all batches, including all synced ones.
 

@@ -105,6 +105,8 @@ class MemoryEngine:
     `try_sync` returns; without it, no sync is that fast.
     """
 
+    deletes_ranges_at_once = False
+
     def __init__(self, *, before_sync: Callable[[], Awaitable[None]] | None = None, rows: Rows | None = None) -> None:
         self.fail_next_read: EngineFailed | None = None
         self.fail_next_write: EngineFailed | None = None

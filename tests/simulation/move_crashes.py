@@ -13,7 +13,7 @@ from typing import Any
 
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.raft.replica import Replica
-from ringhold.node.snapshots.installer import Installation
+from ringhold.node.snapshots.installation import Installation
 from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
 from . import seams

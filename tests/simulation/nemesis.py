@@ -357,8 +357,9 @@ class Nemesis:
             for stream in list(self._peer_network.streams.values()):
                 stream.sever((0.0, 0.5))
         elif how == "view":
-            for served in list(source.node.snapshots.source._views.values()):
-                served.view.close()  # as an engine does if it can't keep the view any longer
+            sender = source.node.snapshots.source
+            for served in list(sender._copies.values()):
+                source.process.run(sender._close, served, "it has no memory left")
         elif how == "leader":
             others = [machine.name for machine in self._machines if machine is not source]
             await self._block([(source.name, other) for other in others], seconds_max=ONE_CHANNEL_S_MAX / 4)

@@ -26,7 +26,10 @@ BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
         storage_scripts.stale_read_during_an_installation,
         "a stale read returned what was not stored",
     ),
-    "snapshot_from_two_views": (storage_scripts.snapshot_is_resumed_after_a_write, r"the state of group \d+ at index"),
+    "changes_forgotten_at_resumption": (
+        storage_scripts.snapshot_is_resumed_after_a_write,
+        r"the state of group \d+ at index",
+    ),
     "dead_nodes_removed_automatically": (rebalance_scripts.node_is_dead_for_a_while, "is removed without a command"),
     "former_replicas_not_asked": (rebalance_scripts.new_node_serves_before_it_has_replicas, "fails: NO_QUORUM"),
     "learner_promoted_before_catching_up": (rebalance_scripts.node_crashes_while_a_join_is_stuck, "is promoted"),

@@ -15,8 +15,9 @@ from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import ReadAnswer
 from ringhold.node.replication.proposals import Proposals
 from ringhold.node.replication.replicas import ReplicaSet
+from ringhold.node.snapshots.changed_keys import ChangedKeys
 from ringhold.node.snapshots.chunks import SnapshotRows
-from ringhold.node.snapshots.source import ServedView, SnapshotSource
+from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.storage.checksums import HEADER_BYTES
@@ -268,19 +269,18 @@ def learner_promoted_before_catching_up() -> Iterator[None]:
 
 
 @contextmanager
-def snapshot_from_two_views() -> Iterator[None]:
-    """A resumed snapshot continues with the current rows instead of the original view."""
+def changes_forgotten_at_resumption() -> Iterator[None]:
+    """A resumed snapshot lacks what has changed while its stream was broken."""
 
     def make(original: Any) -> Any:
-        def resume_view(self: SnapshotSource, peer_id: str, request: Any) -> ServedView:
-            served: ServedView = original(self, peer_id, request)
-            served.view.close()
-            served.view = self._engine.snapshot()
+        def resume(self: SnapshotSource, peer_id: str, request: Any) -> Any:
+            served = original(self, peer_id, request)
+            served.copy.changed = ChangedKeys()
             return served
 
-        return resume_view
+        return resume
 
-    with patched(seams.SNAPSHOT_SOURCE_RESUME_VIEW, make):
+    with patched(seams.SNAPSHOT_SOURCE_RESUME, make):
         yield
 
 
@@ -289,9 +289,9 @@ def damage_spread_by_snapshots() -> Iterator[None]:
     """The checksums of rows are not checked when a snapshot is sent."""
 
     def make(_: Any) -> Any:
-        return lambda key, value: None
+        return lambda kind, values: None
 
-    with patched(seams.CHUNKS_VERIFY_ROW, make):
+    with patched(seams.CHUNKS_VERIFY_ROWS, make):
         yield
 
 
@@ -317,7 +317,7 @@ STORAGE_BUGS: Sequence[Callable[[], AbstractContextManager[None]]] = (
     expired_request_applied_again,
     bad_checksum_served,
     damaged_log_cut_off,
-    snapshot_from_two_views,
+    changes_forgotten_at_resumption,
 )
 
 RARE_STORAGE_BUGS: Sequence[Callable[[], AbstractContextManager[None]]] = (

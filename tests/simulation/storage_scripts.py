@@ -74,12 +74,12 @@ async def node_crashes_during_an_installation(cluster: ScriptedCluster) -> None:
 
 
 async def snapshot_is_resumed_after_a_write(cluster: ScriptedCluster) -> None:
-    """The write changes a record that was not sent before the stream broke."""
+    """The write changes a record that was sent before the stream broke."""
     leader, follower, _ = cluster.leader_first()
     await cluster.write_large_records()
     cluster.give_up_rows(follower)
     await cluster.running_installation(follower)
-    await cluster.client(leader).set(KEYS[-1])
+    await cluster.client(leader).set(KEYS[0])
     for stream in list(leader.environment.peer_network.streams.values()):
         stream.sever((0.0, 0.0))
 

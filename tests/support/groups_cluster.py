@@ -178,7 +178,8 @@ class GroupsCluster:
         replication.transfers.preferred_leaders = dict.fromkeys(self._group_ids, self._node_ids[0])
         pace = SnapshotPacer(replication.command_latency, self.clock.now())
         source = SnapshotSource(
-            engine=engine,
+            write_loop=replication.write_loop,
+            changed_bytes_max=1024 * 1024,
             replica_set=replication.replica_set,
             clock=self.clock,
             rng=Random(node_id),

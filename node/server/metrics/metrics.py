@@ -265,7 +265,7 @@ class NodeCollector:
     def _snapshots(self) -> Iterable[Family]:
         source, installer = self._node.snapshots.source, self._node.snapshots.installer
         counts = installer.counts
-        yield gauge("ringhold_snapshots_sending", "Snapshots being sent.", source.open_views)
+        yield gauge("ringhold_snapshots_sending", "Snapshots being sent.", source.open_copies)
         yield counter("ringhold_snapshot_sent_bytes", "Snapshot data sent.", source.bytes_sent)
         yield gauge("ringhold_snapshots_installing", "Snapshots being installed.", len(counts.running))
         yield gauge("ringhold_snapshots_queued", "Replicas that wait to install a snapshot.", installer.queued)

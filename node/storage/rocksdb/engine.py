@@ -45,6 +45,8 @@ GARBAGE_FILE = "garbage-estimate"
 class RocksdbEngine:
     """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the files are unusable."""
 
+    deletes_ranges_at_once = True
+
     def __init__(self, path: Path, config: RocksdbConfig | None = None) -> None:
         self._folder = path
         self._failure = StickyFailure()

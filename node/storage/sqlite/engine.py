@@ -33,6 +33,8 @@ LARGE_VALUES_FORMAT = 3
 class SqliteEngine:
     """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the file is unusable."""
 
+    deletes_ranges_at_once = False
+
     def __init__(self, path: Path, config: SqliteConfig | None = None) -> None:
         self._folder = path
         self._config = config or SqliteConfig()

@@ -2,12 +2,12 @@
 
 from fuzz.choices import Choices
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.snapshots.chunks import InvalidChunk, checksum_of
-from ringhold.node.snapshots.installer import Installation
+from ringhold.node.snapshots.installation import Installation
 from ringhold.node.storage.checksums import add_checksum
-from ringhold.node.storage.keyspace import row_key
+from ringhold.node.storage.keyspace import belongs_to_group, row_key
 
 GROUP = 1
 
@@ -20,9 +20,16 @@ def chunk_after(installation: Installation, choices: Choices) -> SnapshotChunk:
     for row in chunk.rows:
         if choices.byte() % 4:
             row.key = row_key(GROUP, row.key)
+    if chunk.HasField("changes") and choices.byte() % 4:
+        changes = choices.message(RowChanges)
+        for keys in (changes.keys, changes.deleted_keys, changes.deleted_starts, changes.deleted_ends):
+            keys[:] = [row_key(GROUP, key) if choices.byte() % 8 else key for key in keys]
+        chunk.changes = changes.SerializeToString()
     if choices.byte() % 4:
         payload = choices.octets() if choices.byte() % 2 else choices.message(GroupState).SerializeToString()
-        chunk.state = b"" if installation.after_key else add_checksum(payload)
+        chunk.state = (
+            b"" if installation.view and not (installation.is_live and chunk.is_last) else add_checksum(payload)
+        )
     if choices.byte() % 8:
         chunk.checksum = checksum_of(chunk, installation.after_checksum)
     return chunk
@@ -34,7 +41,8 @@ def check(data: bytes) -> None:
     installation = Installation(GROUP, "n1", 0)
     try:
         while choices.has_more:
-            installation.accept(chunk_after(installation, choices))
+            batch = installation.accept(chunk_after(installation, choices))
+            assert all(belongs_to_group(key, GROUP) for key in batch.changes)
             installation.request.SerializeToString()
     except InvalidChunk:
         return

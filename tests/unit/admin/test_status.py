@@ -18,7 +18,7 @@ from ringhold.node.admin.status import ClusterStatusCollector, DescriptionCollec
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.rebalance.placements import PlacementService
 from ringhold.node.rebalance.rebalancer import PlacementCollector
-from ringhold.node.snapshots.installer import InstallCounts
+from ringhold.node.snapshots.installation import InstallCounts
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.changes import decommission
 from ringhold.ring.hashing import key_hash, partition_of

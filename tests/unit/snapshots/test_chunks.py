@@ -7,12 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.raft_replica import initial_configuration
 
-from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, StoredRow
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk, StoredRow
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.chunks import (
     InvalidChunk,
     SnapshotRows,
+    batch_of,
     checksum_of,
     group_state_of,
     make_chunk,
@@ -53,9 +54,9 @@ def received_rows(given: Sequence[SnapshotChunk]) -> list[Row]:
     rows: list[Row] = []
     view = before = 0
     for chunk in given:
-        validate_chunk(chunk, GROUP, view, rows[-1][0] if rows else b"", before)
+        validate_chunk(chunk, view, before)
         view, before = chunk.view, chunk.checksum
-        rows += [(row.key, row.value) for row in chunk.rows]
+        rows += batch_of(chunk, GROUP, rows[-1][0] if rows else b"").changes.items()
     return rows
 
 
@@ -66,9 +67,7 @@ def engine_of(rows: Sequence[Row]) -> MemoryEngine:
 
 
 def reader_of(engine: MemoryEngine, after: bytes = b"") -> SnapshotRows:
-    return SnapshotRows(
-        group=GROUP, scan=lambda start, end, limit: engine.scan(start, end, limit=limit), after_key=after
-    )
+    return SnapshotRows(group=GROUP, reader=engine, after_key=after)
 
 
 def split(engine: MemoryEngine, after: bytes = b"") -> list[list[Row]]:
@@ -188,6 +187,18 @@ def test_rows_of_other_groups_and_kinds_are_rejected() -> None:
             received_rows([chunk])
 
 
+def test_changes_outside_of_the_group_are_rejected() -> None:
+    """Neither a row, nor a deleted key, nor a deleted range may reach beyond it. Keys and values come in pairs."""
+    start, end = keyspace.kind_range(keyspace.Kind.ROW, GROUP)
+    invalid = [RowChanges(keys=[start]), RowChanges(deleted_starts=[start], deleted_ends=[end + b"a"])]
+    for ((key, value),) in FOREIGN_ROWS[2:]:
+        invalid += [RowChanges(keys=[key], values=[value]), RowChanges(deleted_keys=[key])]
+        invalid.append(RowChanges(deleted_starts=[key], deleted_ends=[key + b"a"]))
+    for encoded in [b"\xff", *(changes.SerializeToString() for changes in invalid)]:
+        with pytest.raises(InvalidChunk):
+            batch_of(SnapshotChunk(changes=encoded), GROUP, b"")
+
+
 def test_an_empty_chunk_is_rejected() -> None:
     """Only the last chunk may have no rows. Otherwise a stream could continue without progress."""
     chunk = make_chunk(7, [], 0, state=STATE)
@@ -210,15 +221,15 @@ def test_a_damaged_state_is_rejected() -> None:
     data=st.data(),
 )
 def test_chunks_have_a_limited_size_and_can_resume_after_any_row(sizes: list[int], data: st.DataObject) -> None:
-    """At most 64 KiB unless a single row is larger. Reading can start after any key."""
+    """A chunk ends with the row that fills it. Reading can start after any key."""
     rows = [(keyspace.row_key(GROUP, b"%04d" % number), add_checksum(bytes(size))) for number, size in enumerate(sizes)]
     rows += [(keyspace.row_key(GROUP + 1, b"other"), add_checksum(b""))]
     engine = engine_of(rows)
     pieces = split(engine)
     assert [row for piece in pieces for row in piece] == rows[:-1]
     for piece in pieces:
-        size = sum(len(key) + len(value) for key, value in piece)
-        assert len(piece) == 1 or size <= chunks.CHUNK_BYTES_MAX
+        size = sum(len(key) + len(value) for key, value in piece[:-1])
+        assert size < chunks.CHUNK_BYTES_MAX
         assert len(piece) <= chunks.CHUNK_ROWS_MAX
     if sizes:
         at = data.draw(st.integers(0, len(sizes) - 1))

@@ -10,6 +10,7 @@ from support.single_node_groups import propose
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
+from ringhold.node.datadir.disk_space import DiskSpace
 from ringhold.node.peers.transport import Chunks, SnapshotRefusal, SnapshotRefused
 from ringhold.node.raft.states import LogBounds, ReplicaConfig
 from ringhold.node.replication.applier import ApplierConfig
@@ -21,6 +22,7 @@ from ringhold.node.snapshots.pace import SnapshotPacer
 from ringhold.node.snapshots.source import VIEW_KEEP_S, SnapshotSource
 from ringhold.node.snapshots.throttle import SnapshotThrottle
 
+FULL_DISK, EMPTY_DISK = DiskSpace(0, 10**9), DiskSpace(10**9, 10**9)
 CONFIG = GroupsConfig(
     applier=ApplierConfig(compact_entries_min=8), replica=ReplicaConfig(log_bounds=LogBounds(entries_max=20))
 )
@@ -48,7 +50,7 @@ async def refusal_of(stream: Chunks) -> SnapshotRefusal:
 def request_snapshot(
     sender: SnapshotSource, peer_id: str = "n3", group: int = 1, after: SnapshotChunk | None = None
 ) -> Chunks:
-    """Start a new stream, or resume one after a chunk."""
+    """Start a new stream, or resume one after a chunk, as a target of version 0.3.0 does."""
     request = SnapshotRequest(group=group)
     if after is not None:
         request.view, request.after_checksum, request.after_key = after.view, after.checksum, after.rows[-1].key
@@ -93,7 +95,7 @@ async def test_transfers_use_at_most_half_of_the_event_loop() -> None:
 @virtual_time
 async def test_the_number_of_snapshots_sent_at_once_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     """More are refused as BUSY until one has ended. A second request of the same replica replaces its first."""
-    monkeypatch.setattr(source, "VIEWS_MAX", 2)
+    monkeypatch.setattr(source, "STREAMS_MAX", 2)
     monkeypatch.setattr(chunks, "CHUNK_BYTES_MAX", 100)
     async with groups_cluster(1, 2, 3) as nodes:
         await fill(nodes, 1, 2, 3, count=5)
@@ -101,11 +103,11 @@ async def test_the_number_of_snapshots_sent_at_once_is_limited(monkeypatch: pyte
         one, two, three = (request_snapshot(sender, group=group) for group in (1, 2, 3))
         await anext(one)
         await anext(two)
-        assert sender.open_views == 2
+        assert sender.open_copies == 2
         assert await refusal_of(three) is SnapshotRefusal.BUSY
         async with aclosing(request_snapshot(sender, group=1)) as again:
             await anext(again)
-            assert sender.open_views == 2
+            assert sender.open_copies == 2
             assert await refusal_of(one) is SnapshotRefusal.VIEW_CLOSED
         assert [chunk.is_last async for chunk in two][-1]
         async with aclosing(request_snapshot(sender, group=3)) as three:
@@ -144,17 +146,17 @@ async def test_a_broken_stream_can_be_resumed_for_a_while(monkeypatch: pytest.Mo
         first = await anext(stream)
         await stream.aclose()
         await pass_time(VIEW_KEEP_S - 1)
-        assert sender.open_views == 1
+        assert sender.open_copies == 1
         assert await refusal_of(request_snapshot(sender, "n2", after=first)) is SnapshotRefusal.VIEW_CLOSED
         assert await refusal_of(request_snapshot(sender, group=2, after=first)) is SnapshotRefusal.VIEW_CLOSED
         stream = request_snapshot(sender, after=first)
         second = await anext(stream)
-        chunks.validate_chunk(second, 1, first.view, first.rows[-1].key, first.checksum)
+        chunks.validate_chunk(second, first.view, first.checksum)
         await pass_time(VIEW_KEEP_S + 1)
-        assert sender.open_views == 1
+        assert sender.open_copies == 1
         await stream.aclose()
         await pass_time(VIEW_KEEP_S + 2)
-        assert sender.open_views == 0
+        assert sender.open_copies == 0
         assert await refusal_of(request_snapshot(sender, after=second)) is SnapshotRefusal.VIEW_CLOSED
 
 
@@ -180,13 +182,13 @@ async def test_a_view_that_the_engine_closed_is_refused(monkeypatch: pytest.Monk
         sender = nodes["n1"].source
         stream = request_snapshot(sender)
         await anext(stream)
-        (served,) = sender._views.values()
-        served.view.close()
+        (served,) = sender._copies.values()
+        served.copy._view.close()
         with pytest.raises(SnapshotRefused) as caught:
             async for _ in stream:
                 pass
         assert caught.value.refusal is SnapshotRefusal.VIEW_CLOSED
-        assert sender.open_views == 0
+        assert sender.open_copies == 0
 
 
 @virtual_time
@@ -196,10 +198,10 @@ async def test_a_larger_snapshot_is_not_installed_on_a_full_disk() -> None:
         nodes.crash("n3")
         await fill(nodes, 1)
         nodes.restart("n3")
-        nodes["n3"].installer._disk_reserve.is_short = True
+        nodes["n3"].installer._disk_reserve.update(FULL_DISK, 0)
         await eventually(lambda: nodes["n3"].installer.counts.aborted >= 2)
         assert nodes["n3"].replication.replica_set.is_healthy(1)
-        nodes["n3"].installer._disk_reserve.is_short = False
+        nodes["n3"].installer._disk_reserve.update(EMPTY_DISK, 0)
         await eventually(nodes.is_settled)
 
 
@@ -216,13 +218,13 @@ async def test_an_installation_is_aborted_if_the_disk_becomes_full(monkeypatch: 
 
         def fill_disk(group: int) -> None:
             begin_install(group)
-            reserve.is_short = True
+            reserve.update(FULL_DISK, 0)
 
         monkeypatch.setattr(replica_set, "begin_install", fill_disk)
         await eventually(lambda: nodes["n3"].installer.counts.aborted)
         assert not replica_set.is_healthy(1)
         monkeypatch.undo()
-        reserve.is_short = False
+        reserve.update(EMPTY_DISK, 0)
         await eventually(nodes.is_settled)
 
 

@@ -20,9 +20,8 @@ from ringhold.node.raft.states import LogBounds, ReplicaConfig
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.replication.pending import NotLeader
 from ringhold.node.replication.replication import GroupsConfig, Replication
-from ringhold.node.snapshots import chunks
+from ringhold.node.snapshots import chunks, source
 from ringhold.node.snapshots.chunks import SNAPSHOT_KINDS
-from ringhold.node.snapshots.source import VIEW_KEEP_S
 from ringhold.node.statemachine.topology import TopologyStateMachine, encode_change
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
@@ -122,7 +121,7 @@ def _small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("_small_chunks")
 def test_an_interrupted_snapshot_is_resumed() -> None:
-    """At any chunk: the view is kept, and only the interrupted chunk is sent again."""
+    """At any chunk: the copy is kept, and only the interrupted chunk is sent again."""
 
     async def run(at: int) -> int:
         """Break the stream at this chunk. Returns the number of chunks that were sent in total."""
@@ -149,8 +148,9 @@ def test_an_interrupted_snapshot_is_resumed() -> None:
 
 @pytest.mark.usefixtures("_small_chunks")
 @virtual_time
-async def test_a_snapshot_starts_again_if_its_view_was_closed() -> None:
+async def test_a_snapshot_starts_again_if_its_source_has_given_it_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first installation is aborted, and nothing of it remains."""
+    monkeypatch.setattr(source, "COPY_KEEP_S", 10)
     async with groups_cluster(1, config=CONFIG) as nodes:
         await make_n3_need_a_snapshot(nodes)
 
@@ -161,8 +161,8 @@ async def test_a_snapshot_starts_again_if_its_view_was_closed() -> None:
         nodes.network.on_chunk = Interruption(interrupt)
         nodes.restart("n3")
         await eventually(lambda: nodes["n3"].installer.counts.running)
-        await pass_time(VIEW_KEEP_S + 3)
-        assert nodes["n1"].source.open_views == 0
+        await pass_time(13)
+        assert nodes["n1"].source.open_copies == 0
         nodes.network.heal()
         await eventually(nodes.is_settled)
         assert (nodes["n3"].installer.counts.aborted, nodes["n3"].installer.counts.completed) == (1, 1)
@@ -226,7 +226,7 @@ async def test_a_damaged_chunk_is_not_installed() -> None:
 
         def damage(chunk: SnapshotChunk) -> SnapshotChunk:
             if len(nodes.network.chunks) == 5:
-                chunk.rows[0].value += b"x"
+                chunk.changes += b"x"
             return chunk
 
         nodes.network.on_chunk = damage

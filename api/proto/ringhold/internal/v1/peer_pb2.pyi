@@ -194,32 +194,58 @@ class ReportedPosition(_message.Message):
     def __init__(self, generation: _Optional[int] = ..., nonce: _Optional[int] = ..., engine_id: _Optional[int] = ..., synced_batch: _Optional[int] = ..., checksum: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotRequest(_message.Message):
-    __slots__ = ("group", "replica_id", "view", "after_key", "after_checksum")
+    __slots__ = ("group", "replica_id", "view", "after_key", "after_checksum", "accepts_changes", "is_release")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
     VIEW_FIELD_NUMBER: _ClassVar[int]
     AFTER_KEY_FIELD_NUMBER: _ClassVar[int]
     AFTER_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_CHANGES_FIELD_NUMBER: _ClassVar[int]
+    IS_RELEASE_FIELD_NUMBER: _ClassVar[int]
     group: int
     replica_id: int
     view: int
     after_key: bytes
     after_checksum: int
-    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_key: _Optional[bytes] = ..., after_checksum: _Optional[int] = ...) -> None: ...
+    accepts_changes: bool
+    is_release: bool
+    def __init__(self, group: _Optional[int] = ..., replica_id: _Optional[int] = ..., view: _Optional[int] = ..., after_key: _Optional[bytes] = ..., after_checksum: _Optional[int] = ..., accepts_changes: bool = ..., is_release: bool = ...) -> None: ...
 
 class SnapshotChunk(_message.Message):
-    __slots__ = ("view", "state", "rows", "is_last", "checksum")
+    __slots__ = ("view", "state", "rows", "is_last", "checksum", "changes", "is_urgent", "disk_bytes", "remaining_bytes")
     VIEW_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     IS_LAST_FIELD_NUMBER: _ClassVar[int]
     CHECKSUM_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
+    IS_URGENT_FIELD_NUMBER: _ClassVar[int]
+    DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_BYTES_FIELD_NUMBER: _ClassVar[int]
     view: int
     state: bytes
     rows: _containers.RepeatedCompositeFieldContainer[StoredRow]
     is_last: bool
     checksum: int
-    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., is_last: bool = ..., checksum: _Optional[int] = ...) -> None: ...
+    changes: bytes
+    is_urgent: bool
+    disk_bytes: int
+    remaining_bytes: int
+    def __init__(self, view: _Optional[int] = ..., state: _Optional[bytes] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., is_last: bool = ..., checksum: _Optional[int] = ..., changes: _Optional[bytes] = ..., is_urgent: bool = ..., disk_bytes: _Optional[int] = ..., remaining_bytes: _Optional[int] = ...) -> None: ...
+
+class RowChanges(_message.Message):
+    __slots__ = ("keys", "values", "deleted_keys", "deleted_starts", "deleted_ends")
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    VALUES_FIELD_NUMBER: _ClassVar[int]
+    DELETED_KEYS_FIELD_NUMBER: _ClassVar[int]
+    DELETED_STARTS_FIELD_NUMBER: _ClassVar[int]
+    DELETED_ENDS_FIELD_NUMBER: _ClassVar[int]
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    values: _containers.RepeatedScalarFieldContainer[bytes]
+    deleted_keys: _containers.RepeatedScalarFieldContainer[bytes]
+    deleted_starts: _containers.RepeatedScalarFieldContainer[bytes]
+    deleted_ends: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., values: _Optional[_Iterable[bytes]] = ..., deleted_keys: _Optional[_Iterable[bytes]] = ..., deleted_starts: _Optional[_Iterable[bytes]] = ..., deleted_ends: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class StoredRow(_message.Message):
     __slots__ = ("key", "value")

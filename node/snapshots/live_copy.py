@@ -1,0 +1,131 @@
+"""Cuts the chunks of a group that changes meanwhile, so that its copy is the state at the end.
+
+The invariant: after all chunks so far, the target has the current row of each key that the walk has passed and that is
+not noted as changed, and no row of a key that the walk has not passed. Each chunk is read in one callback, so a copy
+keeps no engine view open, and needs no log before its last chunk. Pure. See docs/internals/consensus.md.
+"""
+
+from collections import deque
+from itertools import islice
+
+from ...api.proto.ringhold.internal.v1.peer_pb2 import RowChanges, SnapshotChunk, SnapshotRequest
+from ..statemachine.contract import load_state
+from ..storage.engine import KeyRange, Reader, WriteBatch
+from ..storage.keyspace import PREFIX_BYTES, state_key
+from . import chunks
+from .changed_keys import ChangedKeys
+from .chunks import SnapshotRows, checksum_of, key_of, snapshot_ranges, value_of
+
+KEPT_CHUNKS_MIN = 4
+KEPT_BYTES_MIN = 2 * 1024 * 1024
+"""A broken stream loses what is in transit: its window, and a chunk or two at each end. So the last chunks are kept,
+and this much of those before them."""
+
+CHANGED_ROW_COST = 2
+"""A changed row counts as this many rows of a chunk, because it has no neighbours in the engine."""
+
+
+class LiveCopy:
+    """One copy of a group. It must get each write of the engine that `reader` reads."""
+
+    def __init__(self, *, copy_id: int, group: int, reader: Reader) -> None:
+        self._id = copy_id
+        self._group = group
+        self._reader = reader
+        self._ranges = dict(snapshot_ranges(group))
+        self.walk = SnapshotRows(group=group, reader=reader)
+        self.changed = ChangedKeys()
+        self._deleted_ranges: list[KeyRange] = []
+        self._chunks_ahead = 0.0
+        """What was written ahead of the walk. It must pass as much, or it might chase appended rows for ever."""
+        self._sent: deque[tuple[int, SnapshotChunk, int]] = deque()
+        """The last chunks, each between the checksum before it and its size."""
+        self._sent_bytes = 0
+        self._lost: deque[SnapshotChunk] = deque()
+        self._checksum = 0
+        self._has_begun = False
+
+    def note(self, batch: WriteBatch) -> float:
+        """Note a write of the engine. Returns by how many chunks it lengthens the copy, at most."""
+        position, rows_max, bytes_max = self.walk.position, chunks.CHUNK_ROWS_MAX, chunks.CHUNK_BYTES_MAX
+        for deleted_start, deleted_end in batch.range_deletes:
+            within = [(max(start, deleted_start), min(end, deleted_end)) for start, end in self._ranges.items()]
+            self._deleted_ranges += [(start, end) for start, end in within if start < end]
+        behind = ahead = 0.0
+        for key, value in batch.changes.items():
+            if key[:PREFIX_BYTES] not in self._ranges:
+                continue
+            share = min(1.0, (len(key) + len(value or b"")) / bytes_max)
+            if key < position:
+                share = max(share, CHANGED_ROW_COST / rows_max)
+                if self.changed.add(key, share):
+                    behind += share
+            elif value is not None:
+                ahead += max(share, 1 / rows_max)
+        self._chunks_ahead += ahead
+        return behind + ahead
+
+    def next_chunk(self) -> SnapshotChunk:
+        """Raises Damaged, after which the copy can't go on."""
+        chunk = self._lost.popleft() if self._lost else self._cut()
+        chunk.checksum = checksum_of(chunk, self._checksum)
+        size = len(chunk.changes)
+        self._sent.append((self._checksum, chunk, size))
+        self._sent_bytes += size
+        self._checksum = chunk.checksum
+        newest_bytes = sum(size for _, _, size in islice(reversed(self._sent), KEPT_CHUNKS_MIN))
+        while self._sent_bytes - newest_bytes - self._sent[0][2] >= KEPT_BYTES_MIN:
+            self._sent_bytes -= self._sent.popleft()[2]
+        return chunk
+
+    def rewind(self, request: SnapshotRequest) -> bool:
+        """Continue after the last chunk that the target has. False if the chunks after it are no longer kept."""
+        while self._checksum != request.after_checksum and self._sent:
+            self._checksum, chunk, size = self._sent.pop()
+            self._sent_bytes -= size
+            if chunk.changes:  # without the state of a last chunk: the log after it may be gone by now
+                self._lost.appendleft(SnapshotChunk(view=self._id, changes=chunk.changes, is_urgent=chunk.is_urgent))
+        return self._checksum == request.after_checksum
+
+    def close(self) -> None:
+        """Free the memory, even if a stream that hangs still refers to the copy."""
+        self._sent.clear()
+        self.changed = ChangedKeys()
+
+    def _cut(self) -> SnapshotChunk:
+        """Changed rows go first, so that their keys do not pile up."""
+        changes = RowChanges()
+        changes.deleted_starts.extend(start for start, _ in self._deleted_ranges)
+        changes.deleted_ends.extend(end for _, end in self._deleted_ranges)
+        self._deleted_ranges = []
+        rows = [] if self.changed.is_due else self.walk.next_rows()
+        is_urgent = not rows or self._chunks_ahead >= 1
+        if rows:
+            changes.keys.extend(map(key_of, rows))
+            changes.values.extend(map(value_of, rows))
+            if is_urgent:
+                self._chunks_ahead -= 1
+        else:
+            self._read_changed(changes)
+        chunk = SnapshotChunk(view=self._id, changes=changes.SerializeToString(), is_urgent=is_urgent)
+        chunk.is_last = self.walk.is_at_end and not self.changed
+        if chunk.is_last or not self._has_begun:
+            load_state(self._reader, self._group)  # verifies it
+            chunk.state = self._reader.get(state_key(self._group)) or b""
+        self._has_begun = True
+        return chunk
+
+    def _read_changed(self, changes: RowChanges) -> None:
+        """One by one, because any of the rows may be large."""
+        rows_left, bytes_left = chunks.CHUNK_ROWS_MAX, chunks.CHUNK_BYTES_MAX
+        while self.changed and rows_left > 0 and bytes_left > 0:
+            key = self.changed.take()
+            value = self._reader.get(key)
+            rows_left -= CHANGED_ROW_COST
+            bytes_left -= len(key) + len(value or b"")
+            if value is None:
+                changes.deleted_keys.append(key)
+            else:
+                chunks.verify_rows(key[0], [value])
+                changes.keys.append(key)
+                changes.values.append(value)
