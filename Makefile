@@ -20,6 +20,8 @@ ROUNDS ?= 200
 RUNS ?= 5
 WORKERS ?= 3
 BENCH ?=
+RECORDS ?= 100000
+DRILL ?=
 STAGES ?=
 AXE_VERSION ?= 4.14.1
 ETCD_VERSION ?= 3.7.5
@@ -99,7 +101,7 @@ HELP_GROUPS := \
 	Faults and random input: sim sim-.* fuzz chaos power durability upgrade-crashes; \
 	Release: release release-check dist dist-test release-fixtures surface; \
 	Tests with other programs: .*-test openapi-check; \
-	Measure: bench performance demo-scale; \
+	Measure: bench performance drill demo-scale; \
 	Generated files: proto proto-check client client-check openapi reference scenarios constraints console-pictures; \
 	Other: .*
 
@@ -321,6 +323,11 @@ bench: .venv/bench/ready bench-tools ## All tables of the benchmarks; or what BE
 performance: .venv/bench/ready bench-tools ## Measure what the manual shows and rewrite its page: hours; or STAGES="comparison".
 	$(call reinstall,bench)
 	$(WITH_BENCH_TOOLS) .venv/bench/bin/python -m benchmarks.manual $(STAGES)
+
+.PHONY: drill
+drill: .venv/bench/ready ## Grow, stop, heal and shrink a cluster under load (make drill RECORDS=1000000 DRILL="--engine sqlite").
+	$(call reinstall,bench)
+	.venv/bench/bin/python -m benchmarks.copies.drill $(RECORDS) $(DRILL)
 
 .PHONY: proto
 proto: ## Write the generated protobuf and gRPC stubs.

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from .errors import BenchmarkFailed
-from .servers import HOST, NODES, READY_TIMEOUT_S, Servers
+from .servers import HOST, NODES, READY_TIMEOUT_S, Servers, free_ports
 from .versus.drivers import MONGODB_OPTIONS
 
 CACHE_GB = 2
@@ -25,15 +25,18 @@ class MongoDbServers(Servers):
     """The first member is the primary."""
 
     def __init__(self, folder: Path, ports: Sequence[int]) -> None:
-        commands = []
-        for number, port in enumerate(ports[:NODES]):
-            path = folder / f"mongod-{number}"
-            path.mkdir(parents=True, exist_ok=True)
-            flags = {"replSet": MONGODB_OPTIONS["replicaSet"], "bind_ip": HOST, "port": port, "dbpath": path}
-            flags |= {"wiredTigerCacheSizeGB": CACHE_GB, "setParameter": "diagnosticDataCollectionEnabled=false"}
-            command = ["mongod", "--nounixsocket", "--quiet", *(f"--{flag}={value}" for flag, value in flags.items())]
-            commands.append((f"{HOST}:{port}", command))
-        super().__init__(folder, commands)
+        super().__init__(folder, [member_command(folder, number, port) for number, port in enumerate(ports[:NODES])])
+
+    def join(self) -> None:
+        """Start an empty member, and add it to the replica set. Raises BenchmarkFailed."""
+        number = len(self.servers)
+        self._commands.append(member_command(self.folder, number, *free_ports(1)))
+        self.servers.append(self._start(number))
+        super().wait_until_ready()
+        configuration = command_at(self.addresses[0], "replSetGetConfig")["config"]
+        configuration["version"] += 1
+        configuration["members"].append({"_id": number, "host": self.addresses[number], "priority": 0})
+        command_at(self.addresses[0], "replSetReconfig", configuration)
 
     def wait_until_ready(self) -> None:
         """Form the replica set if it is new, and wait for a primary and two secondaries. Raises BenchmarkFailed."""
@@ -62,7 +65,11 @@ class MongoDbServers(Servers):
         raise BenchmarkFailed(f"MongoDB has no primary with two secondaries after {READY_TIMEOUT_S:.0f} s: {refusal}")
 
     def restart_all(self) -> None:
-        """Without a primary's wait for a successor, which no member can be. Raises BenchmarkFailed."""
+        self.shut_down()
+        super().restart_all()
+
+    def shut_down(self) -> None:
+        """Without a primary's wait for a successor, which no member can be."""
         from pymongo.errors import AutoReconnect
 
         for address in self.addresses:
@@ -70,7 +77,15 @@ class MongoDbServers(Servers):
                 command_at(address, "shutdown", force=True, timeoutSecs=0)
             except AutoReconnect:  # the member ends without an answer
                 continue
-        super().restart_all()
+
+
+def member_command(folder: Path, number: int, port: int) -> tuple[str, list[str]]:
+    path = folder / f"mongod-{number}"
+    path.mkdir(parents=True, exist_ok=True)
+    flags = {"replSet": MONGODB_OPTIONS["replicaSet"], "bind_ip": HOST, "port": port, "dbpath": path}
+    flags |= {"wiredTigerCacheSizeGB": CACHE_GB, "setParameter": "diagnosticDataCollectionEnabled=false"}
+    command = ["mongod", "--nounixsocket", "--quiet", *(f"--{flag}={value}" for flag, value in flags.items())]
+    return f"{HOST}:{port}", command
 
 
 def command_at(address: str, *command: object, **options: object) -> Any:

@@ -1,5 +1,6 @@
 """Runs the measured processes: nodes and echo servers here, others in etcd.py and mongodb.py."""
 
+import json
 import os
 import shutil
 import socket
@@ -12,10 +13,11 @@ import urllib.request
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
-from typing import Self
+from typing import Any, Self
 
 from prometheus_client.parser import text_string_to_metric_families
 from prometheus_client.samples import Sample
@@ -57,6 +59,23 @@ class Server:
         """Resident memory, including shared pages."""
         lines = Path(f"/proc/{self.process.pid}/smaps_rollup").read_text().splitlines()
         return next(int(line.split()[1]) for line in lines if line.startswith("Rss:")) * 1024
+
+    def peak_resident_bytes(self) -> int:
+        """The most resident memory since the start, or 0 if the process has ended."""
+        if self.process.poll() is not None:
+            return 0
+        lines = Path(f"/proc/{self.process.pid}/status").read_text().splitlines()
+        return sum(int(line.split()[1]) for line in lines if line.startswith("VmHWM:")) * 1024
+
+    def written_bytes(self) -> int:
+        """What the process has passed to `write` and its like since the start. That leaves out `send`."""
+        lines = Path(f"/proc/{self.process.pid}/io").read_text().splitlines()
+        return next(int(line.split()[1]) for line in lines if line.startswith("wchar:"))
+
+    def events(self, *, containing: str) -> list[dict[str, Any]]:
+        """The complete lines with this text, of a log in JSON."""
+        lines = self.log.read_text(errors="replace").split("\n")[:-1]
+        return [json.loads(line) for line in lines if line.startswith('{"') and containing in line]
 
     def check_running(self) -> None:
         """Raises BenchmarkFailed if the process has ended."""
@@ -139,7 +158,7 @@ class Servers:
 
     def disk_bytes(self) -> int:
         """Disk space of the files, including preallocated space."""
-        return sum(path.stat().st_blocks * BLOCK_BYTES for path in self.folder.rglob("*") if path.is_file())
+        return disk_bytes_of(self.folder)
 
     def is_ready(self, server: Server) -> bool:
         """Whether the server accepts connections."""
@@ -211,7 +230,7 @@ class Cluster(CountingServers):
             },
         )
         self.http = http
-        self._join_options = ["--seeds", ",".join(http), "--engine", engine, *options]
+        self._join_options = ["--engine", engine, *options]
         self._http = dict(zip(grpc, http, strict=True))
 
     def _command(self, folder: Path, number: int) -> list[str]:
@@ -227,20 +246,24 @@ class Cluster(CountingServers):
         number = len(self.servers)
         grpc, http = (f"{HOST}:{port}" for port in free_ports(2))
         command = [*self._command(self.folder, number), "--grpc", grpc, "--http", http, *self._join_options]
-        self._commands.append((grpc, command))
+        self._commands.append((grpc, [*command, "--seeds", ",".join(self.http)]))
         self.http.append(http)
         self._http[grpc] = http
         self.servers.append(self._start(number))
 
     def is_ready(self, server: Server) -> bool:
         """Whether the node reports that it is ready."""
+        return self.passes(server, "ready")
+
+    def passes(self, server: Server, check: str) -> bool:
+        """Whether the node passes one of its checks below `/health/`."""
         opener, scheme = WITHOUT_PROXIES, "http"
         if self._certificates is not None:
             context = ssl.create_default_context(cafile=self._certificates / "ca.crt")
             handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
             opener, scheme = urllib.request.build_opener(*handlers), "https"
         try:
-            with opener.open(f"{scheme}://{self._http[server.address]}/health/ready", timeout=1.0) as answer:
+            with opener.open(f"{scheme}://{self._http[server.address]}/health/{check}", timeout=1.0) as answer:
                 return bool(answer.status == 200)
         except urllib.error.HTTPError as error:  # status 503
             error.close()
@@ -251,6 +274,15 @@ class Cluster(CountingServers):
     def finished_calls(self) -> Counter[tuple[str, str]]:
         samples = samples_of(self._http.values(), "ringhold_requests")
         return count_calls((sample.labels["method"], sample.labels["reason"], sample.value) for sample in samples)
+
+
+def disk_bytes_of(folder: Path) -> int:
+    blocks = 0
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            with suppress(FileNotFoundError):  # a running server has just deleted it
+                blocks += Path(parent, name).stat().st_blocks
+    return blocks * BLOCK_BYTES
 
 
 def samples_of(http_addresses: Iterable[str], family_name: str) -> Iterator[Sample]:

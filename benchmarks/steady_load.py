@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from ringhold import AsyncClient, RingholdError
 
 from .bodies import VALUE, key_of
+from .errors import BenchmarkFailed
 from .figures import Percentiles, percentiles
 
 SETS_SHARE = 0.5
@@ -88,12 +89,15 @@ class SteadyLoad:
             await asyncio.sleep(START_INTERVAL_S)
 
     async def _operation(self, due: float, latencies: Latencies) -> None:
-        key = key_of(self.rng.randrange(self.records))
         try:
-            if self.rng.random() < self.sets_share:
-                await self.client.set(key, VALUE)
-            else:
-                await self.client.get(key)
-        except RingholdError as error:
+            await self.call(self.rng.randrange(self.records))
+        except (RingholdError, BenchmarkFailed) as error:
             latencies.failures.append(f"{type(error).__name__}: {error}")
         latencies.seconds.append(self.clock() - due)
+
+    async def call(self, number: int) -> None:
+        """One operation on the record with this number. Other loads override it, and may raise BenchmarkFailed."""
+        if self.rng.random() < self.sets_share:
+            await self.client.set(key_of(number), VALUE)
+        else:
+            await self.client.get(key_of(number))

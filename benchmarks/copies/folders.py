@@ -1,0 +1,110 @@
+"""Loads a dataset once, and gives each run a copy of the loaded folder."""
+
+import argparse
+import asyncio
+import os
+import shutil
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from ringhold import AsyncClient
+from ringhold.api.client.operations import Set
+
+from ..large_load import BATCH_BYTES, LOADERS, MIB, write_all
+from ..moves import RESULTS
+from ..plan import Progress
+from ..servers import Cluster
+from .records import PREFIX, Dataset, key_of
+
+MEMORY_BYTES = 512 * MIB
+PROGRESS_S = 30.0
+IMMUTABLE_SUFFIXES = (".sst", ".blob")
+"""RocksDB never changes these files, so copies of a folder can share them."""
+
+
+def add_folder_option(parser: argparse.ArgumentParser) -> None:
+    text = "keeps the loaded records for later runs, and the results and logs of each run (default: %(default)s)"
+    parser.add_argument("--folder", type=lambda name: Path(name).resolve(), default=RESULTS / "copies", help=text)
+
+
+def new_run_folder(parent: Path, name: str) -> Path:
+    folder = parent / f"{time.strftime('%Y%m%d-%H%M%S')}-{name}"
+    folder.mkdir(parents=True)
+    return folder
+
+
+def cluster_in(
+    folder: Path, dataset: Dataset, source: Path | None = None, environment: Mapping[str, str] | None = None
+) -> Cluster:
+    """Except for their memory, partitions and logs, the nodes have the default settings."""
+    options = ["--memory-bytes", str(MEMORY_BYTES), "--partitions", str(dataset.partitions)]
+    options += ["--log-level", "info", "--log-format", "json"]
+    return Cluster(folder, dataset.engine, source, nodes=dataset.nodes, options=options, environment=environment)
+
+
+def loaded_folder(parent: Path, dataset: Dataset, progress: Progress, source: Path | None = None) -> Path:
+    """The folder of a stopped cluster with the dataset, which is loaded if it is missing. Raises BenchmarkFailed."""
+
+    def fill(folder: Path) -> None:
+        with cluster_in(folder, dataset, source) as cluster:
+            cluster.wait_until_ready()
+            asyncio.run(load(cluster, dataset, progress))
+
+    return made_once(parent / dataset.name, fill)
+
+
+def made_once(folder: Path, fill: Callable[[Path], object]) -> Path:
+    """The folder gets its name only when it is complete, so that no run uses the rest of an interrupted load."""
+    if folder.exists():
+        return folder
+    unfinished = folder.with_suffix(".loading")
+    if unfinished.exists():
+        shutil.rmtree(unfinished)
+    unfinished.mkdir(parents=True)
+    fill(unfinished)
+    return unfinished.rename(folder)
+
+
+async def load(cluster: Cluster, dataset: Dataset, progress: Progress) -> None:
+    per_batch = BATCH_BYTES // dataset.value_bytes
+    firsts = iter(range(0, dataset.records, per_batch))
+    began = reported = time.monotonic()
+
+    async def write(client: AsyncClient) -> None:
+        nonlocal reported
+        for first in firsts:
+            numbers = range(first, min(first + per_batch, dataset.records))
+            await write_all(client, [Set(key_of(number), dataset.value_of(number, 0)) for number in numbers])
+            if time.monotonic() - reported > PROGRESS_S:
+                reported = time.monotonic()
+                progress(f"loading {dataset.name}: {first:,} records")
+
+    async with AsyncClient(cluster.addresses, timeout=60.0) as client:
+        for name in dataset.indexes:
+            await client.create_index(name, prefix=PREFIX, fields=[name])
+        await asyncio.gather(*(write(client) for _ in range(LOADERS)))
+    progress(f"loaded {dataset.name} in {time.monotonic() - began:.0f} s")
+
+
+def copy_folder(loaded: Path, target: Path) -> None:
+    """Copy the data of a stopped cluster within one file system, without the output of its processes."""
+
+    def copy_file(source: str, destination: str) -> None:
+        if source.endswith(IMMUTABLE_SUFFIXES):
+            os.link(source, destination)
+        else:
+            shutil.copy2(source, destination)
+            with Path(destination).open("rb") as file:
+                os.fsync(file.fileno())  # or the first sync of the server would have to write it all
+
+    shutil.copytree(loaded, target, symlinks=True, copy_function=copy_file)
+    for log in target.glob("*.log"):
+        log.unlink()
+
+
+def delete_data(folder: Path) -> None:
+    """Delete the folders of stopped servers, and keep their output."""
+    for path in folder.iterdir():
+        if path.is_dir():
+            shutil.rmtree(path)
