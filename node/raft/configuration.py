@@ -21,6 +21,16 @@ class ReplicaDescriptor(NamedTuple):
     loss_generation: int = 0
 
 
+class Promotion(NamedTuple):
+    """How a learner becomes a voter. The leader removes the voter on the node `replaces` directly afterwards."""
+
+    replaces: str | None = None
+
+
+def promote_at_once(_group: int, _learner: str, _now: float) -> Promotion | None:
+    return Promotion()
+
+
 @dataclass(frozen=True)
 class Configuration:
     """The members of a group. Voters are listed in the order in which they should lead; learners only get the log."""

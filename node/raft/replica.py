@@ -111,6 +111,19 @@ class LeadershipTransfer:
     has_sent_timeout_now: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class VoterReplacement:
+    """This leader has promoted a learner in the entry `index`, and removes the voter on the node `leaving` next.
+
+    `quorum` is that of the configuration before the promotion. So many of the `staying` voters can take both steps.
+    """
+
+    index: int
+    leaving: str
+    staying: tuple[str, ...]
+    quorum: int
+
+
 @dataclass(slots=True)
 class LeaderState(Generic[Pending]):
     """The state of a leader (figure 2). Each election creates a new one."""
@@ -123,6 +136,8 @@ class LeaderState(Generic[Pending]):
     """The last index, and when it was first seen."""
     reads: ReadIndexRounds[Pending] = field(default_factory=ReadIndexRounds)
     transfer: LeadershipTransfer | None = None
+    replacement: VoterReplacement | None = None
+    """Only while its promotion is the newest configuration."""
     lease_disabled: bool = False
     lease_cached_until: float = -inf
     progress: dict[str, Progress] = field(default_factory=dict)
@@ -224,6 +239,11 @@ class Replica(Generic[Pending]):
         """
         state = self.leader_state
         return state is not None and self.is_healthy and self.applied_index >= state.term_start_index
+
+    @property
+    def is_replacing_voter(self) -> bool:
+        """Whether this leader has promoted a learner, and has yet to remove the voter that it replaces."""
+        return self.leader_state is not None and self.leader_state.replacement is not None
 
     @property
     def is_transferring_leadership(self) -> bool:
@@ -979,7 +999,7 @@ class Replica(Generic[Pending]):
     def _tick_leader(self, state: LeaderState[Pending], now: float) -> None:
         if now < state.lease_cached_until or self._quorum_supported_until(state) > now:
             state.quorum_active_at = now
-        elif self._has_lost_quorum(state, now):
+        elif self._has_lost_quorum(state, now) and not self._can_finish_replacement(state, now):
             self._become_follower(self.term, None, now)  # check-quorum (section 6.2)
             return
         if state.transfer is not None and now >= state.transfer.deadline:
@@ -1182,6 +1202,8 @@ class Replica(Generic[Pending]):
             self._advance_commit(state, now)
         if self.leader_state is not state:
             return  # a configuration without this leader was committed
+        if state.replacement is not None:
+            self._advance_membership(state, now)
         if state.transfer is not None:
             self._advance_transfer(state, now)
         if progress.next <= self.log.last_index:
@@ -1198,6 +1220,8 @@ class Replica(Generic[Pending]):
         """Commits the entries that a majority has durably, if the last one is of this term (section 3.6.2)."""
         configuration, configuration_index = self.configurations.newest, self.configurations.newest_index
         index = int(quorum_value([self.match_index(node) for node in configuration.voting_nodes], configuration.quorum))
+        if state.replacement is not None and self._is_promotion_durable(state.replacement):
+            index = max(index, state.replacement.index)
         if index <= self.commit_index or self.log.term(index) != self.term:
             return
         commits_configuration = self.commit_index < configuration_index <= index
@@ -1303,13 +1327,51 @@ class Replica(Generic[Pending]):
         """
         if self.commit_index < self.configuration_index:
             return
+        if state.replacement is not None and self._may_remove_replaced(state, state.replacement, now):
+            remaining = self.configuration.without(state.replacement.leaving)
+            self._append_configuration(remaining, self.configuration_index, now)
+            return
         if not self.configuration.learners and not any(map(IS_LOST, state.progress.values())):
             return
         for node, progress in sorted(state.progress.items(), key=lambda each: not each[1].is_lost):
             change = self._change_for(state, self.configuration.members[node], progress, now)
-            if change is not None:
+            if change is None:
+                continue
+            if progress.is_lost:
                 self._append_configuration(change, self.configuration_index, now)
-                return
+            else:
+                self._promote(state, node, change, now)
+            return
+
+    def _promote(self, state: LeaderState[Pending], node: str, change: Configuration, now: float) -> None:
+        before = self.configuration
+        promotion = self.config.plan_promotion(self.group, node, now)
+        if promotion is None or not self._append_configuration(change, self.configuration_index, now):
+            return
+        if promotion.replaces is not None:
+            staying = before.without(promotion.replaces).voting_nodes
+            assert self.node_id in staying, "a leader replaces itself"
+            assert len(staying) >= before.quorum, "too few voters stay for a replacement"
+            state.replacement = VoterReplacement(self.configuration_index, promotion.replaces, staying, before.quorum)
+
+    def _is_promotion_durable(self, replacement: VoterReplacement) -> bool:
+        """Whether a majority of the previous configuration has the promotion, an entry of this term. That commits it.
+
+        A candidate without the entry needs a majority of that configuration, and so a vote that it does not get
+        (section 3.6.1). Later entries need a majority of the new configuration, as always.
+        """
+        return quorum_value(map(self.match_index, replacement.staying), replacement.quorum) >= replacement.index
+
+    def _may_remove_replaced(self, state: LeaderState[Pending], replacement: VoterReplacement, now: float) -> bool:
+        """A lost member comes first: the leaving voter may have one of the last copies."""
+        return self.is_removable_voter(replacement.leaving, now) and not any(map(IS_LOST, state.progress.values()))
+
+    def _can_finish_replacement(self, state: LeaderState[Pending], now: float) -> bool:
+        """Whether enough staying voters support this leader. They could elect no other one before the removal."""
+        replacement = state.replacement
+        if replacement is None:
+            return False
+        return sum(self._supported_until(state, node) > now for node in replacement.staying) >= replacement.quorum
 
     def _change_for(
         self, state: LeaderState[Pending], member: ReplicaDescriptor, progress: Progress, now: float
@@ -1337,6 +1399,7 @@ class Replica(Generic[Pending]):
         ):
             return False
         self._append_new(LogEntry(configuration=configuration.encode()), now)
+        state.replacement = None
         state.lease_cached_until = -inf
         self._track_members(state, now)
         self._replicate(state, now)

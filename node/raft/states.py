@@ -1,6 +1,6 @@
 """Data that a replica exchanges with its caller, and small states that have rules of their own."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from math import inf
@@ -9,7 +9,7 @@ from typing import Generic, Protocol, TypeVar
 import msgspec
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import HardState
-from .configuration import Configuration
+from .configuration import Configuration, Promotion, promote_at_once
 from .log import Entry, Log
 from .messages import Outbound
 
@@ -86,6 +86,8 @@ class ReplicaConfig:
 
     uses_leases: bool = True
     log_bounds: LogBounds = field(default_factory=LogBounds)
+    plan_promotion: Callable[[int, str, float], Promotion | None] = promote_at_once
+    """Gets the group, the node of a learner that has caught up, and the time. None lets the learner wait."""
 
 
 class Writes(msgspec.Struct):

@@ -7,8 +7,10 @@ docs/internals/cluster.md.
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
 
 from ...ring.topology import Topology
 
@@ -20,6 +22,17 @@ COPIES_PER_SOURCE_MAX = 4
 """Learners of groups with the same leader at a time."""
 
 REMOVALS_PER_ROUND_MAX = 16
+
+
+class Host(NamedTuple):
+    zone: str
+    name: str
+
+
+def host_in(topology: Topology, node_id: str) -> Host:
+    """A node that the topology does not know counts as a host of its own."""
+    node = topology.node(node_id)
+    return Host("", node_id) if node is None else Host(node.zone, node.host)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,11 +83,10 @@ def next_steps(
     about a node. It orders and delays steps, but does not determine targets.
     """
     copies = RunningCopies(placements.values())
-    hosts = {node.id: (node.zone, node.host) for node in topology.nodes}
     removals = 0
     steps: list[MembershipStep] = []
     for placement in sorted(placements.values(), key=lambda each: (all(map(is_alive, each.voters)), each.group)):
-        step = next_step(topology.targets_of(placement.group), placement, is_alive, copies, hosts.get)
+        step = next_step(topology.targets_of(placement.group), placement, is_alive, copies, partial(host_in, topology))
         if isinstance(step, AddLearner):
             copies.add(step)
         elif step is not None:
@@ -91,12 +103,12 @@ def next_step(
     placement: Placement,
     is_alive: Callable[[str], bool],
     copies: "RunningCopies",
-    host_of: Callable[[str], Hashable],
+    host_of: Callable[[str], Host],
 ) -> MembershipStep | None:
     """The next step for one group, or None if it must wait.
 
     There is one change at a time (Ongaro, section 4.1), and a new replica becomes a voter before an old one is removed.
-    The order of the steps keeps the voters on different hosts wherever that is possible, also between two steps.
+    The order of the steps keeps the voters on different hosts and in different zones, also between two steps.
     """
     if not placement.is_committed:
         return None
@@ -110,9 +122,8 @@ def next_step(
     if extra_voters and len(placement.voters) > len(targets):
         return _first_removal(placement, extra_voters, missing, is_alive, host_of)
     if missing:
-        # A host without a voter comes first: that addition lets a voter go whose host gets another one.
-        voters_on = Counter(map(host_of, placement.voters))
-        neighbours = {node: voters_on[host_of(node)] for node in missing if is_alive(node)}
+        # A host or zone without a voter comes first: that addition lets a voter go whose place gets another one.
+        neighbours = {node: _beside(node, placement.voters, host_of) for node in missing if is_alive(node)}
         best = [node for node, count in neighbours.items() if count == min(neighbours.values())]
         node = next((node for node in best if copies.has_room(placement.leader, node)), None)
         return (
@@ -124,25 +135,31 @@ def next_step(
 def _first_removal(
     placement: Placement,
     extra_voters: Collection[str],
-    missing: Iterable[str],
+    missing: Collection[str],
     is_alive: Callable[[str], bool],
-    host_of: Callable[[str], Hashable],
+    host_of: Callable[[str], Host],
 ) -> MembershipStep | None:
     """Voters whose host has the most voters are removed first, then dead ones, then those whose host gets another.
 
-    Among equals the leader is removed last, because it must transfer its leadership before.
+    Zones count likewise. Among equals the leader is removed last, because it must transfer its leadership before.
     """
-    voters_on = Counter(map(host_of, placement.voters))
-    missing_on = Counter(map(host_of, missing))
+    crowding = {node: _beside(node, placement.voters, host_of) for node in extra_voters}
 
-    def rank(node: str) -> tuple[int, bool, int, bool]:
-        return -voters_on[host_of(node)], is_alive(node), -missing_on[host_of(node)], node == placement.leader
+    def rank(node: str) -> tuple[int, ...]:
+        on_host, _ = crowding[node]
+        coming_to_host, coming_to_zone = _beside(node, missing, host_of)
+        return -on_host, is_alive(node), -coming_to_host, -coming_to_zone, node == placement.leader
 
     # While the other hosts lag, only their voters are removable. That would leave the majority on the crowded host.
-    most = max((voters_on[host_of(node)] for node in extra_voters), default=0)
-    wanted = [node for node in extra_voters if voters_on[host_of(node)] == most or not is_alive(node)]
+    wanted = [node for node in extra_voters if crowding[node] == max(crowding.values()) or not is_alive(node)]
     removable = [node for node in wanted if node in placement.removable_voters]
     return _removal(placement, min(removable, key=rank)) if removable else None
+
+
+def _beside(node: str, others: Iterable[str], host_of: Callable[[str], Host]) -> tuple[int, int]:
+    """How many of the others are on the node's host, and how many in its zone."""
+    own, hosts = host_of(node), [*map(host_of, others)]
+    return hosts.count(own), sum(each.zone == own.zone for each in hosts)
 
 
 def _removal(placement: Placement, node: str) -> RemoveMember:

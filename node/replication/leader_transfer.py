@@ -39,6 +39,7 @@ class LeaderTransfers:
         self.leaderships_gained = 0
         self._blockers: dict[str, None] = {}
         self._not_before: dict[int, float] = {}
+        self._requested: dict[int, str] = {}
 
     @property
     def refuses_leadership(self) -> bool:
@@ -83,6 +84,14 @@ class LeaderTransfers:
         self._not_before[replica.group] = now + TRANSFER_RETRY_S
         return replica.transfer_leadership(target, now)
 
+    def request_transfer(self, replica: Replica[Any], nodes: Iterable[str], now: float) -> bool:
+        """Have the next tick transfer a leadership to one of these nodes, if due. False if none of them can take it."""
+        steady = (node for node in nodes if node not in self._support.unsteady_links)
+        target = next((node for node in steady if self._is_transfer_target(replica, node, now)), None)
+        if target is not None:
+            self._requested[replica.group] = target
+        return target is not None
+
     def has_transfer_target(self, replica: Replica[Any], now: float) -> bool:
         """Whether another node could take over the leadership now."""
         return any(self._is_transfer_target(replica, node, now) for node in replica.configuration.voting_nodes)
@@ -99,7 +108,7 @@ class LeaderTransfers:
     def _due_target(self, replica: Replica[Any], now: float) -> str | None:
         """The node to which a leader should transfer its leadership now, if any."""
         must_leave = bool(self._blockers) or not replica.is_healthy
-        preferred = self.preferred_leaders.get(replica.group, self._node_id)
+        preferred = self._requested.pop(replica.group, None) or self.preferred_leaders.get(replica.group, self._node_id)
         if (preferred == self._node_id and not must_leave) or replica.is_transferring_leadership:
             return None
         if not replica.has_applied_current_term and replica.is_healthy:
@@ -108,6 +117,8 @@ class LeaderTransfers:
             if self._not_before.get(replica.group, 0.0) > now + LEADERSHIP_S_MIN:
                 return None
             return self._best_target(replica, now)
+        if replica.is_replacing_voter:  # only this leader can finish that without the host of the two replicas
+            return None
         is_due = self._not_before.get(replica.group, 0.0) <= now and preferred not in self._support.unsteady_links
         return preferred if is_due and self._is_transfer_target(replica, preferred, now) else None
 

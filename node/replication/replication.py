@@ -7,7 +7,7 @@ messages for each node. See docs/internals/consensus.md.
 import asyncio
 import random
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from math import inf
 
 from ...api.limits import MIB
@@ -46,6 +46,7 @@ from .pending import (
     CommandAdmission,
     PendingCommand,
 )
+from .promotions import Promotions
 from .proposals import ProposalLimits, Proposals
 from .replicas import ReplicaSet
 from .write_loop import RaftTransport, WriteLoop
@@ -160,6 +161,7 @@ class Replication:
         self.command_latency = CommandLatency(clock.now())
         self.admission = make_admission(config, self.command_latency)
         self.transfers = transfers = LeaderTransfers(self._node_id, support)
+        self.promotions = Promotions(replicas=self._replicas, transfers=transfers)
         self.write_loop = write_loop = WriteLoop(
             engine=engine,
             clock=clock,
@@ -216,7 +218,7 @@ class Replication:
             support=self._support,
             rng=self._rng,
             may_vote_from=may_vote_from,
-            config=self._config.replica,
+            config=replace(self._config.replica, plan_promotion=self.promotions.plan),
         )
 
     def set_feature_level(self, level: int) -> None:

@@ -7,7 +7,7 @@ import pytest
 from support.raft_group import RaftGroup
 from support.raft_node import Node
 
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.raft.configuration import Configuration, Promotion, ReplicaDescriptor
 from ringhold.node.raft.states import LogBounds
 
 SEEDS_QUICK = 100
@@ -206,6 +206,45 @@ class Schedule:
 
     def _with_order(self, node: Node, before: Configuration) -> Configuration:
         return Configuration(tuple(self.rng.sample(before.voters, len(before.voters))), before.learners)
+
+
+class ReplacingSchedule(Schedule):
+    """Learners are added all the time, and each replaces a voter. Faults follow the promotion closely."""
+
+    def __init__(self, seed: int, size: int) -> None:
+        super().__init__(seed, size, grows=True)
+        self.group.plan_promotion = self._plan_promotion
+        self.fault_chance = 0.02
+        self.replacements = 0
+        self._faults = tuple(each for each in self._faults if each not in (self._damage_rows, self._lose_disk))
+        self._calm_at = self.group.time + FAULTS_S - 0.1
+
+    def _send_requests(self) -> None:
+        super()._send_requests()
+        for node in self._running():
+            if node.replica.is_leader and not node.replica.configuration.learners:
+                self.group.reconfigure(node, self._with_learner(node, node.replica.configuration))
+
+    def _plan_promotion(self, leader: Node) -> Promotion:
+        group, rng = self.group, self.rng
+        others = [name for name in leader.replica.configuration.voting_nodes if name != leader.node_id]
+        if len(others) < 2 or group.time > self._calm_at:
+            return Promotion()
+        self.replacements += 1
+        for fault in rng.choices((self._crash, self._block, self._block, self._isolate, self._transfer), k=2):
+            group.schedule(group.time + rng.uniform(0, min(0.05, 4 * group.delay_s[1])), fault)
+        return Promotion(replaces=rng.choice(others))
+
+
+@pytest.mark.parametrize("seeds", [range(15), pytest.param(range(15, 600), marks=pytest.mark.exhaustive)])
+def test_a_group_is_safe_while_its_voters_are_replaced(seeds: range) -> None:
+    """A majority of the previous configuration commits such a promotion."""
+    replacements = 0
+    for seed in seeds:
+        schedule = ReplacingSchedule(seed, 3 if seed % 3 else 5)
+        schedule.run()
+        replacements += schedule.replacements
+    assert replacements > len(seeds) // 2
 
 
 def run_seeds(seeds: range) -> None:

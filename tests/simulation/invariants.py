@@ -7,7 +7,8 @@ that is still valid when a leader of a later term has committed.
 import asyncio
 import re
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -29,6 +30,7 @@ from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.transactions import Transactions
+from ringhold.ring.topology import Topology
 
 from . import seams
 from .loop import CURRENT_PROCESS, Process
@@ -133,6 +135,36 @@ class InvariantChecker:
             missing = self._visible_index.get(group, 0) - replica.log.last_index
             if not replica.is_healthy or missing > MISSING_ENTRIES_MAX:
                 self._report(f"{node.name} is promoted in group {group}, but lacks {missing} entries or its rows")
+
+    def voter_added(self, replica: Replica[Any], before: Configuration, now: float) -> None:
+        """A move must not make a group depend on a host or zone, if it does so neither before nor afterwards.
+
+        That is excused if a voter is in trouble already.
+        """
+        topology, state, support = (
+            self._current_node().replication.promotions.topology,
+            replica.leader_state,
+            replica.support,
+        )
+        if topology is None or state is None or len(topology.targets_of(replica.group)) != len(before.voters):
+            return
+        for node in set(before.voting_nodes) - {replica.node_id}:
+            is_well = support.is_alive(node, now) and replica.can_become_leader(node)
+            if (
+                not is_well
+                or support.refuses_leadership(node)
+                or node in {*support.unsteady_links, *support.broken_links}
+            ):
+                return
+        vital = vital_places(topology, replica.configuration.voting_nodes)
+        if state.replacement is not None:  # the leader can go on to these voters without any place but its own
+            own = vital_places(topology, [replica.node_id])
+            vital &= own | vital_places(topology, replica.configuration.without(state.replacement.leaving).voting_nodes)
+        vital -= vital_places(topology, before.voting_nodes) | vital_places(
+            topology, topology.targets_of(replica.group)
+        )
+        if vital:
+            self._report(f"group {replica.group} would lose its majority with {min(vital)}: {replica.configuration}")
 
     def snapshot_installed(self, group: int, state: GroupState) -> None:
         """A replica has installed a snapshot."""
@@ -251,6 +283,13 @@ class InvariantChecker:
             self.on_violation(violation)
 
 
+def vital_places(topology: Topology, voters: Sequence[str]) -> set[str]:
+    """The zones and hosts without which these voters have no majority."""
+    nodes = [node for node in topology.nodes if node.id in voters]
+    places = Counter(place for node in nodes for place in (f"zone {node.zone}", f"host {node.zone}/{node.host}"))
+    return {place for place, count in places.items() if 2 * count >= len(voters)}
+
+
 def process_name() -> str:
     process = CURRENT_PROCESS.get()
     assert process is not None, "a node must run in a process"
@@ -300,6 +339,7 @@ def checking_invariants() -> Iterator[InvariantChecker]:
         (seams.REPLICA_PERSISTED, watch_persisted),
         (seams.REPLICATION_MAKE_REPLICA, watch_openings),
         (seams.REPLICA_CHANGE_FOR, watch_promotions),
+        (seams.REPLICA_PROMOTE, watch_spread),
         (seams.REPLICA_APPEND_CONFIGURATION, watch_configurations),
         (seams.REPLICA_SET_DESTROY_REPLICA, watch_destroyed_replicas),
     ]
@@ -521,5 +561,18 @@ def watch_promotions(checker: InvariantChecker) -> Callable[[Any], Any]:
             return change
 
         return change_for
+
+    return make
+
+
+def watch_spread(checker: InvariantChecker) -> Callable[[Any], Any]:
+    def make(original: Any) -> Any:
+        def promote(self: Replica[Any], state: LeaderState[Any], node: str, change: Configuration, now: float) -> None:
+            before = self.configuration
+            original(self, state, node, change, now)
+            if self.configuration != before and len(before.voters) >= 3:
+                checker.voter_added(self, before, now)
+
+        return promote
 
     return make

@@ -59,6 +59,7 @@ from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.holds import Holds
 from ringhold.node.replication.leader_transfer import LeaderTransfers
 from ringhold.node.replication.membership_change import MembershipChanges
+from ringhold.node.replication.promotions import Promotions
 from ringhold.node.replication.proposals import Proposals
 from ringhold.node.replication.raft_storage import load_replica, put_writes
 from ringhold.node.replication.replicas import ReplicaSet
@@ -205,6 +206,7 @@ PATCHES_GUARD_OF = used_by(patches, patches.guard_of)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
 POSITIONS_ACCEPT = method(Positions.accept)
 POSITIONS_CACHED_BYTES_MAX = constant(positions, "CACHED_BYTES_MAX")
+PROMOTIONS_PLAN = method(Promotions.plan)
 PROPOSALS_PROPOSE = method(Proposals.propose)
 PROPOSALS_PROPOSE_REQUEST = method(Proposals.propose_request)
 QUERIES_MEETS = used_by(queries, queries.meets)
@@ -258,6 +260,7 @@ REPLICA_MATCH_INDEX = method(Replica.match_index)
 REPLICA_OFFER_SNAPSHOT = method(Replica._offer_snapshot)
 REPLICA_PERSISTED = method(Replica.persisted)
 REPLICA_PROBE_MEMBER = method(Replica.probe_member)
+REPLICA_PROMOTE = method(Replica._promote)
 REPLICA_READ_INDEX = method(Replica.read_index)
 REPLICA_REJECTS_CANDIDATE = method(Replica._rejects_candidate)
 REPLICA_REPLY = method(Replica._reply)

@@ -16,7 +16,7 @@ from support.raft_replica import initial_configuration
 from support.raft_safety import SafetyChecker
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ringhold.node.raft.configuration import Configuration
+from ringhold.node.raft.configuration import Configuration, Promotion
 from ringhold.node.raft.messages import GONE, Outbound
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.states import LogBounds, Ready, ReplicaConfig, Writes
@@ -36,6 +36,7 @@ class RaftGroup:
         self.time = 100.0
         self.use_leases = use_leases
         self.bounds = LogBounds()
+        self.plan_promotion: Callable[[Node], Promotion | None] = lambda leader: Promotion()
         self.delay_s = (0.0005, 0.002)
         self.heartbeat_loss = 0.0
         self.nodes: dict[str, Node] = {}
@@ -148,10 +149,13 @@ class RaftGroup:
                 support=node.support,
                 rng=rng,
                 may_vote_from=may_vote_from,
-                config=ReplicaConfig(self.use_leases, self.bounds),
+                config=self._config_of(node),
             )
         )
         self.checker.replica_opened(node.node_id, recovered.applied_index)
+
+    def _config_of(self, node: Node) -> ReplicaConfig:
+        return ReplicaConfig(self.use_leases, self.bounds, lambda *_: self.plan_promotion(node))
 
     # Sessions and heartbeats
 
@@ -396,7 +400,7 @@ class RaftGroup:
         self.bounds = bounds
         for node in self.nodes.values():
             if node.running_replica is not None:
-                node.running_replica.config = ReplicaConfig(self.use_leases, bounds)
+                node.running_replica.config = self._config_of(node)
 
     def read(self, node: Node) -> int:
         """Reads with the lease or by ReadIndex. The checker verifies the result."""

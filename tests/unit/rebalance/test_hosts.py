@@ -57,6 +57,17 @@ def test_no_host_has_two_of_three_voters(seed: int) -> None:
         topology = complete_moves(after, {group: frozenset(after.targets_of(group)) for group in after.groups})
 
 
+@pytest.mark.parametrize("voters", [("a1", "b1", "c1"), ("c1", "b1", "a1"), ("b1", "a1", "c1")])
+def test_no_zone_has_two_of_three_voters(voters: tuple[str, ...]) -> None:
+    """Although each zone's replica moves to another host, so that hosts give no order."""
+    zone_of = dict(zip("abcdef", "xyzxyz", strict=True))
+    after = initial_topology("c", "c1", 1, 3, [process(host, 1, zone) for host, zone in zone_of.items()])
+    for node in voters:
+        after = decommission(after, node)
+    for each in voters_on_the_way(after, 1, voters, Random(0)):
+        assert len({zone_of[node[0]] for node in each}) == 3, each
+
+
 def test_another_host_is_used_first() -> None:
     """So a replica can move within its machine while that has only one voter."""
     after = initial_topology("c", "c1", 1, 3, [process("a", 2), process("c", 1), process("d", 1)])

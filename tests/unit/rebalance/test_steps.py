@@ -1,5 +1,7 @@
 """The next step of the rebalancer, for each way in which a group can differ from its targets."""
 
+from functools import partial
+
 import pytest
 from support.ring_nodes import node_records, with_targets
 
@@ -8,6 +10,7 @@ from ringhold.node.rebalance.steps import (
     COPIES_PER_TARGET_MAX,
     REMOVALS_PER_ROUND_MAX,
     AddLearner,
+    Host,
     MembershipStep,
     Placement,
     RemoveMember,
@@ -63,7 +66,7 @@ def remove(node: str, leader: str = "b") -> RemoveMember:
 )
 def test_next_step(placement: Placement, dead: str, step: MembershipStep | None) -> None:
     """Extra learners are removed first, then a voter is added before one is removed. Of these the leader goes last."""
-    assert next_step(TARGETS, placement, lambda node: node not in dead, RunningCopies([]), str) == step
+    assert next_step(TARGETS, placement, lambda node: node not in dead, RunningCopies([]), partial(Host, "")) == step
 
 
 def topology_of(targets: tuple[tuple[str, ...], ...]) -> Topology:

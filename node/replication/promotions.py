@@ -1,0 +1,59 @@
+"""Decides how a learner becomes a voter, so that the loss of one host or zone never costs a group its majority.
+
+While a replica moves within a host, that host has two of four voters. A leader on another host therefore removes the
+old voter as soon as it has promoted the new one, and needs neither of them for it. See docs/internals/cluster.md,
+"Moves within a host or zone".
+"""
+
+from collections.abc import Mapping, Sequence
+
+from ...ring.topology import Topology
+from ..raft.configuration import Promotion
+from ..raft.replica import Replica
+from .leader_transfer import LeaderTransfers
+from .pending import PendingCommand
+
+
+class Promotions:
+    """Answers the leaders on this node when one of their learners has caught up."""
+
+    def __init__(self, *, replicas: Mapping[int, Replica[PendingCommand]], transfers: LeaderTransfers) -> None:
+        self.topology: Topology | None = None
+        self._replicas = replicas
+        self._transfers = transfers
+
+    def plan(self, group: int, learner: str, now: float) -> Promotion | None:
+        """None if the learner must wait."""
+        replica, topology = self._replicas[group], self.topology
+        voters = replica.configuration.voting_nodes
+        if topology is not None and topology.node(learner) is None:
+            return None  # a new leader, whose node has yet to learn where the learner is
+        if topology is None or not (neighbours := critical_neighbours(topology, voters, learner)):
+            return Promotion()
+        targets = topology.targets_of(group)
+        if learner not in targets:
+            return None  # the move was reverted, and the rebalancer removes the learner
+        leaving = [node for node in neighbours if node not in targets]
+        if not leaving:
+            return Promotion()  # the targets are spread no better
+        if replica.node_id not in neighbours:
+            return Promotion(replaces=leaving[0])
+        others = [node for node in voters if node not in neighbours]
+        # If none of them can lead, the group depends on this host already, and the move may be what relieves it.
+        return None if self._transfers.request_transfer(replica, others, now) else Promotion()
+
+
+def critical_neighbours(topology: Topology, voters: Sequence[str], learner: str) -> list[str]:
+    """The voters in the learner's zone, or else on its host, if the group can lose them now, but not with the learner.
+
+    Those on its host come first.
+    """
+    own = topology.node(learner)
+    assert own is not None, "the caller knows the learner"
+    in_zone = [node for node in map(topology.node, voters) if node is not None and node.zone == own.zone]
+    in_zone.sort(key=lambda node: node.host != own.host)
+    on_host = [node for node in in_zone if node.host == own.host]
+    for neighbours in (in_zone, on_host):
+        if 2 * len(neighbours) + 1 == len(voters):
+            return [node.id for node in neighbours]
+    return []

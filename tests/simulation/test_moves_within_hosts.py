@@ -1,0 +1,93 @@
+"""Losing one host or zone loses no quorum, at any step of a replica's move within it."""
+
+import asyncio
+from contextlib import AbstractContextManager
+from typing import Any
+
+import pytest
+from simulation import seams
+from simulation.fault_free import FaultFreeCluster
+from simulation.health import leader_of
+from simulation.invariants import checking_invariants
+from simulation.loop import holds_within, simulate
+from simulation.machines import Machine
+from simulation.patches import patched
+from simulation.simulator import Simulator
+from support.virtual_time import pass_time
+
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
+from ringhold.node.raft.configuration import Configuration, Promotion
+from ringhold.node.raft.replica import Replica
+
+RECORDS = 10
+LONG = pytest.mark.long
+
+
+def power_cut(lost: list[Machine], *, at_promotion: int, after_s: float) -> AbstractContextManager[None]:
+    """The machines lose power `after_s` after a leader has appended the n-th configuration of four voters."""
+    loop, promotions = asyncio.get_running_loop(), []
+    is_due = loop.create_future()
+
+    def cut() -> None:
+        for machine in lost:
+            machine.crash(0.0, silently=True)
+
+    def make(original: Any) -> Any:
+        def append(self: Replica[Any], configuration: Configuration, *others: Any) -> bool:
+            is_appended = original(self, configuration, *others)
+            if is_appended and len(configuration.voters) == 4:
+                promotions.append(self.group)
+                if len(promotions) == at_promotion:
+                    is_due.set_result(None)
+            return is_appended
+
+        return append
+
+    is_due.add_done_callback(lambda _: loop.call_later(after_s, cut))
+    return patched(seams.REPLICA_APPEND_CONFIGURATION, make)
+
+
+async def move_and_lose(label: str, lost: str, at_promotion: int, after_s: float) -> list[str]:
+    """All replicas of n1 move to n4, which shares its `label`. Returns what went wrong."""
+    with checking_invariants() as checker:
+        simulator = Simulator(0, checker)
+        cluster = FaultFreeCluster(simulator)
+        for machine, place in zip(cluster.machines, "abc", strict=True):
+            setattr(machine, label, place)
+            machine.boot()
+        await simulator.wait_until_healthy()
+        await cluster.write_records(RECORDS)
+        new = simulator.new_machine("")
+        setattr(new, label, "a")
+        cluster.machines.append(new)
+        victims = [machine for machine in cluster.machines if getattr(machine, label) == lost]
+        with power_cut(victims, at_promotion=at_promotion, after_s=after_s):
+            new.boot()
+            await cluster.wait_until(lambda: cluster.state("n4") is not None)
+            await cluster.change_topology(ClusterOperation(decommission="n1"))
+            await cluster.wait_until(lambda: not any(machine.is_up for machine in victims))
+        await pass_time(3)  # a leader without a majority has stepped down by then
+        groups = cluster.topology.groups
+        if not await holds_within(5, lambda: all(leader_of(group, cluster.machines) for group in groups)):
+            return [*map(str, simulator.history.violations), "a group has no leader"]
+        await cluster.check_records(RECORDS, "n2" if lost == "c" else "n3")
+        return [*map(str, simulator.history.violations)]
+
+
+@pytest.mark.parametrize(
+    ("label", "lost", "at_promotion", "after_s"),
+    [
+        ("host", "a", 1, 0.004),
+        ("zone", "a", 7, 0.0),
+        *(pytest.param("host", lost, n, s, marks=LONG) for lost in "abc" for n in (2, 9) for s in (0.0, 0.004)),
+    ],
+)
+def test_every_group_survives_the_loss(label: str, lost: str, at_promotion: int, after_s: float) -> None:
+    assert simulate(move_and_lose(label, lost, at_promotion, after_s)) == []
+
+
+def test_a_plain_promotion_loses_the_quorum_and_breaks_the_invariant() -> None:
+    with patched(seams.PROMOTIONS_PLAN, lambda _: lambda *_: Promotion()):
+        violations = simulate(move_and_lose("host", "a", 1, 0.004))
+    assert "would lose its majority with" in violations[0]
+    assert violations[-1] == "a group has no leader"
