@@ -45,6 +45,8 @@ from .rebalance.rebalancing import Rebalancing
 from .rebalance.topology_changes import RunInThread, run_inline
 from .replication.events import (
     ClaimsStored,
+    DiskHealthChanged,
+    DiskState,
     GroupsEvent,
     LeaderChanged,
     ReplicaStatusChanged,
@@ -69,6 +71,8 @@ without a leader wait within their deadlines."""
 
 LEADERSHIP_TRANSFER_S_MAX = 1.5
 """How long a stopping node tries to transfer its leaderships."""
+
+DISK_IS_STALLED = "its disk is stalled"
 
 NodeEvent: TypeAlias = ReportChange | GroupsEvent | TopologyReplaced | DiskSpaceChanged | DiskRoomMeasured | LinkChanged
 """What a package publishes because it concerns other packages. `RunningNode` handles all of them."""
@@ -122,6 +126,8 @@ class RunningNode:
         self._log = parts.log
         self._started_at = parts.clock.now()
         self._is_serving = self._are_groups_open = False
+        self._is_left_behind = False
+        """Whether the cluster has a newer topology, which this node can't adopt because its disk is stalled."""
         self.is_draining = False
         """Whether this node refuses new requests because it is stopping."""
         self.supervisor = Supervisor(parts.on_failure, parts.on_request_error)
@@ -316,18 +322,22 @@ class RunningNode:
     @property
     def is_ready(self) -> bool:
         """Whether this node accepts requests."""
-        return self._is_serving and not self.is_draining
+        return self._is_serving and not self.is_draining and not self._is_left_behind
 
     def reason_not_ready(self) -> str:
         """Why this node does not accept requests; empty if it does."""
         if self.is_draining:
             return "draining"
+        if self._is_left_behind:
+            return DISK_IS_STALLED
         return "" if self._is_serving else self.membership.bootstrap.waiting_for or "starting"
 
     def reason_not_caught_up(self) -> str:
         """Why this node can't serve, or can't stand in for another one that stops; empty if it can."""
         if reason := self.reason_not_ready() or self._catching_up.waiting_for():
             return reason
+        if self.replication.liveness.is_own_disk_stalled:
+            return DISK_IS_STALLED
         return "" if self.topology_contact.are_rules_current() else "it can't confirm its access rules"
 
     @property
@@ -340,6 +350,8 @@ class RunningNode:
         """Raises Unavailable if this node does not accept requests."""
         if self.is_draining:
             raise Unavailable(Reason.DRAINING, "this node is stopping")
+        if self._is_left_behind:
+            raise Unavailable(Reason.NOT_READY, f"this node is not ready: {DISK_IS_STALLED}")
         if not self._is_serving:
             reason = self.membership.bootstrap.waiting_for or "it is starting"
             raise Unavailable(Reason.NOT_READY, f"this node is not ready yet: {reason}")
@@ -426,6 +438,9 @@ class RunningNode:
                 if before is None or after is None or before.node != after.node:  # it may have other addresses
                     self._connect_to_members()
                 self.rebalancing.wake()
+                self._check_left_behind()
+            case DiskHealthChanged():
+                self._handle_disk_health(event)
             case LeaderChanged(group, leader, term):
                 self.gateway.leader_cache.update_from_replica(group, leader, term, self._clock.now())
                 self._leadership_log.record(group, is_leader=leader == self.settings.node.id)
@@ -462,6 +477,29 @@ class RunningNode:
             case TopologyWritten():
                 self.indexes.coordinator.wake()
                 self.rebalancing.wake()
+
+    def _handle_disk_health(self, change: DiskHealthChanged) -> None:
+        sync_ms, peers_sync_ms = round(change.sync_s * 1000, 1), round(change.peers_sync_s * 1000, 1)
+        match change.state:
+            case DiskState.STALLED:
+                self._parts.warn("disk_stalled")
+            case DiskState.SLOW:
+                self._parts.warn("disk_slow", sync_ms=sync_ms, peers_sync_ms=peers_sync_ms)
+            case DiskState.HEALTHY:
+                self._log("disk_recovered")
+        self._check_left_behind()
+
+    def _check_left_behind(self) -> None:
+        """Send clients elsewhere rather than route by, and report, a topology that gets ever older.
+
+        A stalled disk alone is no reason: if all disks hang, the nodes still serve reads and the status.
+        """
+        is_left_behind = self.replication.liveness.is_own_disk_stalled and any(
+            member.topology_epoch > self.topology_store.topology.epoch for member in self.membership.gossip.members()
+        )
+        if is_left_behind != self._is_left_behind:
+            self._is_left_behind = is_left_behind
+            self.supervisor.spawn("readiness", self._parts.report_ready(self.is_ready))
 
     def _apply_topology(self, topology: Topology) -> None:
         level = min(topology.feature_level, self.settings.feature_level_max)

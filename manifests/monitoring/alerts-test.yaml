@@ -217,6 +217,19 @@ tests:
           - {labels: '{alertname="RingholdDiskSlow", instance="a"}', value: 1}
           - {labels: '{alertname="RingholdDiskSlow", instance="b"}', value: 1}
 
+  - name: a disk is slow and then stalled, while another node stops
+    interval: 1m
+    input_series:
+      - {series: 'ringhold_leadership_blocked{job="db", instance="a", reason="disk slow"}', values: 0 1 1 0 0}
+      - {series: 'ringhold_leadership_blocked{job="db", instance="a", reason="disk stalled"}', values: 0 0 0 1 1}
+      - {series: 'ringhold_leadership_blocked{job="db", instance="b", reason="draining"}', values: 1x4}
+    promql_expr_test:
+      - {eval_time: 1m, expr: *firing}
+      - eval_time: 3m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdDiskFailing", instance="a"}', value: 1}
+
   - name: a node needs attention
     interval: 1m
     input_series:

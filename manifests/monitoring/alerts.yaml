@@ -149,6 +149,15 @@ groups:
           summary: "Syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }}."
           runbook: docs/operate/alerts.md#ringholddiskslow
 
+      # The verdict of the node itself, which compares its syncs with those of its peers.
+      - alert: RingholdDiskFailing
+        expr: sum without (reason) (ringhold_leadership_blocked{reason=~"disk slow|disk stalled"}) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs, or is far slower than those of the other nodes."
+          runbook: docs/operate/alerts.md#ringholddiskfailing
+
       - alert: RingholdDiskFillingUp
         expr: (ringhold_disk_free_bytes + ringhold_disk_reusable_bytes) / ringhold_disk_size_bytes < 0.15
         for: 15m

@@ -18,7 +18,7 @@ from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 from ..backups.last_backup import reported_points
-from ..replication.leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK
+from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK
 from .healing_status import describe_healing
 from .hot_spots import hot_spot_problems
 
@@ -61,6 +61,11 @@ class ClusterReport:
         )
 
     @cached_property
+    def stalled(self) -> frozenset[str]:
+        """The ids of the nodes that answer, but store nothing."""
+        return frozenset(node for node, each in self.descriptions.items() if DISK_STALLED in each.leadership_blockers)
+
+    @cached_property
     def unavailable_partitions(self) -> list[int]:
         """The partitions without a leader."""
         return [number for number in range(self.topology.partitions) if group_of_partition(number) not in self.led]
@@ -77,10 +82,10 @@ class ClusterReport:
     @cached_property
     def working_replicas(self) -> Counter[int]:
         """The number of partitions by the number of their working replicas."""
-        answers = self.descriptions.__contains__
-        damaged = Counter(group for node, group in self.unhealthy if node in self.voters_of(group))
+        stores = (self.descriptions.keys() - self.stalled).__contains__
+        damaged = Counter(group for node, group in self.unhealthy if stores(node) and node in self.voters_of(group))
         return Counter(
-            sum(map(answers, self.voters.get(group, targets))) - damaged.get(group, 0)
+            sum(map(stores, self.voters.get(group, targets))) - damaged.get(group, 0)
             for group, targets in enumerate(self.topology.targets, start=group_of_partition(0))
         )
 
@@ -94,7 +99,7 @@ class ClusterReport:
         """The partitions that refuse Sets, because the disk of the leader or of too many voters is full."""
         full = {node for node, each in self.descriptions.items() if DISK_FULL in each.leadership_blockers}
         led_there = {led.group for node in full for led in self.descriptions[node].led_groups}
-        with_space = self.descriptions.keys() - full
+        with_space = self.descriptions.keys() - full - self.stalled
         return [
             number
             for number, group in enumerate(range(group_of_partition(0), group_of_partition(self.topology.partitions)))
@@ -106,9 +111,20 @@ class ClusterReport:
         ]
 
     @cached_property
+    def stalled_partitions(self) -> list[int]:
+        """The partitions that commit nothing, because their majority needs a stalled disk."""
+        storing = self.descriptions.keys() - self.stalled
+        voters = (self.voters_of(group_of_partition(number)) for number in range(self.topology.partitions))
+        return [
+            number
+            for number, nodes in enumerate(voters)
+            if not self.stalled.isdisjoint(nodes) and 2 * len(storing.intersection(nodes)) <= len(nodes)
+        ]
+
+    @cached_property
     def healing(self) -> cluster_pb2.Healing:
         """What the cluster does about dead nodes."""
-        return describe_healing(self.topology, self.descriptions, self.members)
+        return describe_healing(self.topology, self.descriptions, self.members, self.stalled)
 
     def voters_of(self, group: int) -> Sequence[str]:
         """The nodes with a voter of the group."""
@@ -180,6 +196,7 @@ def node_problems(report: ClusterReport) -> Iterator[Problem]:
         wait = counted(names, "new node waits", "new nodes wait")
         yield DEGRADED, "NAME_TAKEN", f"{wait} for the place of another one with the same name: {listed(names)}"
     yield from disk_problems(report)
+    yield from sick_disk_problems(report)
     for blocker, (reason, doing) in LEADERSHIP_BLOCKERS.items():
         if names := nodes_with_blocker(report, blocker):
             yield DEGRADED, reason, f"{counted(names, 'node is', 'nodes are')} {doing}: {listed(names)}"
@@ -207,6 +224,27 @@ def disk_problems(report: ClusterReport) -> Iterator[Problem]:
         yield NOT_SERVING, "DISK_FULL", f"{full}; {partitions} can't store more data"
     else:
         yield DEGRADED, "DISK_FULL", full
+
+
+def sick_disk_problems(report: ClusterReport) -> Iterator[Problem]:
+    """As with a dead node, the cluster is healthy again when a stalled one is vacated and its replicas are rebuilt."""
+    nodes = [node for node in report.topology.nodes if node.state is not NodeState.REMOVED]
+    if stalled := [node for node in nodes if node.id in report.stalled]:
+        health = HEALTHY if all(node.state is NodeState.VACATED for node in stalled) else DEGRADED
+        answer = counted(stalled, "node answers but stores", "nodes answer but store")
+        message = f"{answer} nothing, because syncs hang: {listed([node.name for node in stalled])}"
+        if stopped := report.stalled_partitions:
+            health = NOT_SERVING
+            message += f"; {counted(stopped, 'partition', 'partitions')} can't be written"
+        yield health, "DISK_STALLED", message
+    slow = [
+        f"{node.name} ({each.usual_sync_s * 1000:.0f} ms a sync, others {each.peers_sync_s * 1000:.1f} ms)"
+        for node in nodes
+        if (each := report.descriptions.get(node.id)) and DISK_SLOW in each.leadership_blockers
+    ]
+    if slow:
+        avoid = counted(slow, "node avoids", "nodes avoid")
+        yield DEGRADED, "DISK_SLOW", f"{avoid} leading because of a slow disk: {listed(slow)}"
 
 
 def replica_problems(report: ClusterReport) -> Iterator[Problem]:
@@ -330,12 +368,13 @@ def missing_hosts(topology: Topology) -> Iterator[Problem]:
 
 
 def nodes_with_blocker(report: ClusterReport, blocker: str) -> list[str]:
-    """The names of the nodes that report this leadership blocker."""
+    """The names of the nodes that report this leadership blocker, except those that are stalled and vacated."""
     return [
         node.name
         for node in report.topology.nodes
         if node.state is not NodeState.REMOVED
         and node.id in report.descriptions
+        and not (node.state is NodeState.VACATED and node.id in report.stalled)
         and blocker in report.descriptions[node.id].leadership_blockers
     ]
 

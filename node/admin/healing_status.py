@@ -1,6 +1,6 @@
 """Says in the status what the cluster does about dead nodes: a pure function of the descriptions of the nodes."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from contextlib import suppress
 
 from google.protobuf.message import DecodeError
@@ -15,11 +15,15 @@ from ..rebalance.healing_rules import Obstacle, Wait, WaitReason, excused
 
 
 def describe_healing(
-    topology: Topology, descriptions: Mapping[str, DescribeReply], members: Mapping[str, Member]
+    topology: Topology,
+    descriptions: Mapping[str, DescribeReply],
+    members: Mapping[str, Member],
+    stalled: Container[str],
 ) -> cluster_pb2.Healing:
     """What the healer reports. This node speaks for it if healing is off, or if the system group has no leader."""
     silent = [node for node in topology.nodes if node.state in ELIGIBLE_STATES and node.id not in descriptions]
     dead = [node for node in silent if node.id not in members or not members[node.id].is_reachable]
+    dead += [node for node in topology.nodes if node.state in ELIGIBLE_STATES and node.id in stalled]
     waits, others = excused(topology, dead)
     reported = reported_healing(descriptions)
     if reported is None:

@@ -83,6 +83,8 @@ def describe_node(
         uptime_s=uptime_s,
         topology_epoch=topology.epoch if topology else 0,
         leadership_blockers=replication.transfers.leadership_blockers,
+        usual_sync_s=replication.disk_health.usual_sync_s,
+        peers_sync_s=replication.disk_health.peers_sync_s,
         unhealthy_replicas=find_unhealthy_replicas(replication.replica_set.records, topology, settings.node.id),
         scrub=ScrubState(
             age_s=scrubber.last_pass_age_s,

@@ -32,6 +32,10 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
     """A node that is starting or cut off reaches no other replica, and counts the partitions accordingly."""
     survey = ReplicaSurvey()
     peers = {node.id for node in topology.nodes if node.id != node_id and replication.liveness.is_peer_alive(node.id)}
+    stalled = set(filter(replication.liveness.was_peer_stalled, peers))
+    if replication.liveness.is_own_disk_stalled:
+        stalled.add(node_id)
+    peers -= stalled
     is_moving = not topology.is_settled
     for count, group in enumerate(topology.groups, 1):
         if count % GROUPS_PER_SLICE == 0:
@@ -45,7 +49,7 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
         if group == SYSTEM_GROUP:
             continue
         if replica is not None and replica.configuration.voters:
-            working, has_leader = working_voters(replica, peers), knows_leader(replica, clock.now())
+            working, has_leader = working_voters(replica, peers, stalled), knows_leader(replica, clock.now())
         else:  # during a move, another node has the replica that this one is going to get
             targets = topology.targets_of(group)
             working = sum(node in peers or (node == node_id and is_moving) for node in targets)
@@ -60,11 +64,12 @@ def knows_leader(replica: Replica[PendingCommand], now: float) -> bool:
     return replica.has_majority_support(now) if replica.is_leader else replica.supports_leader(now)
 
 
-def working_voters(replica: Replica[PendingCommand], living_peers: Container[str]) -> int:
+def working_voters(replica: Replica[PendingCommand], living_peers: Container[str], stalled: Container[str]) -> int:
     """Only the leader knows that a replica on a living peer is lost, damaged or without space."""
     members = {} if replica.leader_state is None else replica.leader_state.progress
     failed = {node for node, each in members.items() if each.is_lost or each.needs_snapshot or each.is_disk_full}
     return sum(
         replica.is_healthy if node == replica.node_id else node in living_peers and node not in failed
         for node in replica.configuration.voting_nodes
+        if node not in stalled
     )

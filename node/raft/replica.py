@@ -1289,6 +1289,8 @@ class Replica(Generic[Pending]):
         progress = state.progress.get(node)
         if progress is None or progress.needs_snapshot or progress.is_lost or self._supported_until(state, node) <= now:
             return False
+        if node in self.support.stalled_disks:  # in a quiet group it lacks little, but would acknowledge nothing
+            return False
         return progress.match > 0 and progress.match + ENTRIES_PER_MESSAGE_MAX >= self.commit_index
 
     def has_quorum_with_disk_space(self, now: float) -> bool:

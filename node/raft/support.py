@@ -20,7 +20,7 @@ by its `timeout_factor`. L never relies on that, so leases are safe whatever the
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
-from math import inf
+from math import ceil, inf
 from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
@@ -125,6 +125,14 @@ class Support:
         self.disk_room = UNKNOWN_ROOM
         """Of this node, while its disk is full."""
         self._disk_rooms: dict[str, DiskRoom] = {}
+        self.is_disk_stalled = False
+        """Whether the disk of this node stores nothing (replication/disk_health.py)."""
+        self.stalled_disks: set[str] = set()
+        """The peers whose newest heartbeats say so of their disks."""
+        self.usual_sync_s = 0.0
+        """How long a sync of this node takes; 0 if that is unknown."""
+        self.usual_syncs_s: dict[str, float] = {}
+        """The same for the peers whose newest heartbeats tell it."""
 
     def make_heartbeat(self, peer: str, now: float) -> Heartbeat:
         """The next heartbeat for a peer. The caller adds what does not concern support."""
@@ -141,6 +149,8 @@ class Support:
             last_received_generation=given.generation,
             support_epoch=given.epoch,
             disk_full=self.is_disk_full,
+            disk_stalled=self.is_disk_stalled,
+            usual_sync_us=ceil(self.usual_sync_s * 1e6),
             clock_may_stop=self.may_clock_stop,
         )
         if self.is_disk_full:
@@ -167,6 +177,11 @@ class Support:
         if heartbeat.number > given.last_received:
             given.last_received = given.last_received_in_session = heartbeat.number
             update_membership(self._refusing_leadership, peer, is_in=heartbeat.refuses_leadership)
+            update_membership(self.stalled_disks, peer, is_in=heartbeat.disk_stalled)
+            if heartbeat.usual_sync_us:
+                self.usual_syncs_s[peer] = heartbeat.usual_sync_us / 1e6
+            else:
+                self.usual_syncs_s.pop(peer, None)
             update_membership(self.full_disks, peer, is_in=heartbeat.disk_full)
             if heartbeat.disk_full:
                 reported = DiskRoom(heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes)

@@ -37,8 +37,8 @@ from .topology_changes import RunInThread, TopologyChanges, errors_for_clients
 class AdminCommands:
     """Executes ChangeRequests.
 
-    `member` returns what gossip knows about a node. `snapshot_bytes_per_s` is the limit for snapshots, from which a
-    plan estimates its duration.
+    `member` returns what gossip knows about a node, and None if its disk is stalled. `snapshot_bytes_per_s` is the
+    limit for snapshots, from which a plan estimates its duration.
     """
 
     def __init__(
@@ -174,7 +174,9 @@ def check_dead(name: str, member: Member | None) -> None:
 def check_back(name: str, member: Member | None) -> None:
     """Raises ChangeRefused if a VACATED node is still dead: the moves to it would never end."""
     if member is None or not member.is_reachable:
-        raise changes.TopologyChangeRefused(f"node {name} is dead: it gets its share back when it runs again")
+        raise changes.TopologyChangeRefused(
+            f"node {name} is dead or its disk is stalled: it gets its share back when it works again"
+        )
 
 
 def change_healing(operation: cluster_pb2.ClusterOperation, topology: Topology) -> Topology:

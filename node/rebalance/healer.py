@@ -6,6 +6,7 @@ new targets. The rebalancer then moves the replicas. See docs/internals/cluster.
 
 import asyncio
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request, WitnessRequest
 from ...api.proto.ringhold.v1 import cluster_pb2
@@ -17,6 +18,7 @@ from ..gateway.routing.router import Router
 from ..gateway.routing.scatter import ask_nodes
 from ..runtime.events import EventLog
 from .healing_rules import FORGET_S, Decision, Evidence, Wait, WaitReason, decide, names
+from .moves import voters_of_moving_groups
 from .rebalancer import NOT_COMMITTED, REQUEST_S_MAX, PlacementCollector
 from .topology_changes import RunInThread, TopologyChanges
 from .witness import LOOK_INTERVAL_S, Witness
@@ -102,7 +104,7 @@ class Healer:
             self._placement_collector.collect(topology),
             ask_nodes(self._router, nodes, request, lambda: Reply(witness=testify()), REQUEST_S_MAX),
         )
-        return Evidence(placements, {node_id: reply.witness for node_id, reply in replies.items()})
+        return without_stalled(Evidence(placements, {node_id: reply.witness for node_id, reply in replies.items()}))
 
     def _warn_of_new_obstacles(self, waits: Iterable[Wait]) -> None:
         known: set[WaitReason] = {wait.obstacle.reason for wait in self._waits if wait.is_blocked}
@@ -128,6 +130,22 @@ class Healer:
             self._warn("nodes_vacated", nodes=names(decision.vacated), moving_groups=len(committed.moving))
         if decision.reinstated:
             self._log("nodes_reinstated", nodes=names(decision.reinstated), moving_groups=len(committed.moving))
+
+
+def without_stalled(evidence: Evidence) -> Evidence:
+    """The evidence as it would be if the nodes that store nothing were dead.
+
+    A group that needs them for its majority keeps its leader by their heartbeats, but can't commit a move.
+    """
+    storing = {node_id: each for node_id, each in evidence.witnesses.items() if not each.disk_stalled}
+    if len(storing) == len(evidence.witnesses):
+        return evidence
+    placements, topology = evidence.placements, evidence.topology
+    moving = voters_of_moving_groups(placements)
+    voters = {group: moving.get(group, topology.targets_of(group)) for group in topology.groups}
+    able = {group for group, nodes in voters.items() if 2 * len(storing.keys() & nodes) > len(nodes)}
+    unsettled = {group: each for group, each in placements.unsettled.items() if group in able}
+    return Evidence(replace(placements, settled_groups=placements.settled_groups & able, unsettled=unsettled), storing)
 
 
 def encode_healing(waits: Iterable[Wait]) -> cluster_pb2.Healing:

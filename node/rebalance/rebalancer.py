@@ -117,7 +117,7 @@ class PlacementCollector:
 
 
 class Rebalancer:
-    """Runs rounds while this node leads the system group. `is_alive` returns what gossip believes about a node."""
+    """Runs rounds while this node leads the system group. `is_alive` says whether a node runs and can store."""
 
     def __init__(
         self,

@@ -32,7 +32,7 @@ class Rebalancing:
     ) -> None:
         settings, store, clock, log = context.settings, context.topology_store, context.clock, context.log
         node_id, gossip, levels = settings.node.id, membership.gossip, membership.feature_levels
-        replica_set = replication.replica_set
+        replica_set, is_stalled = replication.replica_set, replication.liveness.is_peer_stalled
         self.topology_changes = changes = TopologyChanges(
             groups=replication.groups, proposals=replication.proposals, store=store, run_in_thread=run_in_thread
         )
@@ -50,7 +50,7 @@ class Rebalancing:
             placement_collector=collector,
             cluster_upgrade=upgrade,
             router=router,
-            member=gossip.member,
+            member=lambda peer: None if is_stalled(peer) else gossip.member(peer),
             run_in_thread=run_in_thread,
             snapshot_bytes_per_s=settings.snapshot_bytes_per_s_max,
         )
@@ -64,7 +64,11 @@ class Rebalancing:
             replace_after_s=settings.gossip.replace_after_s,
         )
         self.rebalancer = Rebalancer(
-            topology_changes=changes, placement_collector=collector, is_alive=gossip.is_reachable, clock=clock, log=log
+            topology_changes=changes,
+            placement_collector=collector,
+            is_alive=lambda peer: gossip.is_reachable(peer) and not is_stalled(peer),
+            clock=clock,
+            log=log,
         )
         self._connect_healing(context, membership, replication, router, run_in_thread)
         self.replica_gc = ReplicaGarbageCollector(
@@ -93,7 +97,7 @@ class Rebalancing:
             feature_level_max=context.settings.feature_level_max,
             topology_store=context.topology_store,
             member=membership.gossip.member,
-            sends_heartbeats=replication.liveness.is_peer_alive,
+            liveness=replication.liveness,
             reserve=replication.admission.reserve,
             clock=context.clock,
         )

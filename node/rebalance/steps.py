@@ -79,8 +79,8 @@ def next_steps(
 ) -> list[MembershipStep]:
     """The steps that can be taken now, at most one for each group. Groups with a dead voter come first.
 
-    `placements` has the groups whose leaders have replied; other groups wait. `is_alive` returns what gossip believes
-    about a node. It orders and delays steps, but does not determine targets.
+    `placements` has the groups whose leaders have replied; other groups wait. `is_alive` says whether a node runs and
+    can store. It orders and delays steps, but does not determine targets.
     """
     copies = RunningCopies(placements.values())
     removals = 0

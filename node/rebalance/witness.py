@@ -14,6 +14,7 @@ from ...gossip.core.member import Member
 from ...ring.topology import NodeState, Topology
 from ..datadir.disk_space import Reserve
 from ..own_records.topology_store import TopologyStore
+from ..replication.liveness import Liveness
 from ..runtime.clock import Clock
 
 LOOK_INTERVAL_S = 0.9
@@ -70,7 +71,7 @@ class Witness:
         feature_level_max: int,
         topology_store: TopologyStore,
         member: Callable[[str], Member | None],
-        sends_heartbeats: Callable[[str], bool],
+        liveness: Liveness,
         reserve: Reserve,
         clock: Clock,
     ) -> None:
@@ -78,7 +79,7 @@ class Witness:
         self._feature_level_max = feature_level_max
         self._store = topology_store
         self._member = member
-        self._sends_heartbeats = sends_heartbeats
+        self._liveness = liveness
         self._reserve = reserve
         self._clock = clock
         self._spells: Mapping[str, Spell] = {}
@@ -94,15 +95,18 @@ class Witness:
             self._spells = next_spells(self._spells, sightings, topology, self._clock.now() - looked_at)
 
     def _sighting(self, node_id: str) -> Sighting:
-        """A node whose gossip fails while its heartbeats arrive still does its work."""
+        """A node whose gossip fails while its heartbeats arrive still does its work, unless it stores nothing."""
         member = self._member(node_id)
-        if (member is not None and member.is_reachable) or self._sends_heartbeats(node_id):
+        if self._liveness.was_peer_stalled(node_id):  # the count goes on if the disk blocks or ends the process too
+            return Sighting(is_silent=True, sign=member and member.process_incarnation)
+        if (member is not None and member.is_reachable) or self._liveness.is_peer_alive(node_id):
             return Sighting(is_silent=False, sign=member and member.process_incarnation)
         return Sighting(is_silent=True, sign=member and (member.process_incarnation, member.incarnation))
 
     def testify(self) -> WitnessReply:
         """What this node has seen, and whether it could take more replicas."""
         reply = WitnessReply(version=__version__, feature_level_max=self._feature_level_max)
+        reply.disk_stalled = self._liveness.is_own_disk_stalled
         topology = self._store.current
         once_vacated = dict(topology.healing.times_vacated) if topology else {}
         for node_id, (sighting, seconds) in self._spells.items():

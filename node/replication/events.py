@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import Enum
 from typing import TypeAlias
 
 from ..raft.configuration import Configuration
@@ -63,7 +64,30 @@ class ClaimsStored:
     """Some group that this node leads has claims of unique values. It is repeated for as long as that is so."""
 
 
+class DiskState(Enum):
+    """See disk_health.py."""
+
+    HEALTHY = "healthy"
+    SLOW = "slow"
+    STALLED = "stalled"
+
+
+@dataclass(frozen=True, slots=True)
+class DiskHealthChanged:
+    """The disk of this node has another state. The figures are the usual durations of a sync."""
+
+    state: DiskState
+    sync_s: float
+    peers_sync_s: float
+
+
 GroupsEvent: TypeAlias = (
-    TransactionsPending | ClaimsStored | LeaderChanged | SnapshotOffered | ReplicaStatusChanged | TopologyWritten
+    DiskHealthChanged
+    | TransactionsPending
+    | ClaimsStored
+    | LeaderChanged
+    | SnapshotOffered
+    | ReplicaStatusChanged
+    | TopologyWritten
 )
 WriteLoopEvent: TypeAlias = GroupsEvent | ApplyingFailed | ConfigurationApplied

@@ -1,8 +1,8 @@
 """Decides when this node transfers leaderships, and to which node.
 
 A leadership returns to the preferred leader of the group when that is able to lead, and its link is steady. A node
-refuses leadership while it is stopping, or while its disk is full or stuck: it transfers its leaderships away, and its
-heartbeats tell the other nodes not to transfer any to it. See docs/internals/consensus.md.
+refuses leadership while it is stopping, or while its disk is full, stuck or slow: it transfers its leaderships away,
+and its heartbeats tell the other nodes not to transfer any to it. See docs/internals/consensus.md.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -14,7 +14,10 @@ from ..raft.support import Support
 
 DISK_FULL = "disk full"
 SYNC_STUCK = "sync stuck"
+DISK_SLOW = "disk slow"
+DISK_STALLED = "disk stalled"
 DRAINING = "draining"
+BLOCKERS = (DISK_FULL, DRAINING, SYNC_STUCK, DISK_SLOW, DISK_STALLED)
 """The reasons to refuse leadership, as the cluster status and the metrics show them."""
 
 TRANSFERS_PER_TICK_MAX = 4
@@ -34,6 +37,8 @@ class LeaderTransfers:
 
     def __init__(self, node_id: str, support: Support) -> None:
         self.preferred_leaders: Mapping[int, str] = {}
+        self.are_all_disks_slow = False
+        """Whether a stuck sync is no reason to leave, because the next leader would wait as long (P13)."""
         self._node_id = node_id
         self._support = support
         self.leaderships_gained = 0
@@ -107,7 +112,8 @@ class LeaderTransfers:
 
     def _due_target(self, replica: Replica[Any], now: float) -> str | None:
         """The node to which a leader should transfer its leadership now, if any."""
-        must_leave = bool(self._blockers) or not replica.is_healthy
+        is_excused = self.are_all_disks_slow and self._blockers.keys() == {SYNC_STUCK}
+        must_leave = (bool(self._blockers) and not is_excused) or not replica.is_healthy
         preferred = self._requested.pop(replica.group, None) or self.preferred_leaders.get(replica.group, self._node_id)
         if (preferred == self._node_id and not must_leave) or replica.is_transferring_leadership:
             return None

@@ -43,6 +43,8 @@ class Liveness:
     def set_peers(self, peers: Iterable[str]) -> None:
         """Set the nodes to exchange heartbeats with."""
         self._peers = tuple(peers)
+        for removed in self._support.usual_syncs_s.keys() - self._peers:
+            del self._support.usual_syncs_s[removed]
 
     def set_link_state(self, peer_id: str, state: LinkState) -> None:
         self._link_states[peer_id] = state
@@ -53,6 +55,18 @@ class Liveness:
         if peer_id in self._support.broken_links:
             return self._link_states[peer_id] is LinkState.WITHOUT_RAFT
         return self._support.is_connected(peer_id, self._clock.now()) or self._transport.is_resting(peer_id)
+
+    @property
+    def is_own_disk_stalled(self) -> bool:
+        return self._support.is_disk_stalled
+
+    def was_peer_stalled(self, peer_id: str) -> bool:
+        """Whether the newest heartbeat of the peer, however old, says that its disk stores nothing."""
+        return peer_id in self._support.stalled_disks
+
+    def is_peer_stalled(self, peer_id: str) -> bool:
+        """Whether the peer is alive, but stores nothing."""
+        return self.was_peer_stalled(peer_id) and self.is_peer_alive(peer_id)
 
     def _hears(self, peer_id: str, now: float) -> bool:
         """As `is_peer_alive`, but a late acknowledgement of this node's heartbeats does not count against the peer."""

@@ -25,10 +25,12 @@ from ..statemachine.levels import DIVIDED_RANGES_LEVEL, POSTPONED_ROWS_LEVEL
 from ..storage.engine import Engine
 from .applier import Applier, ApplierConfig
 from .command_latency import CommandLatency
+from .disk_health import DiskHealth
 from .events import (
     ApplyingFailed,
     ClaimsStored,
     ConfigurationApplied,
+    DiskState,
     GroupsEvent,
     LeaderChanged,
     TransactionsPending,
@@ -39,7 +41,7 @@ from .groups import Groups
 from .heartbeats import Heartbeats
 from .inbox import RaftInbox
 from .instant_sweeper import InstantSweeper
-from .leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK, LeaderTransfers
+from .leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK, LeaderTransfers
 from .liveness import Liveness
 from .membership_change import MembershipChanges
 from .pending import (
@@ -49,6 +51,7 @@ from .pending import (
 from .promotions import Promotions
 from .proposals import ProposalLimits, Proposals
 from .replicas import ReplicaSet
+from .tallies import Tallies
 from .write_loop import RaftTransport, WriteLoop
 
 TICK_INTERVAL_S = 0.05
@@ -156,7 +159,7 @@ class Replication:
         self._support = support = make_support(config, process.generation)
         self._replicas: dict[int, Replica[PendingCommand]] = {}
         self._applier = Applier(engine, config.applier)
-        self.tallies = self._applier.tallies
+        self.disk_health = DiskHealth(support, self._replicas.values)
         self.loop_lags = Histogram()
         self.command_latency = CommandLatency(clock.now())
         self.admission = make_admission(config, self.command_latency)
@@ -237,6 +240,10 @@ class Replication:
         self._support.disk_room = room
 
     @property
+    def tallies(self) -> Tallies:
+        return self._applier.tallies
+
+    @property
     def leaderless_replicas(self) -> int:
         """The number of local replicas that know no leader."""
         return sum(replica.leader is None for replica in self._replicas.values())
@@ -251,13 +258,14 @@ class Replication:
         return sum(replica.log.size_bytes for replica in self._replicas.values())
 
     async def run_ticks(self) -> None:
-        """Tick the timers of all replicas, check for a stuck sync, and start leadership transfers, until cancelled."""
+        """Tick the timers of all replicas, judge the disk, and start leadership transfers, until cancelled."""
         look_at_logs_at = -inf
         while True:
             due_at = await self._wait_for_tick()
             now = self._clock.now()
             self._support.patience.record_delay(now - due_at, now)
             self.loop_lags.observe(max(0.0, now - due_at))
+            self._tick_disk_health(max(0.0, now - due_at), now)
             cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
             if looks_at_logs := now >= look_at_logs_at:
                 look_at_logs_at = now + LOG_CHECK_INTERVAL_S
@@ -274,9 +282,7 @@ class Replication:
                     if looks_at_logs and self._applier.has_log_to_compact(replica):
                         self.write_loop.schedule(replica.group)  # an idle group has no other reason for a write cycle
                         look_at_logs_at = now
-            if self._support.patience.has_expired(now - self.write_loop.sync_running_s + SYNC_STUCK_S, now):
-                self._sync_stuck_until = now + SYNC_STUCK_HOLD_S
-            self.transfers.set_leadership_blocker(SYNC_STUCK, now < self._sync_stuck_until)
+            self._tick_stuck_sync(now)
             self.write_loop.measure_backlog()
             self.write_loop.schedule_deferred()
             self._expiry.tick(now, self.admission.pending_commands)
@@ -284,6 +290,24 @@ class Replication:
             self._tick_transactions(now)
             for replica, ready in self.transfers.start_due_transfers(self._replicas.values(), now):
                 self.write_loop.carry_out(replica, ready)
+
+    def _tick_stuck_sync(self, now: float) -> None:
+        running_s = self.write_loop.sync_running_s
+        if self._support.patience.has_expired(now - running_s + SYNC_STUCK_S, now):
+            self._sync_stuck_until = now + SYNC_STUCK_HOLD_S
+        is_stuck = now < self._sync_stuck_until
+        self.transfers.set_leadership_blocker(SYNC_STUCK, is_stuck)
+        self.transfers.are_all_disks_slow = is_stuck and self.disk_health.is_ordinary(running_s)
+
+    def _tick_disk_health(self, late_s: float, now: float) -> None:
+        disk, write_loop = self.disk_health, self.write_loop
+        disk.observe(now, late_s=late_s, ended_s=write_loop.take_ended_sync_s(), running_s=write_loop.sync_running_s)
+        if (change := disk.judge(now)) is not None:
+            self.transfers.set_leadership_blocker(DISK_SLOW, change.state is DiskState.SLOW)
+            self.transfers.set_leadership_blocker(DISK_STALLED, change.state is DiskState.STALLED)
+            self._publish(change)
+        if disk.needs_probe(now):
+            write_loop.probe_disk()
 
     async def _wait_for_tick(self) -> float:
         """Return when the next tick was due. An idle node leaves out two of three ticks, until something happens."""

@@ -25,6 +25,7 @@ See docs/internals/consensus.md. The rules of Raft are in node/raft/, the change
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Protocol
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
@@ -37,6 +38,7 @@ from ..runtime.clock import Clock
 from ..runtime.histogram import Histogram
 from ..statemachine.cost import stored_bytes
 from ..storage.engine import Engine, WriteBatch
+from ..storage.keyspace import node_key
 from .applier import AppliedEntry, Applier, EntryToApply
 from .commit_stages import EntryTimer
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent
@@ -72,6 +74,9 @@ BACKLOG_STORED_MAX = 0.9
 
 BACKLOG_CHECK_S = 0.05
 """How often a paused write looks at the backlog again."""
+
+PROBE_KEY = node_key("probe")
+"""Has no row. Deleting it gives a sync something to do."""
 
 
 class RaftTransport(Protocol):
@@ -141,6 +146,7 @@ class WriteLoop:
         self._next_sync_callbacks: list[Callable[[], None]] = []
         self._sync_started_at = 0.0
         self._sync_s_max = 0.0
+        self._ended_sync_s: float | None = None
         self.entry_timer = EntryTimer()
         self.sync_times = Histogram()
         self.apply_times = Histogram()
@@ -364,10 +370,29 @@ class WriteLoop:
         self._sync_callbacks, self._next_sync_callbacks = self._next_sync_callbacks, []
         self._sync_started_at = now = self._clock.now()
         if self._sync_wait.try_sync(self._engine, now):
+            self._ended_sync_s = self._clock.now() - now
             self._handle_synced()
         else:
             self._sync_task = asyncio.get_running_loop().create_task(self._engine.sync())
-            self._sync_task.add_done_callback(lambda _: self._wake.set())
+            self._sync_task.add_done_callback(partial(self._note_end_of_sync, now))
+
+    def _note_end_of_sync(self, started_at: float, _: "asyncio.Task[None]") -> None:
+        """A long cycle continues after the sync only later, which is not the fault of the disk."""
+        self._ended_sync_s = self._clock.now() - started_at
+        self._wake.set()
+
+    def take_ended_sync_s(self) -> float | None:
+        """The duration of the last sync that has ended since the previous call; None if none has."""
+        ended_s, self._ended_sync_s = self._ended_sync_s, None
+        return ended_s
+
+    def probe_disk(self) -> None:
+        """Cause a sync that reaches the disk, unless one is under way. Raises EngineFailed."""
+        if self._sync_task is None and not self._next_sync_callbacks and not self.is_paused:
+            batch = WriteBatch()
+            batch.delete(PROBE_KEY)
+            self._engine.write(batch)
+            self.call_after_sync(lambda: None)
 
     def _finish_sync(self) -> None:
         """Continue after a sync that was not waited for, if it has returned. Raises EngineFailed if it has failed."""

@@ -17,6 +17,7 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
 from ringhold.node.rebalance import healing_rules
+from ringhold.node.replication import disk_health
 from ringhold.node.statemachine.catalog import BUILDING, DROPPED, DROPPING, READY
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
@@ -75,6 +76,7 @@ MUST_SUCCEED = WorkloadSettings(0.01, 10.0, may_fail=False)
 REPLICA_CHECK_INTERVAL_S = 0.5
 RESTORED_ELSEWHERE_MAX = 2
 MAINTENANCE_CHANCE = 0.2
+HUNG_DISK_CHANCE = 0.35
 OUTAGE_S_MAX = 30.0
 """Otherwise an outage ends soon after the node is vacated: while its replicas move, or when they have."""
 
@@ -249,9 +251,17 @@ class PreviousLevel(Activity):
 
 
 class Healing(Activity):
-    """Dead nodes are vacated within seconds, and machines stay down for that long, some of them in maintenance."""
+    """Dead nodes are vacated within seconds. Machines stay down or disks hang for that long, some in maintenance."""
 
-    shrunk = (*FAST_SNAPSHOTS, (seams.constant(healing_rules, "RETURN_S_MAX"), lambda _: 4))
+    shrunk = (
+        *FAST_SNAPSHOTS,
+        (seams.constant(healing_rules, "RETURN_S_MAX"), lambda _: 4),
+        (seams.constant(disk_health, "STALLED_S"), lambda _: 2.0),
+        (seams.constant(disk_health, "SLOW_FOR_S"), lambda _: 1.0),
+        (seams.constant(disk_health, "AFTER_COPY_S"), lambda _: 1.0),
+        (seams.constant(disk_health, "SAMPLES"), lambda _: 3),
+        (seams.constant(disk_health, "RECOVERY_S_MIN"), lambda _: 1.0),
+    )
 
     def __init__(self, cluster: MixedCluster) -> None:
         super().__init__(cluster)
@@ -275,7 +285,9 @@ class Healing(Activity):
         is_planned = self._rng.random() < MAINTENANCE_CHANCE
         if is_planned:
             await membership.change_topology(ClusterOperation(maintenance={"node": name, "on": True}))
-        await self._simulator._nemesis.keep_down(machine, lambda: self._is_vacated(machine), OUTAGE_S_MAX)
+        nemesis = self._simulator._nemesis
+        fail = nemesis.hang_disk if self._rng.random() < HUNG_DISK_CHANCE else nemesis.keep_down
+        await fail(machine, lambda: self._is_vacated(machine), OUTAGE_S_MAX)
         # It must succeed, or a node that was vacated before the mark would never get its share back.
         end = ClusterOperation(maintenance={"node": name, "on": False})
         while is_planned and not machine.is_retired and not await membership.change_topology(end):

@@ -126,6 +126,8 @@ class Machine:
     sync_s: tuple[float, float] = SYNC_S
     stuck_sync_s: float = 0.0
     """How long the next sync takes; 0 means as long as usual."""
+    is_disk_hung: bool = False
+    """No sync ends while this is set."""
     rest_of_sync_s: float = 0.0
     """How much longer the sync takes that the node has waited for in vain."""
     timeout_factor: float = 1.0
@@ -377,12 +379,17 @@ class Machine:
         stuck_s, self.stuck_sync_s = self.stuck_sync_s, 0.0
         rest_s, self.rest_of_sync_s = self.rest_of_sync_s, 0.0
         await self.clock.sleep(stuck_s or rest_s or self.rng.uniform(*self.sync_s))
+        while self.is_disk_hung:
+            await self.clock.sleep(0.25)
 
     def _block_for_sync(self, wait_s: float) -> bool:
         """The event loop of the node waits for a sync. Returns whether the sync has ended in time."""
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimulationLoop)
         assert self.process is not None
+        if self.is_disk_hung:
+            loop.block(self.process, wait_s)
+            return False
         sync_s = self.stuck_sync_s or self.rng.uniform(*self.sync_s)
         loop.block(self.process, min(sync_s, wait_s))
         self.rest_of_sync_s = max(0.0, sync_s - wait_s)

@@ -163,6 +163,14 @@ class Nemesis:
             await holds_within(seconds_max, until)
             await self._boot_later(machine)
 
+    async def hang_disk(self, machine: Machine, until: Callable[[], bool], seconds_max: float) -> None:
+        """No sync of a machine ends, until some seconds after `until` holds."""
+        self._record("hung disk", machine.name)
+        machine.is_disk_hung = True
+        await holds_within(seconds_max, until)
+        await asyncio.sleep(self._rng.uniform(0, 3))
+        machine.is_disk_hung = False
+
     async def _hurt_disks(self, end: float) -> None:
         while asyncio.get_running_loop().time() < end:
             await asyncio.sleep(self._rng.expovariate(DISK_FAULTS_PER_S))

@@ -135,6 +135,7 @@ FAULTS = (
     "wiped engine",
     "cordon",
     "long outage",
+    "hung disk",
     "decommission",
     "recommission",
     "node added",

@@ -24,6 +24,8 @@ HEALTH_ADVICE = {
     "REBUILDING": "Wait, and stop no other node.",
     "TOO_FEW_HOSTS": "To survive the loss of a machine, use at least as many machines as replicas.",
     "TOO_FEW_NODES": "Add nodes, or lower the replication factor with `ringhold cluster set rf=N`.",
+    "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
+    "DISK_STALLED": "Repair the device or replace the node. Stop no other node while replicas are missing.",
     "SYNC_STUCK": "Check the device of its data directory.",
     "TRANSACTIONS_STUCK": "Give the partition that they wait for a leader; then they finish by themselves.",
     "INDEX_HAS_DUPLICATES": "`ringhold scrub --all` names the records. Change or delete one of each pair.",

@@ -24,7 +24,7 @@ from ...backups.last_backup import last_backup, last_points
 from ...memory_budget import resident_bytes
 from ...node import RunningNode
 from ...peers.unauthenticated_callers import UnauthenticatedCallers
-from ...replication.leader_transfer import DISK_FULL, DRAINING, SYNC_STUCK
+from ...replication.leader_transfer import BLOCKERS
 from ...runtime.clock import Clock
 from ...runtime.event_loop import idle_s
 from ...storage.engine import Engine
@@ -311,7 +311,7 @@ class NodeCollector:
         yield gauge("ringhold_disk_full", "1 while Sets are refused for lack of space.", int(reserve.is_short))
         write_loop = self._node.replication.write_loop
         blocked = "1 for each reason not to accept leadership."
-        blockers = {each: each in described.leadership_blockers for each in (DISK_FULL, DRAINING, SYNC_STUCK)}
+        blockers = {each: each in described.leadership_blockers for each in BLOCKERS}
         yield gauge("ringhold_leadership_blocked", blocked, blockers, labels=["reason"])
         yield gauge("ringhold_sync_running_seconds", "Duration of the current sync so far.", write_loop.sync_running_s)
         yield gauge("ringhold_sync_max_seconds", "Duration of the longest sync since the start.", write_loop.sync_s_max)

@@ -202,8 +202,9 @@ async def test_a_node_whose_sync_hangs_loses_its_leaderships() -> None:
         assert not made.led_by(0)
         assert replication.write_loop.sync_running_s > 20
         assert 'ringhold_leadership_blocked{reason="sync stuck"} 1.0' in await scrape(made.machines[0])
+        assert 'ringhold_leadership_blocked{reason="disk stalled"} 1.0' in await scrape(made.machines[0])
         made.gates[0].open()
-        await pass_time(1)
+        await pass_time(3)
         assert (replication.write_loop.sync_running_s, list(replication.transfers.leadership_blockers)) == (
             0,
             ["sync stuck"],

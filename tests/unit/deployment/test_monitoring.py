@@ -48,4 +48,4 @@ async def test_rules_and_panels_use_series_that_a_new_node_has() -> None:
     assert set(re.findall(r"(?<![:\w])ringhold_\w+", queries)) - served == {ONLY_WITH_TLS}
     reasons = {reason for listed in re.findall(r'reason[=!~]+"(.+?)"', queries) for reason in listed.split("|")}
     assert "NO_PEERS" in reasons
-    assert reasons <= set(re.findall(r'reason="(\w+)"', " ".join(series)))
+    assert reasons <= set(re.findall(r'reason="([\w ]+)"', " ".join(series)))

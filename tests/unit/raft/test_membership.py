@@ -151,6 +151,15 @@ def test_a_voter_is_removable_if_a_majority_of_the_others_has_caught_up() -> Non
     assert not leader.replica.is_removable_voter("n3", leader.now)
 
 
+def test_a_voter_with_a_stalled_disk_has_not_caught_up() -> None:
+    """Not even with all entries: the group could not commit the removal of another voter."""
+    leader = harness(configuration=THREE)
+    leader.become_leader()
+    leader.receive_heartbeat("n2")
+    leader.support.stalled_disks.add("n2")
+    assert not leader.replica.is_removable_voter("n3", leader.now)
+
+
 def test_a_follower_knows_nothing_about_other_members() -> None:
     """Only a leader does."""
     follower = harness([1])

@@ -50,6 +50,8 @@ ADVICE: Final = {
     "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "REBUILDING": "Wait, and stop no other node.",
+    "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
+    "DISK_STALLED": "Repair the device or replace the node. Stop no other node while replicas are missing.",
     "SYNC_STUCK": "Check the device. The node leads nothing until its syncs are fast again.",
     "TOO_FEW_HOSTS": "To survive the loss of a machine, use at least as many machines as replicas.",
     "TOO_FEW_NODES": "Add or uncordon nodes, or lower the factor with `ringhold cluster set rf=N`.",

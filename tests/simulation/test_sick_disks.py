@@ -1,0 +1,184 @@
+"""Whole simulated nodes whose disks hang for good, or are far slower than the others. See docs/operate/healing.md."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import pytest
+from simulation.healing_cluster import HealingCluster, run
+from simulation.machines import SYNC_S
+from support.virtual_time import pass_time
+
+from ringhold.api.errors import RingholdError, Unavailable
+from ringhold.api.proto.ringhold.v1 import cluster_pb2
+from ringhold.node.admin.replica_survey import survey_replicas
+from ringhold.node.replication.events import DiskState
+from ringhold.ring.topology import NodeState
+
+RECORDS = 8
+SLOW_S = (0.3, 0.5)
+
+
+@asynccontextmanager
+async def writing(cluster: HealingCluster) -> AsyncIterator[None]:
+    """No write may fail."""
+    is_over = False
+
+    async def write() -> None:
+        while not is_over:
+            await cluster.write_records(RECORDS)
+            await pass_time(1)
+
+    writer = asyncio.ensure_future(write())
+    try:
+        yield
+    finally:
+        is_over = True
+        await writer
+
+
+async def wait_for_disk(cluster: HealingCluster, name: str, state: DiskState) -> None:
+    """Until the other nodes know it too."""
+    await cluster.wait_until(lambda: cluster.node(name).replication.disk_health.state is state)
+    await pass_time(1)
+
+
+def leaderships_gained(cluster: HealingCluster) -> int:
+    return sum(machine.node.replication.transfers.leaderships_gained for machine in cluster.machines)
+
+
+def test_a_node_that_stores_nothing_is_healed_and_returns() -> None:
+    """It stays vacated for as long as its disk hangs, and the cluster survives the next failure."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start()
+        hung = cluster.machine("n4")
+        async with writing(cluster):
+            hung.is_disk_hung = True
+            await wait_for_disk(cluster, "n4", DiskState.STALLED)
+            assert await cluster.problems() == {"DISK_STALLED", "SYNC_STUCK", "UNDER_REPLICATED"}
+            for each in (cluster.machine("n1"), hung):
+                survey = await survey_replicas(cluster.topology, each.node.replication, each.node_id, each.clock)
+                assert survey.under_replicated == sum(hung.node_id in ids for ids in cluster.topology.targets)
+            await cluster.wait_until_healed("n4")
+        await pass_time(8)
+        assert cluster.state("n4") is NodeState.VACATED
+        assert (await cluster.status()).health == cluster_pb2.CLUSTER_HEALTH_HEALTHY
+        assert await cluster.problems() == {"DISK_STALLED"}
+        with pytest.raises(Unavailable, match="stalled"):
+            hung.node.check_ready()
+        with pytest.raises(RingholdError, match="stalled"):
+            await cluster.change(recommission="n4")
+        cluster.kill("n2")
+        await cluster.write_records(RECORDS)
+        cluster.machine("n2").boot()
+        hung.is_disk_hung = False
+        await cluster.wait_until(lambda: cluster.state("n4") is NodeState.NORMAL)
+        await cluster.simulator.wait_until_healthy()
+        await cluster.check_records(RECORDS, through="n4")
+
+    run(scenario, 4)
+
+
+def test_a_slow_disk_hands_over_its_leaderships_until_it_is_fast() -> None:
+    """It keeps its replicas, and needs no write of a client to show that it is still slow, or has recovered."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start()
+        slow, epoch = cluster.machine("n3"), cluster.topology.epoch
+        async with writing(cluster):
+            slow.sync_s = SLOW_S
+            await wait_for_disk(cluster, "n3", DiskState.SLOW)
+            await cluster.wait_until(lambda: not slow.node.groups.led_groups)
+        gained = leaderships_gained(cluster)
+        await pass_time(25)
+        (problem,) = (await cluster.status()).problems
+        assert (problem.reason, "n3 (" in problem.message) == ("DISK_SLOW", True)
+        assert leaderships_gained(cluster) == gained
+        slow.sync_s = SYNC_S
+        await cluster.wait_until(lambda: bool(slow.node.groups.led_groups))
+        assert (await cluster.problems(), cluster.topology.epoch) == (set(), epoch)
+
+    run(scenario, 4)
+
+
+@pytest.mark.long
+def test_a_stalled_node_gets_no_replicas() -> None:
+    """A decommission makes it a target, and waits as for a dead node. It can be removed like one."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        cluster.machine("n5").is_disk_hung = True
+        await cluster.write_records(RECORDS)
+        await wait_for_disk(cluster, "n5", DiskState.STALLED)
+        assert await cluster.waits() == {"OFF": ["n5"]}
+        others = [group for group in cluster.topology.groups if "n5" not in cluster.nodes_holding(group)]
+        await cluster.change(decommission="n4")
+        assert any(cluster.machine("n5").node_id in cluster.topology.targets_of(group) for group in others)
+        await pass_time(5)
+        assert not any("n5" in cluster.nodes_holding(group) for group in others)
+        await cluster.change(remove="n5")
+        await cluster.wait_until_settled()
+        await cluster.check_records(RECORDS, through="n1")
+
+    run(scenario, 5)
+
+
+@pytest.mark.long
+def test_a_group_whose_majority_is_stalled_blocks_healing() -> None:
+    """It has a leader, but could commit no move."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start()
+        topology = cluster.topology
+        candidates = (
+            sorted(set(ids) - {*topology.system_voters, cluster.machine("n1").node_id}) for ids in topology.targets
+        )
+        pair = next(ids[:2] for ids in candidates if len(ids) > 1)
+        hung = [machine for machine in cluster.machines if machine.node_id in pair]
+        for machine in hung:
+            machine.is_disk_hung = True
+        with pytest.raises(RingholdError):
+            await cluster.write_records(4 * RECORDS)
+        await cluster.assert_waits("NO_LEADER", *(machine.name for machine in hung))
+        assert (await cluster.status()).health == cluster_pb2.CLUSTER_HEALTH_NOT_SERVING
+
+    run(scenario, 7)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("trouble", ["all disks are slow", "one processor is busy", "one disk is full"])
+def test_other_troubles_make_no_disk_sick(trouble: str) -> None:
+    """No leadership and no replica moves (P13)."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start()
+        loop, machine = asyncio.get_running_loop(), cluster.machine("n3")
+
+        def work() -> None:
+            loop.block(machine.process, 0.06)
+            loop.call_soon(work)
+
+        if trouble == "one disk is full":
+            machine.device.free_bytes = 0
+        await pass_time(4)
+        before = leaderships_gained(cluster), cluster.topology.epoch
+        if trouble == "all disks are slow":
+            for each in cluster.machines:
+                each.sync_s = SLOW_S
+        if trouble == "one processor is busy":
+            machine.sync_s = (0.01, 0.02)  # too long for the event loop to wait
+            machine.process.run(loop.call_soon, work)
+        async with writing(cluster):
+            await pass_time(10)
+            if trouble == "all disks are slow":
+                for each in cluster.machines:
+                    each.sync_s = (0.4, 0.9)
+                await pass_time(10)
+                machine.stuck_sync_s = 1.2
+            await pass_time(25)
+        assert trouble == "one disk is full" or machine.node.replication.disk_health.usual_sync_s > 0.1
+        assert {each.node.replication.disk_health.state for each in cluster.machines} == {DiskState.HEALTHY}
+        assert (leaderships_gained(cluster), cluster.topology.epoch) == before
+
+    run(scenario, 4)
