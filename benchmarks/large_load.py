@@ -1,4 +1,4 @@
-"""`python -m benchmarks.large_load`: a node that misses a large load catches up by snapshots, in bounded memory.
+"""`python -m benchmarks.large_load`: a node that misses a large load catches up in bounded memory.
 
 The last of three nodes is killed early in the load and restarted at its end. The report has the peak memory, the peak
 log size and the disk space of each node, and the latency of writes before and during the catch-up.

@@ -24,7 +24,6 @@ from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import Kind
 from ..storage.range_deletion import delete_ranges
 from ..storage.replica_records import GONE, HEALTHY, put_replica_record
-from ..storage.scanning import scan_all
 from ..storage.sequenced import load_position
 from ..storage.synced_position import new_engine_id
 from .inspection import StoppedNode, UnusableFolder, inspect_node
@@ -111,10 +110,10 @@ def _stage_group(engine: Engine, node_id: str, group: GroupPlan, topology: Topol
         case ReplicaTask.KEEP:
             _stage_kept_replica(engine, group, topology, batch)
         case ReplicaTask.CREATE_EMPTY:
-            _stage_removal(engine, group.group, batch)
+            _stage_removal(group.group, batch)
             _stage_empty_replica(group, topology, batch)
         case ReplicaTask.DESTROY:
-            _stage_removal(engine, group.group, batch)
+            _stage_removal(group.group, batch)
             _stage_tombstone(group.group, replica_id, batch)
         case ReplicaTask.MARK_LOST:
             _stage_tombstone(group.group, replica_id, batch)
@@ -158,11 +157,11 @@ def _stage_state(state: stored.GroupState, group: GroupPlan, topology: Topology,
     batch.put(keyspace.state_key(group.group), add_checksum(state.SerializeToString()))
 
 
-def _stage_removal(engine: Engine, group: int, batch: WriteBatch) -> None:
+def _stage_removal(group: int, batch: WriteBatch) -> None:
     batch.delete(keyspace.state_key(group))
     batch.delete(keyspace.vote_key(group))
-    for key, _ in scan_all(engine, *keyspace.kind_range(Kind.LOG, group)):
-        batch.delete(key)
+    batch.delete(keyspace.log_summary_key(group))
+    batch.delete_range(*keyspace.kind_range(Kind.LOG, group))
 
 
 def _stage_tombstone(group: int, replica_id: int, batch: WriteBatch) -> None:

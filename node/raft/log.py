@@ -5,7 +5,6 @@ decrease along a log (section 3.5), so the log stores only the indexes at which 
 which of its entries storage does not have yet, as in etcd's `log_unstable.go`.
 """
 
-from array import array
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Sequence
 from typing import TypeAlias
@@ -13,7 +12,7 @@ from typing import TypeAlias
 import msgspec
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import LogEntry
-from .compacted import CompactedEntries, count_within_bounds
+from .entry_sizes import EntrySizes
 
 ENTRIES_IN_MEMORY_MAX = 64
 """Applied entries kept in memory for followers that are slightly behind."""
@@ -45,8 +44,8 @@ class EntryUnavailable(Exception):
     """An entry is not in memory, and can't be read from storage."""
 
 
-EntryReader: TypeAlias = Callable[[int, int], Sequence[Entry]]
-"""Reads the entries first … last from storage. Raises EntryUnavailable if one of them can't be read."""
+EntryReader: TypeAlias = Callable[[int, int, int], Sequence[Entry]]
+"""Reads the entries first … last from storage, up to the one that reaches a size in bytes. Raises EntryUnavailable."""
 
 
 class Log:
@@ -62,14 +61,15 @@ class Log:
         last_index: int,
         tail: Iterable[Entry],
         read_entries: EntryReader,
-        sizes: Sequence[int] = (),
-        compacted: CompactedEntries | None = None,
+        sizes: EntrySizes | None = None,
+        stored_from: int | None = None,
+        summarized_index: int = 0,
     ) -> None:
         """The log as storage contains it.
 
         `terms`: (index, term) of the first entry of each term; the first index is `first_index`. `tail`: the entries up
-        to `last_index` that must be in memory, without gaps. `sizes`: the sizes in bytes of the last entries.
-        `compacted`: entries before the log that are still in storage.
+        to `last_index` that must be in memory, without gaps. `sizes`: of all entries from `first_index` on; without it
+        storage has none. `stored_from`: the lowest index in storage, which may be before the log.
         """
         self._term_starts = [index for index, _ in terms]
         self._terms = [term for _, term in terms]
@@ -84,15 +84,20 @@ class Log:
         assert self.first_index <= last_index, "the log ends before it begins"
         assert not self._tail or self._tail[-1].index == last_index, "the entries in memory are not the last ones"
         assert not self._tail or self._tail[0].index == self._tail_start, "the entries in memory have a gap"
-        known_sizes = sizes or [len(entry.encoded) for entry in self._tail]
-        count = last_index + 1 - self.first_index
-        self._sizes = array("I", [0] * (count - len(known_sizes)))
-        self._sizes.extend(known_sizes[-count:])
-        self.size_bytes = sum(self._sizes)
-        self.compacted = compacted or CompactedEntries()
-        """Compacted entries that storage may still contain."""
+        assert sizes is not None or self.first_index == last_index, "the sizes of the entries are unknown"
+        self.sizes = sizes or sizes_after(last_index)
+        self.compacted = range(self.first_index if stored_from is None else stored_from, self.first_index)
+        """Indexes of compacted entries that storage may still contain."""
+        self.compacted_bytes: int | None = None if self.compacted else 0
+        """Their size, if it is known exactly."""
+        self.summarized_index = summarized_index
+        """A start reads the stored entries from here on."""
         self._truncated = range(0)
         """Indexes of truncated entries that storage still contains."""
+
+    @property
+    def size_bytes(self) -> int:
+        return self.sizes.total
 
     @property
     def _tail_start(self) -> int:
@@ -105,6 +110,10 @@ class Log:
         if not self._term_starts[0] <= index <= self.last_index:
             return None
         return self._terms[bisect_right(self._term_starts, index) - 1]
+
+    def terms_up_to(self, index: int) -> list[tuple[int, int]]:
+        """(index, term) of the first entry of each term."""
+        return list(zip(self._term_starts[: bisect_right(self._term_starts, index)], self._terms, strict=False))
 
     def find_conflict_by_term(self, index: int, term: int) -> int:
         """The last index up to `index` whose term is at most `term`; `first_index` if there is none.
@@ -126,8 +135,7 @@ class Log:
         size = len(entry.encoded)
         self._tail.append(entry)
         self._tail_bytes += size
-        self._sizes.append(size)
-        self.size_bytes += size
+        self.sizes.add(size)
         self.last_index = entry.index
 
     def truncate(self, index: int) -> None:
@@ -140,10 +148,8 @@ class Log:
         self.durable_index = min(self.durable_index, index - 1)
         removed = self._tail[index - self._tail_start :]
         del self._tail[index - self._tail_start :]
-        size = sum(len(entry.encoded) for entry in removed)
-        self._tail_bytes -= size
-        self.size_bytes -= size
-        del self._sizes[len(self._sizes) - len(removed) :]
+        self._tail_bytes -= sum(len(entry.encoded) for entry in removed)
+        self.sizes.remove_from(index)
         self.last_index = index - 1
         while self._term_starts[-1] > self.last_index:
             self._term_starts.pop()
@@ -197,14 +203,14 @@ class Log:
         """The entry, if it is in memory."""
         return self._tail[index - self._tail_start] if self._tail_start <= index <= self.last_index else None
 
+    def is_evicted(self, index: int) -> bool:
+        return index < self._tail_start
+
     def _between(self, first: int, last: int, bytes_max: int) -> Sequence[Entry]:
         start = self._tail_start
         if first >= start:
             return self._tail[first - start : last + 1 - start]
-        position = first - self.first_index
-        sizes = self._sizes[position : position + min(last + 1, start) - first]
-        count = count_within_bounds(sizes, ENTRIES_IN_MEMORY_MAX, bytes_max)
-        return self._read_entries(first, first + count - 1)
+        return self._read_entries(first, min(last, start - 1, first + ENTRIES_IN_MEMORY_MAX - 1), bytes_max)
 
     def evict(self, applied_index: int, bytes_max: int = BYTES_IN_MEMORY_MAX) -> None:
         """Removes applied entries from memory if they exceed a limit. They stay in storage.
@@ -226,25 +232,11 @@ class Log:
             self._tail_bytes -= sum(len(entry.encoded) for entry in self._tail[:count])
             del self._tail[:count]
 
-    def first_index_within_bounds(self, entries_max: int, bytes_max: int, needed_after: int) -> int:
-        """The `first_index` with which the log takes up at most seven eighths of the limits.
-
-        So compaction happens rarely. The result is at most `needed_after`. Only looks at entries that will be
-        compacted.
-        """
-        first = self.first_index
-        index = max(first, self.last_index - entries_max * 7 // 8)
-        if index >= needed_after:
-            return needed_after
-        size = self.size_bytes - self.bytes_up_to(index)
-        while size > bytes_max * 7 // 8 and index < needed_after:
-            size -= self._sizes[index - first]
-            index += 1
-        return index
-
-    def bytes_up_to(self, index: int) -> int:
-        """Size of the entries before `index` that are in storage."""
-        return sum(self._sizes[: index - self.first_index])
+    def first_index_within(self, bytes_max: int) -> int:
+        """The `first_index` with which the log fits. If it has to move, an eighth is left free, so that is rare."""
+        if self.size_bytes <= bytes_max:
+            return self.first_index
+        return min(self.last_index, self.sizes.index_after(self.size_bytes - bytes_max * 7 // 8))
 
     def restore(self, index: int, term: int) -> bool:
         """Continues from a snapshot whose last entry has this index and term (figure 5.3, steps 6 and 7).
@@ -256,26 +248,43 @@ class Log:
             self.compact(index)
             self.written_index = max(self.written_index, index)
             return True
-        self.compacted.add(self.first_index, self._sizes[: index - self.first_index])
+        self._mark_compacted(index)
         self._term_starts, self._terms = [index], [term]
         self.last_term = term
         self.first_index = self.last_index = self.written_index = self.durable_index = index
         self._tail.clear()
         self._truncated = range(0)
-        self._sizes = array("I", [0])
-        self._tail_bytes = self.size_bytes = 0
+        self.sizes = sizes_after(index)
+        self._tail_bytes = 0
         return False
 
     def compact(self, index: int) -> None:
         """Removes the entries before `index`, and that at `index` except for its term."""
         term = self.term(index)
         assert term is not None, "the term of the entry is unknown"
-        sizes = self._sizes[: index - self.first_index]
-        self.compacted.add(self.first_index, sizes)
-        self.size_bytes -= sum(sizes)
-        del self._sizes[: len(sizes)]
+        self._mark_compacted(index)
+        self.sizes.remove_before(index)
         position = bisect_right(self._term_starts, index) - 1
         self._term_starts[: position + 1] = [index]
         self._terms[: position + 1] = [term]
         self.first_index = index
         self._evict(index + 1 - self._tail_start)
+
+    def _mark_compacted(self, index: int) -> None:
+        self.compacted = range(self.compacted.start, index)
+        if self.compacted_bytes is not None and self.sizes.is_exact_before(index):
+            self.compacted_bytes += self.sizes.before(index)
+        else:
+            self.compacted_bytes = None
+
+    def deleted_before(self, index: int) -> None:
+        """Storage has deleted the compacted entries before `index`."""
+        self.compacted = range(index, self.first_index)
+        self.compacted_bytes = None if self.compacted else 0
+
+
+def sizes_after(index: int) -> EntrySizes:
+    """The sizes of an empty log. Storage lacks the entry at its `first_index`."""
+    sizes = EntrySizes(index)
+    sizes.add(0)
+    return sizes

@@ -10,6 +10,25 @@ BYTES_IN_FLIGHT_MAX = 1024 * 1024
 MESSAGES_IN_FLIGHT_MAX = 64
 """Higher limits keep a slower follower busy, and cost memory on both nodes."""
 
+STORED_ENTRIES_IN_FLIGHT_MAX = 512
+"""The limit while the entries have to be read from storage. The member applies them all before its next write."""
+
+GAIN_TIMEOUT_S = 30.0
+
+
+@dataclass(slots=True)
+class Gain:
+    """A member is *gaining* `until` some time after it has come closer to the end of the log than before."""
+
+    lag_min: float = 0
+    until: float = -inf
+
+    def observe(self, lag: int, now: float) -> None:
+        if lag < self.lag_min:
+            self.lag_min, self.until = lag, now + GAIN_TIMEOUT_S
+        elif now >= self.until:
+            self.lag_min = lag
+
 
 @dataclass(slots=True)
 class Progress:
@@ -49,17 +68,28 @@ class Progress:
     """A snapshot of this index is being sent to the member, which then needs the later entries."""
     pending_snapshot_until: float = -inf
     """The snapshot counts as aborted if there is no progress until then."""
+    gain: Gain = field(default_factory=lambda: Gain(lag_min=inf))
     _in_flight: deque[tuple[int, int]] = field(default_factory=deque)
     """Last index and size of each message."""
     _bytes_in_flight: int = 0
 
     @property
-    def needs_log_after(self) -> int:
-        """The member needs the entries after this index, now or after its snapshot; -1 if it is away or lost."""
-        if self.pending_snapshot_index is not None:
-            return self.pending_snapshot_index
-        needs_no_log = self.needs_snapshot or self.is_disk_full or self.is_lost
-        return self.match if self.support_epoch and not needs_no_log else -1
+    def is_position_unknown(self) -> bool:
+        """Whether the member has acknowledged nothing in this term."""
+        return self.is_probing and not self.match
+
+    def is_beyond_log(self, first_index: int) -> bool:
+        """Whether the member is known to have no use for the entries after `first_index`, until it has a snapshot."""
+        if self.is_position_unknown:  # `needs_snapshot` is only a presumption then
+            return self.is_lost
+        return self.is_lost or self.needs_snapshot or self.match < first_index
+
+    def observe_gain(self, last_index: int, away_s_max: float, now: float) -> None:
+        """A member that begins to get entries counts as gaining. One that gets none stops within `away_s_max`."""
+        if self.support_epoch and not (self.needs_snapshot or self.is_disk_full):
+            self.gain.observe(last_index - self.match, now)
+        else:
+            self.gain = Gain(lag_min=inf, until=min(self.gain.until, now + away_s_max))
 
     def may_send(self) -> bool:
         if self.is_lost:

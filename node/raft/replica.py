@@ -39,8 +39,9 @@ from .messages import (
     VOTE_RESPONSE,
     Outbound,
 )
-from .progress import BYTES_PER_MESSAGE_MAX, ENTRIES_PER_MESSAGE_MAX, Progress
+from .progress import BYTES_PER_MESSAGE_MAX, ENTRIES_PER_MESSAGE_MAX, STORED_ENTRIES_IN_FLIGHT_MAX, Progress
 from .read_index import ReadIndexRounds
+from .retention import LogRoom, Retention
 from .states import (
     CommittedEntry,
     LogClock,
@@ -178,7 +179,7 @@ class Replica(Generic[Pending]):
         """Whether the rows can be used. If not, the replica needs a snapshot."""
         self.applied_index = self.commit_index = recovered.applied_index
         self.replicated_index = 0
-        """Every member has the log durably up to here."""
+        """Every member has the log durably up to here, or gets a snapshot instead."""
         self.staleness_bound = StalenessBound()
         self._log_clock = LogClock(recovered.log_time_ms)
         self._taken_index = recovered.applied_index
@@ -413,12 +414,22 @@ class Replica(Generic[Pending]):
         return self._take_ready()
 
     def compactable_index(self) -> int:
-        """The log can be compacted up to here: all members have these entries, or the log exceeds its limits."""
-        log, index, bounds = self.log, self.replicated_index, self.config.log_bounds
-        if bounds.are_exceeded_by(log):
-            needed = log.last_index if self.leader_state is None else self._log_needed_after(self.leader_state)
-            index = max(index, log.first_index_within_bounds(bounds.entries_max, bounds.bytes_max, needed))
-        return min(self.applied_index, index)
+        """The log can be compacted up to here, because no member will ask for these entries."""
+        return min(self.applied_index, self.replicated_index)
+
+    def limit_log(self, retention: Retention, room: LogRoom, now: float) -> None:
+        """Compacts the entries of a long log that are not worth their room, although a member lacks them."""
+        index = retention.needed_after(
+            self.log,
+            self.config.log_bounds,
+            room,
+            members=None if self.leader_state is None else self.leader_state.progress.values(),
+            applied_index=self.applied_index,
+            replicated_index=self.replicated_index,
+            now=now,
+        )
+        if index > self.log.first_index:
+            self.log.compact(index)
 
     # Rows and snapshots
 
@@ -1089,6 +1100,9 @@ class Replica(Generic[Pending]):
         shared: dict[tuple[int, int], tuple[RaftMessage, int, int]] = {}
         for node, progress in state.progress.items():
             while progress.next <= last and progress.may_send() and not self._lacks_entries_for(progress):
+                if progress.next <= self.applied_index and self.log.is_evicted(progress.next):
+                    self._send_stored(node, progress, now)
+                    break
                 key = (progress.next, progress.replica_id)
                 append = shared.get(key)
                 if append is None:
@@ -1097,6 +1111,12 @@ class Replica(Generic[Pending]):
                         break
                     shared[key] = append
                 self._send_append(node, progress, append, now)
+
+    def _send_stored(self, node: str, progress: Progress, now: float) -> None:
+        """Puts one more message in flight for a member that is far behind. Reading many would block the caller (P8)."""
+        in_flight = 0 if progress.is_probing else progress.next - 1 - progress.match
+        if in_flight < STORED_ENTRIES_IN_FLIGHT_MAX * self.support.timeout_factor:
+            self._replicate_to(node, progress, now)
 
     def _replicate_to(self, node: str, progress: Progress, now: float) -> None:
         """Sends a member the entries that it lacks, or a probe, or the offer of a snapshot."""
@@ -1145,7 +1165,7 @@ class Replica(Generic[Pending]):
         try:
             entries = self.log.entries(progress.next, last, BYTES_PER_MESSAGE_MAX)
         except EntryUnavailable:
-            self.log.compact(self.applied_index)
+            self.log.compact(min(last, self.applied_index))
             return None
         encoded = [entry.encoded for entry in entries]
         message = self._make_empty_append(progress, now)
@@ -1178,6 +1198,8 @@ class Replica(Generic[Pending]):
         elif self._supported_until(state, node) <= now and self.support.is_alive(node, now):
             if idle_s >= self._retry_s:
                 self._replicate_to(node, progress, now)
+        elif self.log.is_evicted(progress.next) and progress.sent_commit >= progress.next - 1:
+            self._send_stored(node, progress, now)  # in an idle group, each response only replaces its message
         elif (
             progress.sent_commit < min(self.commit_index, progress.next - 1)
             # The member still keeps entries that this leader has compacted.
@@ -1246,10 +1268,15 @@ class Replica(Generic[Pending]):
     def _advance_replicated_index(self, state: LeaderState[Pending]) -> None:
         """Computes the index up to which every member has the log durably, so that none will need the entries again.
 
-        Not while a configuration is uncommitted: if it is undone, members that it removed need the log.
+        Not while a configuration is uncommitted: if it is undone, members that it removed need the log. A member that
+        gets a snapshot holds back only what this log keeps for it, so that the followers keep no more.
         """
         if self.commit_index >= self.configuration_index:
-            matches = [progress.match for progress in state.progress.values()]
+            first = self.log.first_index
+            matches = [
+                first if each.match < first and each.is_beyond_log(first) else each.match
+                for each in state.progress.values()
+            ]
             replicated_index = min([*matches, self.log.durable_index, self.commit_index])
             self.replicated_index = max(self.replicated_index, replicated_index)
 
@@ -1261,14 +1288,6 @@ class Replica(Generic[Pending]):
         if progress is not None:
             progress.pending_snapshot_index = index
             progress.pending_snapshot_until = now + SNAPSHOT_TIMEOUT_S
-
-    def _log_needed_after(self, state: LeaderState[Pending]) -> int:
-        """Members that are catching up need the entries after this index, within a multiple of the log's limits."""
-        log, bounds = self.log, self.config.log_bounds
-        if bounds.are_exceeded_by(log, bounds.catch_up_factor):
-            return log.last_index
-        needed = [each.needs_log_after for each in state.progress.values()]
-        return min([index for index in needed if index >= log.first_index], default=log.last_index)
 
     def can_become_leader(self, node: str) -> bool:
         """Whether a member has rows that it can serve, as far as this leader knows; False if it does not lead."""

@@ -64,20 +64,27 @@ class SnapshotMetadata:
 
 @dataclass(frozen=True, slots=True)
 class LogBounds:
-    """How much of the log is kept for members that are behind. A member that needs more gets a snapshot.
+    """How much of the log is kept for members that are behind (retention.py). One that needs more gets a snapshot.
 
-    If a limit is exceeded, the oldest entries are removed. With higher limits a member can be away for longer without a
-    snapshot; lower ones save disk space. For members that are catching up, or receiving a snapshot, a leader keeps up
-    to `catch_up_factor` times as much.
+    * `entries_max`, `bytes_max`: a log within both is kept whatever the disk has. A *long* one needs a reason and room.
+    * `share_of_replica`: the log for a member that is away, relative to the replica's size on disk. Beyond that size a
+      snapshot is cheaper.
+    * `recent_s`: entries that were applied within this time are kept, because a snapshot that is about to end needs
+      them. Lowering it saves disk space, but an installation that takes longer to end has to be repeated.
     """
 
     entries_max: int = 10_000
     bytes_max: int = 4 * 1024 * 1024
-    catch_up_factor: int = 4
+    share_of_replica: float = 1.0
+    recent_s: float = 30.0
 
-    def are_exceeded_by(self, log: Log, factor: int = 1) -> bool:
-        """Whether the log is larger than `factor` times the limits."""
-        return log.size_bytes > factor * self.bytes_max or log.last_index - log.first_index > factor * self.entries_max
+    @classmethod
+    def fixed(cls, entries_max: int = 10_000, bytes_max: int = 4 * 1024 * 1024) -> "LogBounds":
+        """Bounds that only a member which is connected extends, so that a short absence causes a snapshot."""
+        return cls(entries_max, bytes_max, share_of_replica=0.0, recent_s=0.0)
+
+    def are_exceeded_by(self, log: Log) -> bool:
+        return log.last_index - log.first_index > self.entries_max or log.size_bytes > self.bytes_max
 
 
 @dataclass(frozen=True, slots=True)

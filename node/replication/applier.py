@@ -17,7 +17,7 @@ from ..storage import keyspace
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
 from .pending import PendingCommand
-from .raft_storage import delete_entries
+from .raft_storage import delete_compacted
 from .tallies import Tallies
 
 
@@ -229,10 +229,9 @@ class Applier:
             if self._is_compaction_due(replica):
                 log.compact(replica.compactable_index())
             if log.compacted and entries_left > 0 and bytes_left > 0:
-                indexes, size = log.compacted.take(entries_left, bytes_left)
-                entries_left -= len(indexes)
+                count, size = delete_compacted(self._engine, batch, replica.group, log, entries_left, bytes_left)
+                entries_left -= count
                 bytes_left -= size
-                delete_entries(batch, replica.group, indexes)
 
     def has_log_to_compact(self, replica: Replica[PendingCommand]) -> bool:
         """Whether a write cycle should compact the log of this replica."""
@@ -245,7 +244,7 @@ class Applier:
         index = replica.compactable_index()
         count = index - log.first_index
         return count >= self.config.compact_entries_min or (
-            log.size_bytes >= bytes_min and count > 0 and log.bytes_up_to(index) >= bytes_min
+            log.size_bytes >= bytes_min and count > 0 and log.sizes.before(index) >= bytes_min
         )
 
 

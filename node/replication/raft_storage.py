@@ -4,16 +4,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, ReplicaRecord
-from ..raft.compacted import CompactedEntries
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogEntry, LogSummary, ReplicaRecord
 from ..raft.configuration import Configuration
-from ..raft.log import Entry, EntryUnavailable, Log
+from ..raft.entry_sizes import EntrySizes
+from ..raft.log import Entry, EntryUnavailable, Log, sizes_after
 from ..raft.states import RecoveredReplica, Writes
 from ..storage import keyspace
 from ..storage.checksums import HEADER_BYTES, Damaged, add_checksum, decode_message
 from ..storage.engine import Engine, WriteBatch
 from ..storage.replica_records import HEALTHY
 from ..storage.scanning import scan_all
+from .log_summary import load_summary
 
 ENTRIES_PER_RANGE_MIN = 64
 """Consecutive log entries that are deleted as a range instead of one by one. With a range for every 8 entries, reads in
@@ -44,6 +45,28 @@ def delete_entries(batch: WriteBatch, group: int, indexes: range) -> None:
         return
     for index in indexes:
         batch.delete(keyspace.log_key(group, index))
+
+
+def delete_compacted(
+    engine: Engine, batch: WriteBatch, group: int, log: Log, entries_max: int, bytes_max: int
+) -> tuple[int, int]:
+    """Stage the deletion of the oldest compacted entries that fit into both limits, or of a single larger one.
+
+    Returns their number and their size.
+    """
+    indexes, size = log.compacted, log.compacted_bytes
+    count = len(indexes)
+    if size is None or count > entries_max or (size > bytes_max and count > 1):
+        rows = engine.scan(*keyspace.log_range(group, indexes[0], indexes[-1]), limit=entries_max, bytes_max=bytes_max)
+        size = sum(len(stored) for _, stored in rows)
+        if len(rows) == entries_max or size >= bytes_max:
+            if size > bytes_max and len(rows) > 1:
+                size -= len(rows.pop()[1])
+            indexes = range(indexes.start, keyspace.split_log_key(rows[-1][0])[1] + 1)
+        count = len(rows)
+    delete_entries(batch, group, indexes)
+    log.deleted_before(indexes.stop)
+    return count, size
 
 
 def load_replica(engine: Engine, group: int, record: ReplicaRecord, state: GroupState) -> RecoveredReplica:
@@ -84,18 +107,35 @@ def load_hard_state(engine: Engine, group: int) -> HardState:
 class EntryRun:
     """A run of readable log entries with consecutive indexes."""
 
-    first: int
     last: int
-    sizes: list[int] = field(default_factory=list)
-    """The size of each entry in bytes."""
+    sizes: EntrySizes
     terms: list[tuple[int, int]] = field(default_factory=list)
     """The first index of each term."""
     unapplied: list[Entry] = field(default_factory=list)
     """The entries that are not applied yet."""
 
+    @classmethod
+    def after(cls, index: int, term: int) -> "EntryRun":
+        """A run that continues from an entry of which only the term is known."""
+        return cls(index, sizes_after(index), [(index, term)])
+
+    @classmethod
+    def before(cls, entry: Entry, summary: LogSummary | None) -> "EntryRun":
+        """The run to which an applied entry is appended if the one before it was not read."""
+        if (
+            summary is None
+            or (summary.last_index, summary.terms[-1]) != (entry.index, entry.term)
+            or summary.last_header != add_checksum(entry.encoded)[:HEADER_BYTES]
+        ):
+            return cls(entry.index - 1, EntrySizes(entry.index))
+        sizes = EntrySizes(summary.term_starts[0])
+        for size, count in zip(summary.span_bytes, summary.span_entries, strict=True):
+            sizes.add(size, count)
+        return cls(entry.index - 1, sizes, list(zip(summary.term_starts, summary.terms, strict=True)))
+
     def append(self, entry: Entry, *, is_applied: bool) -> None:
         self.last = entry.index
-        self.sizes.append(len(entry.encoded))
+        self.sizes.add(len(entry.encoded))
         if not self.terms or self.terms[-1][1] < entry.term:
             self.terms.append((entry.index, entry.term))
         if not is_applied:
@@ -103,53 +143,48 @@ class EntryRun:
 
 
 def load_log(engine: Engine, group: int, state: GroupState) -> Log:
-    """The stored log. Entries that are not applied are kept in memory.
+    """The stored log. Entries that are not applied are kept in memory, and those in its summary are not read.
 
     Only the last run of consecutive entries belongs to the log. Applied entries before it count as compacted: a damaged
     entry, or a log that a snapshot has replaced, separates them. Raises RaftStateLost if an entry that is not applied
     is missing or damaged.
     """
     applied = state.applied_index
-    run, compacted = EntryRun(1, 0), CompactedEntries()
-    for index, entry in scan_entries(engine, group):
+    summary = load_summary(engine, group, applied)
+    summarized_index = 0 if summary is None else summary.last_index
+    run = EntryRun.after(0, 0)
+    for index, entry in scan_entries(engine, group, summarized_index):
         if index > max(run.last, applied) + 1:
             raise RaftStateLost(f"its log has a gap before {index}")
-        if entry is None and index > applied:
-            raise RaftStateLost(f"entry {index} of its log is damaged")
-        if entry is None or index != run.last + 1:
-            compacted.add(run.first, run.sizes)
-            run = EntryRun(index, index - 1)
-        if entry is not None:
-            run.append(entry, is_applied=index <= applied)
-        else:
-            compacted.add(index, [0])
-            run = EntryRun(index + 1, index)
-    read_entries = partial(load_entries, engine, group)
-    if run.last < run.first or run.last < applied:
-        compacted.add(run.first, run.sizes)
-        return Log(
-            terms=[(applied, state.applied_term)],
-            last_index=applied,
-            tail=(),
-            read_entries=read_entries,
-            compacted=compacted,
-        )
-    terms = [(0, 0), *run.terms] if run.first == 1 else run.terms
-    if run.first == applied + 1:
-        terms = [(applied, state.applied_term), *run.terms]
-    return Log(
-        terms=terms,
+        if entry is None:
+            if index > applied:
+                raise RaftStateLost(f"entry {index} of its log is damaged")
+            continue
+        if index != run.last + 1:
+            run = EntryRun.after(applied, state.applied_term) if index > applied else EntryRun.before(entry, summary)
+        run.append(entry, is_applied=index <= applied)
+    if run.last < applied:
+        run = EntryRun.after(applied, state.applied_term)
+    oldest = engine.scan(*keyspace.kind_range(keyspace.Kind.LOG, group), limit=1)
+    stored_from = keyspace.split_log_key(oldest[0][0])[1] if oldest else applied
+    log = Log(
+        terms=run.terms,
         last_index=run.last,
         tail=run.unapplied,
-        read_entries=read_entries,
+        read_entries=partial(load_entries, engine, group),
         sizes=run.sizes,
-        compacted=compacted,
+        stored_from=stored_from,
+        summarized_index=summarized_index,
     )
+    if stored_from > log.first_index + 1:  # they were deleted after the summary was written
+        log.compact(stored_from)
+    return log
 
 
-def scan_entries(engine: Engine, group: int) -> Iterator[tuple[int, Entry | None]]:
-    """All stored entries with their indexes, in order. None stands for a damaged entry."""
-    for key, stored in scan_all(engine, *keyspace.kind_range(keyspace.Kind.LOG, group)):
+def scan_entries(engine: Engine, group: int, first: int = 0) -> Iterator[tuple[int, Entry | None]]:
+    """The stored entries from `first` on with their indexes, in order. None stands for a damaged entry."""
+    end = keyspace.kind_range(keyspace.Kind.LOG, group).end
+    for key, stored in scan_all(engine, keyspace.log_key(group, first), end):
         index = keyspace.split_log_key(key)[1]
         try:
             yield index, decode_stored_entry(index, stored)
@@ -163,14 +198,13 @@ def decode_stored_entry(index: int, stored: bytes) -> Entry:
     return Entry(index, content.term, stored[HEADER_BYTES:], content)
 
 
-def load_entries(engine: Engine, group: int, first: int, last: int) -> list[Entry]:
-    """The entries from `first` to `last`. Raises EntryUnavailable if one is missing or damaged."""
-    bounds = keyspace.log_range(group, first, last) if first <= last else (b"", b"")
+def load_entries(engine: Engine, group: int, first: int, last: int, bytes_max: int) -> list[Entry]:
+    """An `EntryReader`. Raises EntryUnavailable if an entry is missing or damaged."""
+    rows = engine.scan(*keyspace.log_range(group, first, last), limit=last + 1 - first, bytes_max=max(1, bytes_max))
     try:
-        rows = scan_all(engine, *bounds)
         entries = [decode_stored_entry(keyspace.split_log_key(key)[1], stored) for key, stored in rows]
     except Damaged as error:
         raise EntryUnavailable(f"an entry of the log of group {group} is damaged: {error}") from error
-    if [entry.index for entry in entries] != list(range(first, last + 1)):
+    if not entries or entries[-1].index != first + len(entries) - 1:
         raise EntryUnavailable(f"entries {first} to {last} of the log of group {group} are not complete")
     return entries

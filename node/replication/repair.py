@@ -12,6 +12,7 @@ from ..storage import keyspace
 from ..storage.checksums import add_checksum
 from ..storage.engine import Engine, WriteBatch
 from ..storage.replica_records import put_replica_record
+from .log_summary import put_summary
 from .pending import PendingCommand
 
 
@@ -40,6 +41,16 @@ class ReplicaRepair:
         """Rewrite the record of the group's replica."""
         batch = WriteBatch()
         put_replica_record(batch, group, self._records[group])
+        self._engine.write(batch)
+        return True
+
+    def rewrite_summary(self, group: int) -> bool:
+        """Rewrite the summary of the log. Returns False if there is no replica."""
+        replica = self._replicas.get(group)
+        if replica is None:
+            return False
+        batch = WriteBatch()
+        put_summary(self._engine, batch, group, replica.log, replica.applied_index)
         self._engine.write(batch)
         return True
 

@@ -43,6 +43,7 @@ from .inbox import RaftInbox
 from .instant_sweeper import InstantSweeper
 from .leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK, LeaderTransfers
 from .liveness import Liveness
+from .long_logs import LongLogs
 from .membership_change import MembershipChanges
 from .pending import (
     CommandAdmission,
@@ -250,7 +251,7 @@ class Replication:
 
     @property
     def longest_log_entries(self) -> int:
-        """The number of entries in the longest log. It grows while a member is unreachable, up to its `LogBounds`."""
+        """The number of entries in the longest log. It grows while a member is behind (long_logs.py)."""
         return max((replica.log.last_index - replica.log.first_index for replica in self._replicas.values()), default=0)
 
     @property
@@ -259,6 +260,7 @@ class Replication:
 
     async def run_ticks(self) -> None:
         """Tick the timers of all replicas, judge the disk, and start leadership transfers, until cancelled."""
+        long_logs = LongLogs(replica_set=self.replica_set, reserve=self.admission.reserve)
         look_at_logs_at = -inf
         while True:
             due_at = await self._wait_for_tick()
@@ -269,6 +271,7 @@ class Replication:
             cache_bytes = self._config.log_cache_bytes // max(1, len(self._replicas))
             if looks_at_logs := now >= look_at_logs_at:
                 look_at_logs_at = now + LOG_CHECK_INTERVAL_S
+                long_logs.check(now)
             replicas = list(self._replicas.values())
             for start in range(0, len(replicas), REPLICAS_PER_SLICE):
                 if start:

@@ -24,6 +24,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     GroupState,
     HardState,
     LogEntry,
+    LogSummary,
     ReplicaRecord,
 )
 from ..statemachine.catalog import DROPPING, Outline, decode_catalog, load_copy
@@ -176,6 +177,11 @@ def check_log_and_vote(open_view: OpenView, group: int, rest: Bounds | None) -> 
                 ),
             ],
         )
+    summary = keyspace.log_summary_key(group)
+    check_summary = content_check(LogSummary.FromString, DamagedPart.LOG, lambda _: "the summary of the log")
+    with closing(open_view()) as view:
+        if (stored := view.get(summary)) is not None:
+            yield check_summary(view, [(summary, stored)])
     check_entries = content_check(
         LogEntry.FromString,
         DamagedPart.LOG,

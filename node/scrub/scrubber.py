@@ -362,6 +362,8 @@ class Scrubber:
             return REWRITTEN if repair.rewrite_vote(group) else None
         if finding.part is DamagedPart.REPLICA:
             return REWRITTEN if repair.rewrite_record(group) else None
+        if finding.stored_key == keyspace.log_summary_key(group):
+            return REWRITTEN if repair.rewrite_summary(group) else None
         is_written = repair.rewrite_entry(group, keyspace.split_log_key(finding.stored_key)[1])
         return None if is_written is None else REWRITTEN if is_written else "deleted: the entry is applied"
 

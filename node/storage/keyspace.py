@@ -12,6 +12,7 @@ before every possible continuation. Numbers have 8 bytes, big-endian.
     NODE       name, without a group                 see node/own_records/
     STATE                                            GroupState; the messages are those of records.proto
     VOTE                                             HardState
+               "log"                                 LogSummary
     LOG        index                                 LogEntry
     ROW        key                                   row (statemachine/encoding.py)
     INDEX      name, value, key                      empty
@@ -127,6 +128,11 @@ def state_key(group: int) -> bytes:
 
 def vote_key(group: int) -> bytes:
     return (_VOTE | group).to_bytes(5, "big")
+
+
+def log_summary_key(group: int) -> bytes:
+    """Beside the vote, where every release deletes it with the replica, and none takes it for an entry."""
+    return vote_key(group) + b"log"
 
 
 def replica_key(group: int) -> bytes:

@@ -35,7 +35,7 @@ from ringhold.node.statemachine.encoding import decode_outcome
 GROUP = 1
 FAULTY = "n3"
 SHORT_LOGS = GroupsConfig(
-    replica=ReplicaConfig(log_bounds=LogBounds(entries_max=12, bytes_max=8192)),
+    replica=ReplicaConfig(log_bounds=LogBounds.fixed(entries_max=12, bytes_max=8192)),
     applier=ApplierConfig(compact_entries_min=4),
 )
 """So that members need snapshots."""

@@ -30,7 +30,7 @@ class Schedule:
         self.group.heartbeat_loss = self.rng.choice((0.0, 0.1, 0.3))
         for node in self.group.nodes.values():
             node.rate = self.rng.uniform(1.0, 1.1)
-        bounds = LogBounds(self.rng.choice((4, 20, 10_000)), self.rng.choice((300, 1 << 20)))
+        bounds = LogBounds.fixed(self.rng.choice((4, 20, 10_000)), self.rng.choice((300, 1 << 20)))
         self.group.set_log_bounds(bounds)
         self.compaction_chance = self.rng.choice((0.1, 0.6))
         self._faults: tuple[Callable[[], None], ...] = (

@@ -57,7 +57,7 @@ DISK_RESERVE_BYTES = 1_000_000
 
 LOG_DROP_MIN = 8
 LOG_DROP_BYTES_MIN = 1024
-LOG = LogBounds(entries_max=24, bytes_max=8 * 1024)
+LOG = LogBounds(entries_max=24, bytes_max=8 * 1024, share_of_replica=0.05, recent_s=1.0)
 """Far below the product's defaults, so that within a minute logs are truncated and members fall behind them."""
 
 SNAPSHOT_BYTES_PER_S_MAX = 8 * 1024

@@ -240,8 +240,8 @@ def damaged_log_cut_off() -> Iterator[None]:
     """The log is truncated at its first damaged entry, as after a crash."""
 
     def make(original: Any) -> Any:
-        def scanned_entries(engine: Any, group: int) -> Any:
-            for index, entry in original(engine, group):
+        def scanned_entries(engine: Any, group: int, first: int) -> Any:
+            for index, entry in original(engine, group, first):
                 if entry is None:
                     return
                 yield index, entry

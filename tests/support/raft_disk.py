@@ -93,7 +93,9 @@ class Disk:
         self.view = self.synced.copy()
 
     def get(self, key: bytes) -> bytes | None:
-        """Like an engine. The only key that a replica reads outside of its log is its vote."""
+        """Like an engine. Outside of its log it has only the vote."""
+        if key != keyspace.vote_key(GROUP):
+            return None
         return add_checksum(HardState(term=self.view.term, voted_for=self.view.voted_for).SerializeToString())
 
     def scan(self, start: bytes, end: bytes, *, limit: int, bytes_max: int = 0) -> list[tuple[bytes, bytes]]:

@@ -19,6 +19,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMess
 from ringhold.node.raft.configuration import Configuration, Promotion
 from ringhold.node.raft.messages import GONE, Outbound
 from ringhold.node.raft.replica import Replica
+from ringhold.node.raft.retention import LogRoom, Retention
 from ringhold.node.raft.states import LogBounds, Ready, ReplicaConfig, Writes
 from ringhold.node.raft.support import HEARTBEAT_INTERVAL_S, RESTART_HOLD_S
 
@@ -369,12 +370,14 @@ class RaftGroup:
         assert node.disk is not None
         if replica.compactable_index() > replica.log.first_index:
             replica.log.compact(replica.compactable_index())
-        if replica.log.compacted:
-            node.disk.write(compact_batch(replica.log.compacted.take(1_000, 1 << 20).indexes))
-        kept = min(replica.applied_index, replica.log.last_index) - replica.log.first_index
-        assert kept <= self.bounds.catch_up_factor * self.bounds.entries_max, (
-            f"{node.node_id} keeps {kept} applied entries"
-        )
+        log, room = replica.log, LogRoom(for_absence=0, for_catching_up=4 * self.bounds.bytes_max)
+        if self.bounds.are_exceeded_by(log):
+            replica.limit_log(Retention(), room, self.now(node))
+        if log.compacted:
+            node.disk.write(compact_batch(log.compacted))
+            log.deleted_before(log.first_index)
+        kept = log.sizes.before(replica.applied_index)
+        assert kept <= room.for_catching_up, f"{node.node_id} keeps {kept} bytes of applied entries"
 
     # Requests
 

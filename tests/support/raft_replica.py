@@ -38,7 +38,7 @@ def entry(index: int, term: int, *commands: bytes, configuration: Configuration 
     return new_entry(index, content)
 
 
-def read_nothing(first: int, last: int) -> Sequence[Entry]:
+def read_nothing(first: int, last: int, bytes_max: int) -> Sequence[Entry]:
     """Replaces storage, which has none of the entries."""
     raise EntryUnavailable
 

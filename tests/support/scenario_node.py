@@ -245,7 +245,8 @@ class ScenarioNode:
         """Removes all applied entries from the log."""
         assert self.disk is not None
         self.replica.log.compact(self.replica.applied_index)
-        self.disk.write(compact_batch(self.replica.log.compacted.take(1_000, 1 << 20).indexes))
+        self.disk.write(compact_batch(self.replica.log.compacted))
+        self.replica.log.deleted_before(self.replica.log.first_index)
 
     def install_snapshot(self, source: "ScenarioNode") -> None:
         """Copies the rows of another node, if they help."""

@@ -1,10 +1,12 @@
 """The log of a replica, and a leader's view of another member's log."""
 
 from collections.abc import Sequence
+from random import Random
 
 import pytest
 from support.raft_replica import entry, log_of
 
+from ringhold.node.raft.entry_sizes import MERGED_SHARE, SPANS_MAX, EntrySizes
 from ringhold.node.raft.log import BYTES_IN_MEMORY_MAX, ENTRIES_IN_MEMORY_MAX, Entry, Log
 from ringhold.node.raft.progress import BYTES_IN_FLIGHT_MAX, MESSAGES_IN_FLIGHT_MAX, Progress
 
@@ -13,7 +15,7 @@ def log_in_storage(count: int) -> Log:
     """A log whose entries can be read again after they were evicted."""
     kept: dict[int, Entry] = {}
 
-    def load(first: int, last: int) -> Sequence[Entry]:
+    def load(first: int, last: int, bytes_max: int) -> Sequence[Entry]:
         return [kept[index] for index in range(first, last + 1)]
 
     log = Log(terms=[(0, 0)], last_index=0, tail=[], read_entries=load)
@@ -29,7 +31,9 @@ def cached_count(log: Log) -> int:
 
 def sizes_of(log: Log) -> list[int]:
     """The size in storage of each entry from `first_index` on."""
-    return [log.bytes_up_to(index + 1) - log.bytes_up_to(index) for index in range(log.first_index, log.last_index + 1)]
+    return [
+        log.sizes.before(index + 1) - log.sizes.before(index) for index in range(log.first_index, log.last_index + 1)
+    ]
 
 
 def terms(log: Log) -> list[int | None]:
@@ -101,7 +105,7 @@ def test_large_entries_are_evicted_sooner() -> None:
     """P8: memory is limited by bytes, too, because each of thousands of groups may have entries."""
     for size, count, least in [(BYTES_IN_MEMORY_MAX + 1, 1, 0), (20_000, 20, 3)]:
         for evicts_often in (True, False):
-            log = Log(terms=[(0, 0)], last_index=0, tail=[], read_entries=lambda first, last: [])
+            log = Log(terms=[(0, 0)], last_index=0, tail=[], read_entries=lambda *_: [])
             for index in range(1, count + 1):
                 log.append(entry(index, 1, bytes(size)))
                 if evicts_often:
@@ -136,27 +140,6 @@ def test_large_entries_do_not_stay_in_memory_after_a_truncation() -> None:
     log.truncate(2)
     log.evict(1)
     assert cached_count(log) == 0
-
-
-def test_only_requested_entries_are_read_from_storage() -> None:
-    """P8: a member that lacks large entries gets one at a time."""
-    read: list[tuple[int, int]] = []
-    entries = {index: entry(index, 1, bytes(1_000 if index < 9 else 2_000)) for index in range(1, 201)}
-
-    def load(first: int, last: int) -> Sequence[Entry]:
-        read.append((first, last))
-        return [entries[index] for index in range(first, last + 1)]
-
-    log = Log(terms=[(0, 0)], last_index=0, tail=[], read_entries=load)
-    for each in entries.values():
-        log.append(each)
-    log.evict(200)
-    for compacted_index in (0, 4):
-        log.compact(compacted_index)
-        for bytes_max in (1, 3_500, 1 << 20):
-            log.entries(5, 200, bytes_max)
-        assert read == [(5, 5), (5, 7), (5, 4 + ENTRIES_IN_MEMORY_MAX)]
-        read.clear()
 
 
 def test_entries_returns_at_least_one_entry() -> None:
@@ -199,18 +182,17 @@ def test_a_probe_continues_at_an_earlier_index_after_each_rejection() -> None:
 
 def test_a_snapshot_is_pending_until_it_is_installed() -> None:
     """The leader keeps the later entries for the member meanwhile, but not after a time without progress."""
-    for needs_snapshot, match, now, needed in [
-        (False, 7, 1.0, 7),
-        (False, 8, 1.0, 8),
+    for needs_snapshot, match, now, pending in [
+        (False, 7, 1.0, None),
+        (False, 8, 1.0, None),
         (False, 6, 1.0, 7),
         (True, 8, 1.0, 7),
-        (True, 6, 31.0, -1),
+        (True, 6, 31.0, None),
     ]:
         progress = Progress(0, next=1, match=match, support_epoch=1, needs_snapshot=needs_snapshot)
         progress.pending_snapshot_index, progress.pending_snapshot_until = 7, 30.0
         progress.clear_pending_snapshot(now)
-        assert progress.needs_log_after == needed
-        assert (progress.pending_snapshot_index is None) == (needed != 7 or match == 7)
+        assert progress.pending_snapshot_index == pending
 
 
 def test_messages_in_flight_are_limited() -> None:
@@ -242,11 +224,8 @@ def test_match_never_decreases() -> None:
 
 def test_compaction_frees_an_eighth_of_the_limit() -> None:
     """Chapter 5: so that it happens rarely."""
-    for entries_max, bytes_max, index in [(9, 1 << 20, 3), (8, 1 << 20, 3), (10, 5, 7), (10, 0, 10)]:
-        log = log_of([1] * 10)
-        size = len(entry(1, 1).encoded)
-        for needed in (2, 5, 10):
-            assert log.first_index_within_bounds(entries_max, bytes_max * size, needed) == min(index, needed)
+    log, size = log_of([1] * 10), len(entry(1, 1).encoded)
+    assert [log.first_index_within(count * size) for count in (10, 8, 5, 0)] == [0, 4, 7, 10]
 
 
 def test_size_bytes_is_the_size_of_the_entries() -> None:
@@ -262,7 +241,7 @@ def test_size_bytes_is_the_size_of_the_entries() -> None:
 
 
 def test_each_entry_keeps_its_size() -> None:
-    """Compaction, truncation, snapshots and restarts leave the sizes of the other entries."""
+    """Compaction, truncation and snapshots leave the sizes of the other entries."""
     entries = [entry(index, 1, bytes(100 * index)) for index in range(1, 10)]
     sizes = [0, *(len(each.encoded) for each in entries)]
     log = log_of([])
@@ -274,29 +253,30 @@ def test_each_entry_keeps_its_size() -> None:
     log.compact(2)
     assert sizes_of(log) == sizes[2:8]
     assert log.size_bytes == sum(sizes[2:8])
-    assert log.first_index_within_bounds(100, sum(sizes[6:8]) * 8 // 7 + 1, 7) == 6
-    restarted = Log(
-        terms=[(2, 1)], last_index=7, tail=entries[4:7], read_entries=lambda first, last: [], sizes=sizes[2:8]
-    )
-    assert sizes_of(restarted) == sizes[2:8]
-    without_sizes = Log(terms=[(2, 1)], last_index=7, tail=entries[4:7], read_entries=lambda first, last: [])
-    assert sizes_of(without_sizes) == [0, 0, 0, *sizes[5:8]]
+    assert log.first_index_within(sum(sizes[6:8]) * 8 // 7 + 1) == 6
     log.restore(8, 1)
     log.append(entries[8])
     assert sizes_of(log) == [0, sizes[9]], "storage does not have the last entry of the snapshot"
 
 
-def test_compacted_entries_are_taken_once_and_in_slices() -> None:
-    """P8: deleting a long log at once would block the event loop."""
-    log = log_of([1] * 9)
-    size = len(entry(1, 1).encoded)
-    log.compact(5)
-    log.compact(7)
-    assert log.compacted
-    taken = [log.compacted.take(*bounds) for bounds in ((4, 100 * size), (100, 2 * size), (100, 0), (9, 100))]
-    assert [list(each.indexes) for each in taken] == [[0, 1, 2, 3], [4, 5], [6], []]
-    assert [each.size for each in taken] == [3 * size, 2 * size, size, 0]
-    assert not log.compacted
+def test_the_sizes_of_a_long_log_take_bounded_memory() -> None:
+    """Their sum stays exact, and that of a part is close, also if a few entries have most of the bytes."""
+    rng, sizes, sums = Random(0), EntrySizes(0), [0]
+    for index in range(50_000):
+        size = 1 << 20 if index % 9_000 < 40 else rng.randrange(1, 900)
+        sizes.add(size)
+        sums.append(sums[-1] + size)
+    assert len(sizes.spans_before(50_000)) <= SPANS_MAX
+    assert sizes.total == sums[-1]
+    error_max = sums[-1] // MERGED_SHARE
+    for index in range(0, 50_000, 97):
+        assert abs(sizes.before(index) - sums[index]) <= error_max
+        assert abs(sums[sizes.index_after(sums[index])] - sums[index]) <= error_max
+    sizes.remove_before(12_345)
+    assert not sizes.is_exact_before(12_400)
+    sizes.remove_before(49_900)
+    assert sizes.is_exact_before(50_000)
+    assert sizes.total == sums[-1] - sums[49_900]
 
 
 def test_a_reset_log_continues_after_the_snapshot() -> None:
@@ -306,18 +286,13 @@ def test_a_reset_log_continues_after_the_snapshot() -> None:
     assert (log.first_index, log.last_index, log.last_term, log.term(3), log.term(7)) == (7, 7, 3, None, 3)
     log.append(entry(8, 3))
     assert [each.index for each in log.entries(8, 9, 100)] == [8]
-    assert list(log.compacted.take(100, 100).indexes) == [0, 1, 2, 3]
+    assert log.compacted == range(7)
 
 
 def test_entries_after_a_snapshot_are_not_compacted_with_the_old_ones() -> None:
-    """Storage would delete the new entries that have their indexes. The oldest entries are deleted first."""
+    """Storage would delete the new entries that have their indexes."""
     log = log_of([1] * 9)
     log.compact(2)
     log.restore(6, 3)
     log.append(entry(7, 3))
-    assert [list(log.compacted.take(count, 1_000).indexes) for count in (4, 9)] == [[0, 1, 2, 3], [4, 5]]
-    log = log_of([1, 1, 1])
-    log.restore(9, 3)
-    log.append(entry(10, 3))
-    log.compact(10)
-    assert [list(log.compacted.take(2, 1_000).indexes) for _ in range(3)] == [[0, 1], [2, 3], [9]]
+    assert log.compacted == range(6)

@@ -18,7 +18,7 @@ EXPIRED_S = 10.0
 
 def make_candidate(node_id: str, seed: int) -> Harness:
     """A voter with an empty log. Its leader has been silent for a long time."""
-    log = Log(terms=[(0, 0)], last_index=0, tail=(), read_entries=lambda first, last: [])
+    log = Log(terms=[(0, 0)], last_index=0, tail=(), read_entries=lambda *_: [])
     replica: Replica[str] = Replica(
         group=1,
         node_id=node_id,

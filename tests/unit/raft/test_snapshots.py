@@ -16,14 +16,11 @@ from ringhold.node.raft.messages import (
     VOTE,
     VOTE_RESPONSE,
 )
-from ringhold.node.raft.replica import RETRY_S, SNAPSHOT_OFFER_INTERVAL_S, SNAPSHOT_TIMEOUT_S, Replica
-from ringhold.node.raft.states import LogBounds, ReplicaRole, SnapshotMetadata
+from ringhold.node.raft.progress import ENTRIES_PER_MESSAGE_MAX
+from ringhold.node.raft.replica import RETRY_S, SNAPSHOT_OFFER_INTERVAL_S, Replica
+from ringhold.node.raft.states import ReplicaRole, SnapshotMetadata
 from ringhold.node.replication.heartbeats import Heartbeats
 from ringhold.node.replication.leader_transfer import LeaderTransfers
-
-SMALL = LogBounds(entries_max=8, bytes_max=1 << 20, catch_up_factor=4)
-SMALL_LEFT = 7
-"""Entries that remain after the limit was exceeded."""
 
 
 def snapshot(
@@ -39,9 +36,9 @@ def install(under_test: Harness, metadata: SnapshotMetadata) -> range:
     return conflicting
 
 
-def leader_with_lagging_member(bounds: LogBounds = SMALL, count: int = 20) -> Harness:
+def leader_with_lagging_member(count: int = 20) -> Harness:
     """A leader with `count` more entries than its first one. n2 has all of them, n3 none."""
-    leader = harness(bounds=bounds)
+    leader = harness()
     leader.become_leader()
     for node in ("n2", "n3"):
         leader.receive_heartbeat(node)
@@ -67,7 +64,7 @@ def offers(leader: Harness, node: str) -> list[RaftMessage]:
 def test_a_member_that_needs_compacted_entries_gets_an_offer() -> None:
     """Chapter 5: the leader no longer has the next entry."""
     leader = leader_with_lagging_member()
-    leader.replica.log.compact(leader.replica.compactable_index())
+    leader.replica.log.compact(14)
     leader.receive("n3", APPEND_RESPONSE, rejected=True, index=0, hint=0, log_term=0, support_epoch=1)
     leader.receive("n3", APPEND_RESPONSE, index=0, support_epoch=1)
     (offer,) = offers(leader, "n3")
@@ -96,11 +93,11 @@ def test_an_offer_is_repeated_every_second_and_in_a_new_session() -> None:
 
 
 def test_a_member_gets_an_offer_if_its_entries_cannot_be_read() -> None:
-    """The log then begins after the applied entries."""
-    leader = leader_with_lagging_member(LogBounds(), count=100)
+    """The log then begins after the entries of that message. The snapshot may need later ones."""
+    leader = leader_with_lagging_member(count=100)
     leader.receive("n3", APPEND_RESPONSE, index=1, support_epoch=1)
     (offer,) = offers(leader, "n3")
-    assert offer.index == leader.replica.log.first_index == leader.replica.applied_index == 101
+    assert offer.index == leader.replica.log.first_index == 1 + ENTRIES_PER_MESSAGE_MAX
 
 
 def test_entries_that_cannot_be_read_do_not_hold_back_other_members() -> None:
@@ -388,81 +385,11 @@ def test_a_stopped_leader_informs_its_followers() -> None:
 
 def test_entries_that_all_members_have_can_be_compacted() -> None:
     """No member will request them again."""
-    leader = leader_with_lagging_member(LogBounds())
+    leader = leader_with_lagging_member()
     assert leader.replica.compactable_index() == 0
     leader.step("n3", APPEND_RESPONSE, index=15, support_epoch=1)
     leader.pass_time(0.01)
     assert leader.replica.compactable_index() == 15
-
-
-def test_a_log_that_exceeds_a_limit_keeps_its_newest_entries() -> None:
-    """By number and by bytes. A member that needs more gets a snapshot."""
-    for entries_max, bytes_max, kept in [(8, 1 << 20, 7), (100, 120, 14), (21, 1 << 20, 21)]:
-        leader = leader_with_lagging_member(LogBounds(entries_max, bytes_max))
-        log = leader.replica.log
-        log.compact(leader.replica.compactable_index())
-        assert log.last_index - log.first_index == kept
-        assert log.size_bytes <= bytes_max
-
-
-def test_entries_after_a_pending_snapshot_are_kept() -> None:
-    """Up to a multiple of the limits. Otherwise the member would need another snapshot."""
-    leader = leader_with_lagging_member()
-    leader.step("n3", APPEND_RESPONSE, index=1, support_epoch=1, needs_snapshot=True)
-    leader.replica.record_snapshot_progress("n3", 5, leader.now)
-    assert leader.replica.compactable_index() == 5
-    for _ in range(20):
-        leader.replica.propose(b"x", "x")
-        leader.persist_and_apply()
-        leader.step("n2", APPEND_RESPONSE, index=leader.replica.log.last_index, support_epoch=1)
-    last = leader.replica.log.last_index
-    assert last > SMALL.catch_up_factor * SMALL.entries_max
-    assert leader.replica.compactable_index() == last - SMALL_LEFT
-
-
-def test_a_snapshot_without_progress_does_not_hold_back_compaction() -> None:
-    """After `SNAPSHOT_TIMEOUT_S`."""
-    leader = leader_with_lagging_member()
-    leader.step("n3", APPEND_RESPONSE, index=1, support_epoch=1, needs_snapshot=True)
-    leader.replica.record_snapshot_progress("n3", 5, leader.now)
-    for seconds, compactable in ((SNAPSHOT_TIMEOUT_S - 1, 5), (1, leader.replica.log.last_index - SMALL_LEFT)):
-        leader.now += seconds
-        leader.receive_heartbeat("n2")
-        leader.pass_time(0.0)
-        assert leader.replica.compactable_index() == compactable
-
-
-def test_entries_are_kept_while_a_member_catches_up() -> None:
-    """By the log, or after a snapshot. Not for a member without a session."""
-    for by_snapshot in [False, True]:
-        leader = leader_with_lagging_member()
-        if by_snapshot:
-            leader.step("n3", APPEND_RESPONSE, index=1, support_epoch=1, needs_snapshot=True)
-            leader.replica.record_snapshot_progress("n3", 3, leader.now)
-        for index in (3, 5):
-            leader.step("n3", APPEND_RESPONSE, index=index, support_epoch=1)
-            leader.pass_time(0.01)
-            assert leader.replica.compactable_index() == index
-        leader.replica.log.compact(5)
-        assert leader.replica.compactable_index() == 5
-        for node in ("n3", "n2"):
-            leader.replica.session_changed(node, leader.now)
-            assert leader.replica.compactable_index() == leader.replica.log.last_index - SMALL_LEFT
-
-
-def test_a_member_that_needs_compacted_entries_does_not_hold_back_compaction() -> None:
-    """Later entries do not help it."""
-    leader = leader_with_lagging_member()
-    leader.replica.log.compact(10)
-    leader.step("n3", APPEND_RESPONSE, index=5, support_epoch=1)
-    assert leader.replica.compactable_index() == leader.replica.log.last_index - SMALL_LEFT
-
-
-def test_unapplied_entries_are_not_compacted() -> None:
-    """An unhealthy replica needs the entries after its rows, because a snapshot may be as old as these."""
-    follower = harness([1] * 30, applied=3, is_healthy=False, bounds=SMALL)
-    follower.step("n2", APPEND, term=1, index=30, log_term=1, commit=30, replicated_index=30)
-    assert follower.replica.compactable_index() == 3
 
 
 # Heartbeats

@@ -67,7 +67,6 @@ def test_a_compacted_log_is_within_its_limits() -> None:
     size = len(entry(1, 1).encoded)
     for bounds in (LogBounds(9, 100 * size), LogBounds(100, 9 * size)):
         assert bounds.are_exceeded_by(log)
-        assert not bounds.are_exceeded_by(log, factor=2)
     log.compact(2)
     for bounds in (LogBounds(9, 100 * size), LogBounds(100, 9 * size)):
         assert not bounds.are_exceeded_by(log)

@@ -68,6 +68,7 @@ async def test_a_log_keeps_its_bounds_while_a_member_is_unreachable() -> None:
         nodes.crash("n3")
         await load(nodes, b"missed", 12)
         bound = LogBounds().bytes_max
+        await pass_time(LogBounds().recent_s)
         await eventually(logs_are_within(nodes, bound))
         assert log_bytes(nodes["n1"].engine, 1) > bound // 4, "the newest are kept for the member"
         for name in ("n1", "n2"):
@@ -75,6 +76,7 @@ async def test_a_log_keeps_its_bounds_while_a_member_is_unreachable() -> None:
         for name in ("n1", "n2"):
             nodes.restart(name)
         await eventually(lambda: all(nodes.leader_of(group) for group in GROUPS))
+        await pass_time(LogBounds().recent_s)
         await eventually(logs_are_within(nodes, bound))
         nodes.restart("n3")
         await eventually(nodes.is_settled)

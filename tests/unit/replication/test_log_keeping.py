@@ -92,7 +92,7 @@ async def test_a_compacted_log_is_loaded_after_a_restart() -> None:
 async def test_the_oldest_entries_are_deleted_while_a_member_is_unreachable() -> None:
     """P8: the number or the size of entries is limited on leader and followers, and commands are still accepted."""
     slices = ApplierConfig(compact_entries_min=COMPACT_MIN, compact_bytes_min=COMPACT_MIN * 20)
-    for bounds in (LogBounds(entries_max=20), LogBounds(bytes_max=20 * 26)):
+    for bounds in (LogBounds.fixed(entries_max=20), LogBounds.fixed(bytes_max=20 * 26)):
         async with groups_cluster(
             1, config=GroupsConfig(applier=slices, replica=ReplicaConfig(log_bounds=bounds))
         ) as nodes:

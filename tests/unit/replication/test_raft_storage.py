@@ -5,10 +5,19 @@ from collections.abc import Iterable
 import pytest
 from support.raft_replica import FIVE, THREE, entry
 
-from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, ReplicaRecord
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, HardState, LogSummary, ReplicaRecord
 from ringhold.node.raft.configuration import Configuration
-from ringhold.node.raft.log import Log
-from ringhold.node.replication.raft_storage import RaftStateLost, load_hard_state, load_log, load_replica
+from ringhold.node.raft.log import EntryUnavailable, Log
+from ringhold.node.replication.log_summary import put_summary
+from ringhold.node.replication.raft_storage import (
+    RaftStateLost,
+    delete_compacted,
+    load_entries,
+    load_hard_state,
+    load_log,
+    load_replica,
+    scan_entries,
+)
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.engine import WriteBatch
@@ -139,8 +148,92 @@ def test_leftover_entries_are_deleted_later() -> None:
         ({6: 2, 7: 4, 8: 4}, (), []),
         (dict.fromkeys(range(1, 9), 4), (), []),
     ):
-        log = found(terms, 7, 4, damaged)
-        taken: list[int] = []
-        while log.compacted:
-            taken += log.compacted.take(1, 100).indexes
-        assert taken == remains
+        engine = engine_with(terms, damaged)
+        log = load_log(engine, GROUP, GroupState(applied_index=7, applied_term=4))
+        assert sum(count for count, _ in delete_in_slices(engine, log, 1, 100)) == len(remains)
+        assert [index for index, _ in scan_entries(engine, GROUP)] == sorted(set(terms) - set(remains))
+
+
+def delete_in_slices(engine: MemoryEngine, log: Log, entries_max: int, bytes_max: int) -> list[tuple[int, int]]:
+    slices = []
+    while log.compacted:
+        batch = WriteBatch()
+        slices.append(delete_compacted(engine, batch, GROUP, log, entries_max, bytes_max))
+        engine.write(batch)
+    return slices
+
+
+LONG = {index: 1 + index // 1_000 for index in range(1, 3_001)}
+LONG_STATE = GroupState(applied_index=2_990, applied_term=3)
+
+
+def summarized(terms: dict[int, int] = LONG, index: int = 2_950) -> MemoryEngine:
+    engine, batch = engine_with(terms), WriteBatch()
+    put_summary(engine, batch, GROUP, load_log(engine, GROUP, LONG_STATE), index)
+    engine.write(batch)
+    return engine
+
+
+def test_a_start_does_not_read_the_entries_in_the_summary() -> None:
+    """It knows their terms and their size all the same. Damage among them is found when they are needed."""
+    engine, whole = summarized(), load_log(engine_with(LONG), GROUP, LONG_STATE)
+    engine.write(WriteBatch({keyspace.log_key(GROUP, 500): b"damaged", keyspace.log_key(GROUP, 700): None}))
+    log = load_log(engine, GROUP, LONG_STATE)
+    assert (summary(log), log.size_bytes) == (summary(whole), whole.size_bytes)
+    assert log.entries(990, 1_010, 1 << 20) == whole.entries(990, 1_010, 1 << 20)
+    for first, last in ((490, 510), (690, 710), (700, 700), (700, 710)):
+        with pytest.raises(EntryUnavailable):
+            log.entries(first, last, 1 << 20)
+
+
+def test_an_old_summary_gives_the_log_that_the_entries_give() -> None:
+    """After compactions and snapshots, also those of a release that does not know summaries."""
+    for deleted in (range(1_500), range(2_950), range(2_960), [2_950], [2_970], [2_990], range(2_980, 3_001)):
+        logs = []
+        for engine in (summarized(), engine_with(LONG)):
+            engine.write(deleting(*deleted))
+            log = load_log(engine, GROUP, LONG_STATE)
+            logs.append((summary(log), log.compacted))
+        assert logs[0] == logs[1]
+
+
+def test_a_summary_does_not_bring_back_a_log_that_a_snapshot_has_replaced() -> None:
+    """Only one missing entry separates the two, and the old entries may never have been committed."""
+    engine = summarized({index: term for index, term in LONG.items() if index != 1_500})
+    log = load_log(engine, GROUP, LONG_STATE)
+    assert (log.first_index, log.compacted) == (1_501, range(1, 1_501))
+
+
+def test_a_summary_is_not_used_for_another_log() -> None:
+    engine = summarized()
+    engine.write(WriteBatch({keyspace.log_key(GROUP, 2_950): add_checksum(entry(2_950, 3, b"other").encoded)}))
+    assert load_log(engine, GROUP, LONG_STATE).first_index == 2_950
+
+
+def test_the_entries_are_read_if_the_summary_is_damaged() -> None:
+    for stored in (b"damaged", add_checksum(LogSummary(last_index=2_950).SerializeToString())):
+        engine = engine_with(LONG)
+        engine.write(WriteBatch({keyspace.log_summary_key(GROUP): stored}))
+        assert summary(load_log(engine, GROUP, LONG_STATE)) == (0, 3_000, [0, *LONG.values()])
+
+
+def test_a_summary_hides_no_loss_of_an_entry_that_is_not_applied() -> None:
+    """Also if the position of the rows is before the end of the summary, because their state is lost."""
+    for missing, state in ((2_995, LONG_STATE), (500, GroupState())):
+        engine = summarized()
+        engine.write(deleting(missing))
+        with pytest.raises(RaftStateLost, match="a gap"):
+            load_log(engine, GROUP, state)
+
+
+def test_large_entries_among_many_small_ones_are_read_and_deleted_in_slices() -> None:
+    """P8: the log does not remember where they are."""
+    engine = engine_with(LONG)
+    large = add_checksum(entry(1, 1, bytes(10_000)).encoded)
+    engine.write(WriteBatch({keyspace.log_key(GROUP, index): large for index in range(500, 600)}))
+    assert [len(load_entries(engine, GROUP, 500, 563, size)) for size in (0, 25_000, 1 << 20)] == [1, 3, 64]
+    log = load_log(engine, GROUP, LONG_STATE)
+    log.compact(2_990)
+    counts, sizes = zip(*delete_in_slices(engine, log, 400, 25_000), strict=True)
+    assert (sum(counts), max(counts)) == (2_989, 400)
+    assert max(sizes) <= 25_000

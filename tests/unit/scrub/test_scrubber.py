@@ -22,6 +22,7 @@ from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ScrubProgress, ScrubRequest
 from ringhold.node.admin.scrub_reports import ScrubReports
 from ringhold.node.own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY, TopologyStore
+from ringhold.node.replication.log_summary import load_summary
 from ringhold.node.replication.replication import Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.scrub import checks
@@ -214,6 +215,18 @@ async def test_a_damaged_replica_record_is_rewritten() -> None:
         record = load_replica_record(engine, GROUP)
         assert record is not None
         assert record.status == HEALTHY
+
+
+@virtual_time
+async def test_a_damaged_summary_of_the_log_is_rewritten() -> None:
+    """Otherwise the next start would read the whole log."""
+    engine = MemoryEngine()
+    async with leading_groups(engine, [GROUP]) as replication:
+        replace(engine, keyspace.log_summary_key(GROUP), b"\x01garbage-garbage")
+        assert was_repaired(
+            (await scrubbed(engine, replication)).unreported_damage, "summary of the log", "rewritten from memory"
+        )
+        assert load_summary(engine, GROUP, replication._replicas[GROUP].applied_index) is not None
 
 
 @virtual_time

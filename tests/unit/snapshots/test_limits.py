@@ -24,7 +24,7 @@ from ringhold.node.snapshots.throttle import SnapshotThrottle
 
 FULL_DISK, EMPTY_DISK = DiskSpace(0, 10**9), DiskSpace(10**9, 10**9)
 CONFIG = GroupsConfig(
-    applier=ApplierConfig(compact_entries_min=8), replica=ReplicaConfig(log_bounds=LogBounds(entries_max=20))
+    applier=ApplierConfig(compact_entries_min=8), replica=ReplicaConfig(log_bounds=LogBounds.fixed(entries_max=20))
 )
 
 

@@ -32,7 +32,7 @@ from ringhold.ring.changes import TopologyChange
 from ringhold.ring.topology import SYSTEM_GROUP
 
 CONFIG = GroupsConfig(
-    applier=ApplierConfig(compact_entries_min=8), replica=ReplicaConfig(log_bounds=LogBounds(entries_max=20))
+    applier=ApplierConfig(compact_entries_min=8), replica=ReplicaConfig(log_bounds=LogBounds.fixed(entries_max=20))
 )
 COPIED = (keyspace.Kind.STATE, *SNAPSHOT_KINDS)
 

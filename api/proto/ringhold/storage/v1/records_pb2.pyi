@@ -42,6 +42,22 @@ class LogEntry(_message.Message):
     configuration: Configuration
     def __init__(self, term: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., commands: _Optional[_Iterable[bytes]] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ...) -> None: ...
 
+class LogSummary(_message.Message):
+    __slots__ = ("last_index", "last_header", "term_starts", "terms", "span_entries", "span_bytes")
+    LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
+    LAST_HEADER_FIELD_NUMBER: _ClassVar[int]
+    TERM_STARTS_FIELD_NUMBER: _ClassVar[int]
+    TERMS_FIELD_NUMBER: _ClassVar[int]
+    SPAN_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    SPAN_BYTES_FIELD_NUMBER: _ClassVar[int]
+    last_index: int
+    last_header: bytes
+    term_starts: _containers.RepeatedScalarFieldContainer[int]
+    terms: _containers.RepeatedScalarFieldContainer[int]
+    span_entries: _containers.RepeatedScalarFieldContainer[int]
+    span_bytes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, last_index: _Optional[int] = ..., last_header: _Optional[bytes] = ..., term_starts: _Optional[_Iterable[int]] = ..., terms: _Optional[_Iterable[int]] = ..., span_entries: _Optional[_Iterable[int]] = ..., span_bytes: _Optional[_Iterable[int]] = ...) -> None: ...
+
 class Member(_message.Message):
     __slots__ = ("node_id", "replica_id", "loss_generation")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
