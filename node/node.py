@@ -368,6 +368,7 @@ class RunningNode:
             security=self._parts.security(),
         )
         described.load.CopyFrom(self.administration.activity_log.key_load.report(self._clock.now()))
+        described.copies.extend(self.snapshots.installer.copies())
         if (healing := self.rebalancing.healer.report()) is not None:
             described.healing = healing.SerializeToString()
         return described

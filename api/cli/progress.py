@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, BinaryIO
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, ProgressColumn, TextColumn, TimeRemainingColumn
 
+from .views.copies import copies_text
 from .views.moves import copied_text
 
 if TYPE_CHECKING:
@@ -35,13 +36,15 @@ def decommission_progress(node: str) -> "Iterator[Callable[[ClusterStatus], None
             nonlocal groups
             moves = [move for move in status.moves if node in move.removing]
             groups = max(groups, len(moves))
+            new_replicas = {(move.partition, target) for move in moves for target in move.adding}
+            copies = [copy for copy in status.copies if (copy.partition, copy.target) in new_replicas]
             progress.update(
                 task,
                 total=groups or None,
                 completed=groups - sum(map(remaining_fraction, moves)),
                 done=groups - len(moves),
                 groups=groups,
-                copied=copied_text(moves),
+                copied="; ".join(filter(None, [copied_text(moves), copies_text(copies)])),
             )
 
         yield update

@@ -367,6 +367,29 @@ class Move:
 
 
 @dataclass(frozen=True, slots=True)
+class ReplicaCopy:
+    """A snapshot that the node `target` receives from `source`, or waits for. `partition` is None for the system group.
+
+    `bytes_total` and `remaining_s` are estimates; the time is None unless the copy is moving. It `is_stalled` after a
+    minute without progress, and from the third of its `attempts` on. `reason` says for programs what holds it up, such
+    as "NO_ROOM", and `message` for people. Both are empty if nothing does.
+    """
+
+    partition: int | None
+    target: str
+    source: str
+    is_running: bool = False
+    bytes_done: int = 0
+    bytes_total: int = 0
+    bytes_per_s: int = 0
+    remaining_s: int | None = None
+    attempts: int = 0
+    is_stalled: bool = False
+    reason: str = ""
+    message: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class HealthProblem:
     """A reason why the cluster is not healthy. `reason` is for programs, such as "NODE_DOWN", `message` for people."""
 
@@ -426,7 +449,8 @@ class ClusterStatus:
 
     `unavailable_partitions` have no reachable leader. `lost_partitions` are those of them that have no healthy replica
     on any node. `is_settled` is true if all replicas are on their target nodes and no node is JOINING or LEAVING;
-    otherwise `moves` has the groups that are still moving.
+    otherwise `moves` has the groups that are still moving. `copies` has the snapshots of moves, repairs and returning
+    nodes: the stalled ones first, then the running ones.
 
     `health` is HEALTHY, DEGRADED (all keys can be read and written, but the cluster tolerates fewer failures than
     configured), NOT_SERVING (some keys can't be read or written) or UNSPECIFIED. `problems` has the reasons, the most
@@ -452,6 +476,7 @@ class ClusterStatus:
     last_backup: CompletedBackup | None = None
     healing: Healing | None = None
     continuous_backup: ContinuousBackup | None = None
+    copies: tuple[ReplicaCopy, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

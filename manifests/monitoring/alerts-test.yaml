@@ -47,6 +47,27 @@ tests:
           - {labels: '{alertname="RingholdHealingBlocked"}', value: 1}
       - {eval_time: 100s, expr: *firing}
 
+  - name: one copy repeats until it completes, and another is stalled for a moment
+    interval: 5s
+    input_series:
+      - {series: 'ringhold_copy_stalled{job="db", instance="a", partition="3", reason="REPEATING"}', values: 1x5 stale 1x8 stale}
+      - {series: 'ringhold_copy_stalled{job="db", instance="b", partition="4", reason="NO_DATA"}', values: 1 1 stale}
+    promql_expr_test:
+      - {eval_time: 55s, expr: *firing}
+      - eval_time: 1m
+        expr: *firing
+        exp_samples:
+          - {labels: '{alertname="RingholdCopyStalled", instance="a"}', value: 1}
+      - {eval_time: 130s, expr: *firing}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: RingholdCopyStalled
+        exp_alerts:
+          - exp_labels: {severity: warning, job: db, instance: a, partition: "3", reason: REPEATING}
+            exp_annotations:
+              summary: "The copy of partition 3 to a is stalled: REPEATING."
+              runbook: docs/operate/alerts.md#ringholdcopystalled
+
   - name: a failover, and then an outage
     interval: 5s
     input_series:

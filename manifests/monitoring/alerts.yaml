@@ -75,6 +75,15 @@ groups:
           summary: "{{ $labels.job }} can't rebuild the replicas of {{ $value }} dead nodes."
           runbook: docs/operate/alerts.md#ringholdhealingblocked
 
+      # A copy that repeats has no series between two attempts.
+      - alert: RingholdCopyStalled
+        expr: max_over_time(ringhold_copy_stalled[45s]) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The copy of partition {{ $labels.partition }} to {{ $labels.instance }} is stalled: {{ $labels.reason }}."
+          runbook: docs/operate/alerts.md#ringholdcopystalled
+
       - alert: RingholdTransactionsStuck
         expr: sum by (namespace, job) (ringhold_transaction_parts_overdue) > 0
         for: 10s

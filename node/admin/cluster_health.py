@@ -11,7 +11,7 @@ from functools import cached_property
 from typing import TypeAlias
 
 from ...api.errors import format_key
-from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
+from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring.node import first_process_name
@@ -19,11 +19,14 @@ from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 from ..backups.last_backup import reported_points
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK
+from .copy_status import encode_copy, reported_copies, stall_text
 from .healing_status import describe_healing
 from .hot_spots import hot_spot_problems
 
 NAMES_SHOWN_MAX = 8
 """Names or numbers that a message lists. It only counts the others."""
+
+STALLS_SHOWN_MAX = 3
 
 Problem: TypeAlias = tuple[cluster_pb2.ClusterHealth, str, str]
 """(health, reason for programs, message for people)."""
@@ -126,6 +129,11 @@ class ClusterReport:
         """What the cluster does about dead nodes."""
         return describe_healing(self.topology, self.descriptions, self.members, self.stalled)
 
+    @cached_property
+    def copies(self) -> Mapping[tuple[str, int], CopyState]:
+        """The snapshots that nodes receive or wait for, by (node id, group)."""
+        return reported_copies(self.topology, self.descriptions)
+
     def voters_of(self, group: int) -> Sequence[str]:
         """The nodes with a voter of the group."""
         return self.voters.get(group, self.topology.targets_of(group))
@@ -145,6 +153,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from partition_problems(report)
     yield from node_problems(report)
     yield from replica_problems(report)
+    yield from copy_problems(report)
     yield from healing_problems(report)
     yield from transaction_problems(report)
     yield from duplicate_problems(report)
@@ -259,6 +268,16 @@ def replica_problems(report: ClusterReport) -> Iterator[Problem]:
     names = [f"{node.name} ({rebuilding[node.id]})" for node in report.topology.nodes if rebuilding[node.id]]
     if names:
         yield DEGRADED, "REBUILDING", f"{counted(names, 'node is', 'nodes are')} rebuilding replicas: {listed(names)}"
+
+
+def copy_problems(report: ClusterReport) -> Iterator[Problem]:
+    """A stalled move leaves the cluster healthy: no replica is missing, and an upgrade may be what ends the stall."""
+    stalled = [(node, copy) for (node, _), copy in report.copies.items() if copy.is_stalled]
+    if stalled:
+        health = DEGRADED if any(node in report.voters_of(copy.group) for node, copy in stalled) else HEALTHY
+        texts = [stall_text(encode_copy(report.topology, node, copy)) for node, copy in stalled]
+        are = counted(stalled, "copy is", "copies are")
+        yield health, "COPY_STALLED", f"{are} stalled: {listed(texts, STALLS_SHOWN_MAX)}"
 
 
 def healing_problems(report: ClusterReport) -> Iterator[Problem]:
@@ -387,11 +406,11 @@ def counted(things: Sequence[object], one: str, many: str) -> str:
     return f"{len(things)} {one if len(things) == 1 else many}"
 
 
-def listed(things: Sequence[object]) -> str:
+def listed(things: Sequence[object], shown_max: int = NAMES_SHOWN_MAX) -> str:
     """
     >>> listed([1, 2]), listed(range(10))
     ('1, 2', '0, 1, 2, 3, 4, 5, 6, 7 and 2 more')
     """
-    shown = ", ".join(map(str, things[:NAMES_SHOWN_MAX]))
-    rest = len(things) - NAMES_SHOWN_MAX
+    shown = ", ".join(map(str, things[:shown_max]))
+    rest = len(things) - shown_max
     return f"{shown} and {rest} more" if rest > 0 else shown

@@ -9,7 +9,7 @@ from ..gateway.routing.router import Router
 from ..own_records.topology_store import TopologyStore
 from ..statemachine.encoding import DERIVED, ROW_HEAD_BYTES, StoredRecord, decode_indexes, decode_row
 from ..statemachine.stored_names import public_name
-from .status import node_name
+from .copy_status import node_name
 
 
 class KeyExplainer:

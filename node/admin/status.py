@@ -18,6 +18,7 @@ from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector
 from ..runtime.clock import Clock
 from ..storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
 from .cluster_health import ClusterReport, judge_health
+from .copy_status import encode_copy, node_name
 from .waiting_transactions import encode_transactions
 
 DESCRIBE_S_MAX = 1.0
@@ -149,7 +150,8 @@ class ClusterStatusCollector:
             lost_partitions=report.lost_partitions,
             replication_factor=topology.replication_factor,
             is_settled=topology.is_settled and all(d.topology_epoch <= topology.epoch for d in descriptions.values()),
-            moves=describe_moves(placements),
+            moves=describe_moves(placements, report.copies),
+            copies=[encode_copy(topology, target, copy) for (target, _), copy in report.copies.items()],
             health=health,
             problems=problems,
             effective_replication_factor=min(report.working_replicas),
@@ -270,8 +272,3 @@ def encode_unhealthy_replicas(replicas: Iterable[UnhealthyReplica]) -> list[clus
 def groups_with_leader(descriptions: Mapping[str, DescribeReply]) -> frozenset[int]:
     """The groups whose leaders serve requests."""
     return frozenset(led.group for described in descriptions.values() for led in described.led_groups)
-
-
-def node_name(topology: Topology, node_id: str) -> str:
-    node = topology.node(node_id)
-    return node.name if node else node_id

@@ -1,17 +1,23 @@
 """Describes the moves in progress for `ringhold status`."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TypeAlias
 
+from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...ring.topology import SYSTEM_GROUP, Topology, partition_of_group
 from .rebalancer import CollectedPlacements
 from .steps import Placement
 
+Copies: TypeAlias = Mapping[tuple[str, int], CopyState]
+"""By the id of the target, and the group."""
 
-def describe_moves(collected: CollectedPlacements) -> list[cluster_pb2.Move]:
+
+def describe_moves(collected: CollectedPlacements, copies: Copies) -> list[cluster_pb2.Move]:
     """One Move for each group that is not at its targets, ordered by group, including groups without a known leader."""
     return [
-        describe_move(collected, group, voters) for group, voters in sorted(voters_of_moving_groups(collected).items())
+        describe_move(collected, copies, group, voters)
+        for group, voters in sorted(voters_of_moving_groups(collected).items())
     ]
 
 
@@ -24,19 +30,30 @@ def voters_of_moving_groups(collected: CollectedPlacements) -> dict[int, Sequenc
     return {**known, **{group: placement.voters for group, placement in collected.unsettled.items()}}
 
 
-def describe_move(collected: CollectedPlacements, group: int, voters: Sequence[str]) -> cluster_pb2.Move:
+def describe_move(
+    collected: CollectedPlacements, copies: Copies, group: int, voters: Sequence[str]
+) -> cluster_pb2.Move:
     topology, placement = collected.topology, collected.unsettled.get(group)
     targets = topology.targets_of(group)
     adding = [node for node in targets if node not in voters]
-    copied = [collected.installed_bytes.get((node, group), 0) for node in adding]
+    copied = [copied_bytes(collected, copies, node, group) for node in adding]
     return cluster_pb2.Move(
         partition=None if group == SYSTEM_GROUP else partition_of_group(group),
         adding=node_names(topology, adding),
         removing=node_names(topology, [node for node in voters if node not in targets]),
         step=move_step(placement, adding),
-        bytes_done=sum(copied),
-        bytes_total=collected.bytes_of.get(group, 0) * len(adding),
+        bytes_done=sum(done for done, _ in copied),
+        bytes_total=sum(total for _, total in copied),
     )
+
+
+def copied_bytes(collected: CollectedPlacements, copies: Copies, node_id: str, group: int) -> tuple[int, int]:
+    """What a new replica has received, and will receive in total. A running copy knows that better than the leader."""
+    copy = copies.get((node_id, group))
+    if copy is not None and copy.is_running:
+        return copy.bytes_done, copy.bytes_total
+    done = collected.installed_bytes.get((node_id, group), 0)
+    return done, max(done, collected.bytes_of.get(group, 0))
 
 
 def move_step(placement: Placement | None, adding: Sequence[str]) -> cluster_pb2.MoveStep:

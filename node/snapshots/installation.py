@@ -1,7 +1,9 @@
 """What a target knows of the snapshots that it receives, and how far they are. Pure."""
 
 from dataclasses import dataclass, field
+from enum import StrEnum
 from math import exp, inf
+from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
@@ -10,6 +12,46 @@ from .chunks import InvalidChunk, batch_of, group_state_of, validate_chunk
 
 RATE_WINDOW_S = 10.0
 """The rate of a copy is an average over about this time."""
+
+RATE_COVERED_S_MIN = 1.0
+"""The first chunks arrive at once, which says nothing about the rate."""
+
+
+class HoldReason(StrEnum):
+    """What holds a copy up. docs/operate/alerts.md says what to do about each."""
+
+    NO_ROOM = "NO_ROOM"
+    SLOW_DISK = "SLOW_DISK"
+    NO_DATA = "NO_DATA"
+    NO_LEADER = "NO_LEADER"
+    ABORTED = "ABORTED"
+    REPEATING = "REPEATING"
+
+
+class Obstacle(NamedTuple):
+    reason: HoldReason
+    message: str
+
+
+class RecentRate:
+    """Bytes per second, as a moving average."""
+
+    def __init__(self) -> None:
+        self._first_at = inf
+        self._last_at = -inf
+        self._bytes = 0.0
+
+    def add(self, now: float, size: int) -> None:
+        self._bytes = self._decayed_bytes(now) + size
+        self._first_at = min(self._first_at, now)
+        self._last_at = now
+
+    def bytes_per_s(self, now: float) -> float:
+        age_s = max(RATE_COVERED_S_MIN, now - self._first_at)
+        return self._decayed_bytes(now) / (RATE_WINDOW_S * (1 - exp(-age_s / RATE_WINDOW_S)))
+
+    def _decayed_bytes(self, now: float) -> float:
+        return self._bytes * exp((self._last_at - now) / RATE_WINDOW_S)
 
 
 @dataclass(eq=False)
@@ -31,6 +73,9 @@ class Installation:
     disk_bytes: int = 0
     remaining_bytes: int = 0
     """Both are estimates. A source that sends a view gives none, so they then lack the index rows."""
+    received: RecentRate = field(default_factory=RecentRate)
+    gained: RecentRate = field(default_factory=RecentRate)
+    """Without the rows that are sent again, which bring the end no nearer."""
 
     @property
     def request(self) -> SnapshotRequest:
@@ -63,16 +108,24 @@ class Installation:
         self.remaining_bytes = chunk.remaining_bytes if self.is_live else max(0, self.state.bytes - self.bytes)
         return batch
 
+    def count_rates(self, chunk: SnapshotChunk, remaining_before: int, now: float) -> None:
+        """Count the chunk that was accepted last."""
+        size = chunk.ByteSize()
+        self.received.add(now, size)
+        shortened_bytes = min(size, max(0, remaining_before - self.remaining_bytes))
+        self.gained.add(now, shortened_bytes if chunk.is_urgent else size)
+
 
 @dataclass(eq=False)
 class SnapshotNeed:
     """A replica that leaders offer snapshots to. It outlasts installations, so that it shows those that repeat."""
 
     source: str
+    replica_id: int | None
     offered_at: float
     progress_at: float
     """When the replica last got nearer to its rows, or waited only for other copies."""
-    obstacle: str = ""
+    obstacle: Obstacle | None = None
     """What it has waited for since then."""
     attempts: int = 0
     """Installations that have begun to write."""
@@ -82,26 +135,17 @@ class SnapshotNeed:
     """What an installation has needed when it ran out of room, whatever the source estimates."""
     retry_at: float = -inf
     began_at: float = 0.0
-    _recent_bytes: float = 0.0
+    is_met: bool = False
+    """An installation has completed, and no snapshot was offered since."""
 
     def begin(self, now: float) -> None:
         self.attempts += 1
         self.began_at = now
-        self._recent_bytes = 0.0
         self.advance(now)
 
-    def advance(self, now: float, received_bytes: int = 0) -> None:
-        self._recent_bytes = self._decayed_bytes(now) + received_bytes
+    def advance(self, now: float) -> None:
         self.progress_at = now
-        self.obstacle = ""
-
-    def bytes_per_s(self, now: float) -> float:
-        """The recent rate of the running installation."""
-        covered_s = RATE_WINDOW_S * (1 - exp((self.began_at - now) / RATE_WINDOW_S))
-        return self._decayed_bytes(now) / covered_s if covered_s > 0 else 0.0
-
-    def _decayed_bytes(self, now: float) -> float:
-        return self._recent_bytes * exp((self.progress_at - now) / RATE_WINDOW_S)
+        self.obstacle = None
 
 
 @dataclass

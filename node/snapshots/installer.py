@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import aclosing, suppress
 
-from ...api.proto.ringhold.internal.v1.peer_pb2 import SnapshotChunk, SnapshotRequest
+from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, SnapshotChunk, SnapshotRequest
 from ..datadir.disk_space import NoRoom, Reservation, Reserve
 from ..peers.transport import Chunks, SessionEnded, SnapshotRefusal, SnapshotRefused
 from ..replication.replicas import ReplicaSet
@@ -22,7 +22,8 @@ from ..storage.range_deletion import delete_ranges
 from ..storage.replica_records import INSTALLING
 from ..storage.space import FILL_FACTOR
 from .chunks import InvalidChunk, snapshot_ranges
-from .installation import Installation, InstallCounts, SnapshotNeed
+from .installation import HoldReason, Installation, InstallCounts, Obstacle, SnapshotNeed
+from .progress import describe_copy
 from .source import COPY_KEEP_S
 from .throttle import SnapshotThrottle
 
@@ -54,7 +55,7 @@ FULL_DISK_PAUSE_S = 10.0
 """The pause of a group after an installation on a full disk. Leaders offer another snapshot each second."""
 
 NEED_KEEP_S = 10.0
-"""A replica that is offered no snapshot for this time no longer needs one."""
+"""A replica that is offered no snapshot for this time no longer needs one, unless its rows are deleted."""
 
 FetchSnapshot = Callable[[str, SnapshotRequest], Chunks]
 
@@ -64,6 +65,13 @@ class InstallAborted(Exception):
 
     If the replica still needs a snapshot, its leader offers another one.
     """
+
+
+class SourceSilent(InstallAborted):
+    """The stream could not be opened or resumed."""
+
+
+HOLD_REASONS: dict[type[Exception], HoldReason] = {NoRoom: HoldReason.NO_ROOM, SourceSilent: HoldReason.NO_DATA}
 
 
 class SnapshotInstaller:
@@ -101,20 +109,37 @@ class SnapshotInstaller:
         """The number of groups that were offered a snapshot and wait for their turn."""
         return len(self._queue)
 
+    def copies(self) -> list[CopyState]:
+        """The snapshots that this node receives or waits for."""
+        now = self._clock.now()
+        writing = {group: self.counts.running[group] for group in self._reservations}
+        return [
+            describe_copy(group, need, writing.get(group), now)
+            for group, need in self._needs.items()
+            if not need.is_met and self._is_needed(group)
+        ]
+
     def _is_needed(self, group: int) -> bool:
         if group in self.counts.running or group in self._queue:
             return True
-        return group in self._needs and self._clock.now() - self._needs[group].offered_at < NEED_KEEP_S
+        need = self._needs.get(group)
+        if need is None or need.replica_id != self._replica_set.replica_id(group):
+            return False
+        lacks_rows = need.attempts > 0 and not need.is_met
+        return lacks_rows or self._clock.now() - need.offered_at < NEED_KEEP_S
 
     def handle_offer(self, group: int, leader: str) -> None:
         """Queue the snapshot that a leader offers. It replaces a queued offer of an earlier leader."""
-        now = self._clock.now()
+        now, replica_id = self._clock.now(), self._replica_set.replica_id(group)
         if not self._is_needed(group):
-            self._needs[group] = SnapshotNeed(leader, offered_at=now, progress_at=now)
+            self._needs[group] = SnapshotNeed(leader, replica_id, offered_at=now, progress_at=now)
         need = self._needs[group]
-        need.source, need.offered_at = leader, now
+        need.source, need.replica_id, need.offered_at = leader, replica_id, now
+        need.is_met = False
         if group in self._queue and not need.obstacle:
             need.advance(now)
+        elif group in self._queue:  # after a failure, only copies that move excuse it: all may be failing in turn
+            need.progress_at = max(self._needs[each].progress_at for each in (group, *self._reservations))
         if group not in self.counts.running and now >= need.retry_at:
             self._queue[group] = None
             self._offer_received.set()
@@ -144,6 +169,7 @@ class SnapshotInstaller:
             self._note_abort(installation, reason)
         else:
             self.counts.completed += 1
+            need.is_met = True
             need.last_failure = "the leader no longer had the log after it"  # or no further attempt follows
             duration_s = round(self._clock.now() - started_at, 3)
             figures = {"rows": installation.rows, "bytes": installation.bytes, "duration_s": duration_s}
@@ -159,7 +185,7 @@ class SnapshotInstaller:
     def _note_abort(self, installation: Installation, reason: Exception) -> None:
         group, need = installation.group, self._needs[installation.group]
         self.counts.aborted += 1
-        need.obstacle = str(reason)
+        need.obstacle = Obstacle(HOLD_REASONS.get(type(reason), HoldReason.ABORTED), str(reason))
         if group in self._reservations:
             need.last_failure = str(reason)
         if isinstance(reason, SnapshotRefused) and reason.refusal is SnapshotRefusal.BUSY:
@@ -197,12 +223,12 @@ class SnapshotInstaller:
             try:
                 await self._receive_stream(installation)
             except SessionEnded as error:
-                need.obstacle = f"no chunk arrives from its source: {error}"
+                need.obstacle = Obstacle(HoldReason.NO_DATA, f"no chunk arrives from its source: {error}")
             else:
                 return
             self._check_replica(installation)
             if installation.state is None or self._clock.now() - need.progress_at >= self._patience_s(installation):
-                raise InstallAborted(need.obstacle)
+                raise SourceSilent(need.obstacle.message)
             await self._clock.sleep(RESUME_PAUSE_S)
 
     def _patience_s(self, installation: Installation) -> float:
@@ -218,12 +244,14 @@ class SnapshotInstaller:
             while not installation.is_complete:
                 chunk = await self._next_chunk(chunks)
                 began, bytes_before = self._clock.now(), installation.bytes
+                remaining_before = installation.remaining_bytes
                 batch = installation.accept(chunk)
                 worked_s, size = self._clock.now() - began, installation.bytes - bytes_before
                 self.counts.bytes_received += size
                 if not bytes_before:
                     await self._begin(installation)
                 worked_s += await self._write(installation, batch, size)
+                installation.count_rates(chunk, remaining_before, self._clock.now())
                 await self._throttle.spend(size, worked_s, is_urgent=chunk.is_urgent)
             self._finish(installation)
             # Everything has arrived. Read the end of the stream, or the source keeps a view for a resumption.
@@ -260,10 +288,10 @@ class SnapshotInstaller:
         need = self._needs[installation.group]
         await self._take_room(installation, size)
         while self._engine.compaction_backlog() > BACKLOG_COPIED_MAX:
-            need.obstacle = "the storage engine is written to faster than it can compact its files"
+            need.obstacle = Obstacle(HoldReason.SLOW_DISK, "the engine is written to faster than it can compact")
             await self._clock.sleep(BACKLOG_CHECK_S)
         if self._unsynced_bytes >= UNSYNCED_BYTES_MAX:
-            need.obstacle = "a sync of the disk does not end"
+            need.obstacle = Obstacle(HoldReason.SLOW_DISK, "a sync of the disk does not end")
             await self._synced.wait()
             self._unsynced_bytes = 0
             self._synced = self._replica_set.request_sync()
@@ -271,7 +299,7 @@ class SnapshotInstaller:
         began = self._clock.now()
         self._engine.write(batch)
         self._unsynced_bytes += size
-        need.advance(self._clock.now(), size)
+        need.advance(self._clock.now())
         return self._clock.now() - began
 
     async def _take_room(self, installation: Installation, size: int) -> None:

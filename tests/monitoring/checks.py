@@ -108,6 +108,29 @@ def full_disk(scenario: Scenario) -> None:
     assert scenario.has_recovered()
 
 
+def stalled_copy(scenario: Scenario) -> None:
+    """A node rebuilds a large replica: slowly, then at a rate that is as good as none, and at last without a limit."""
+    node = scenario.nodes[-1]
+    for number in range(200):
+        scenario.client.set(f"{{large}}:{number}", bytes(100_000))
+
+    def start_with(rate: int) -> None:
+        node.environment = {**node.environment, "RINGHOLD_SNAPSHOT_BYTES_PER_S_MAX": str(rate)}
+        node.start()
+
+    node.kill()
+    shutil.rmtree(node.data_dir / "engine")
+    start_with(300_000)
+    moving = f'ringhold_copy_remaining_seconds{{job="{scenario.job}"}}'
+    scenario.work(ALERT_S_MAX, until=lambda: scenario.prometheus.values(moving))
+    node.terminate()
+    start_with(100)
+    scenario.work_until("RingholdCopyStalled", "RingholdUnderReplicated")
+    node.terminate()
+    start_with(0)
+    assert scenario.has_recovered()
+
+
 def rolling_restart(scenario: Scenario) -> None:
     for node in (*scenario.nodes, *scenario.nodes):
         assert node.terminate() == 0
@@ -164,7 +187,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
     if shutil.which("prometheus") is None:
         pytest.fail("this needs prometheus: run make monitoring-tools")
     folder: Path = tmp_path_factory.mktemp("monitoring")
-    courses = {course.__name__: course for course in (outage, lost_replica, full_disk, rolling_restart)}
+    courses = {course.__name__: course for course in (outage, lost_replica, full_disk, stalled_copy, rolling_restart)}
     clusters = {job: node_processes(folder / job, 3, ["--partitions", "8"]) for job in courses}
     for course in (paused_follower, paused_standby):
         job = course.__name__
@@ -191,6 +214,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
         ("outage", {"RingholdPartitionsUnavailable", "RingholdRequestsFailing"}),
         ("full_disk", {"RingholdDiskFull"}),
         ("lost_replica", {"RingholdUnderReplicated", "RingholdNodeDown"}),
+        ("stalled_copy", {"RingholdCopyStalled", "RingholdUnderReplicated"}),
         ("paused_follower", {"RingholdContinuousBackupLagging"}),
         ("paused_standby", {"RingholdStandbyLagging"}),
     ],
@@ -213,6 +237,9 @@ def test_each_query_of_the_dashboard_returns_data(scenarios: dict[str, Future[Sc
 
     def expanded(query: str, panel: str = "") -> str:
         variables = {"$namespace": ".*", "$job": JOB_BY_PANEL.get(panel, "rolling_restart"), "$__rate_interval": "10m"}
+        if query.startswith("ringhold_copy_"):  # these series have ended with their copy
+            query = f"last_over_time({query}[1h])"
+            variables["$job"] = scenarios["stalled_copy"].result().job
         return re.sub(r"\$\w+", lambda name: variables[name[0]], query)
 
     empty = [

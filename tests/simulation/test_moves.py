@@ -7,6 +7,7 @@ from simulation.fault_free import FaultFreeCluster, run_without_faults
 from simulation.health import leader_of
 from simulation.loop import wait_until
 from simulation.machines import PARTITIONS
+from support.scrapes import samples_of
 from support.virtual_time import pass_time
 
 from ringhold.api.errors import RingholdError
@@ -16,6 +17,7 @@ from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.node import RunningNode
 from ringhold.node.rebalance import rebalancer
 from ringhold.node.replication.pending import NotLeader
+from ringhold.node.snapshots import progress
 from ringhold.ring.topology import NodeState
 
 
@@ -270,6 +272,30 @@ def test_a_new_node_replaces_the_dead_node_of_its_name() -> None:
         assert cluster.state(machine.name) is NodeState.NORMAL
         assert {len(cluster.nodes_holding(group)) for group in range(1, PARTITIONS + 1)} == {3}
         await cluster.check_records(20, machine.name)
+
+    run_without_faults(scenario)
+
+
+def test_a_move_its_copy_and_the_metrics_agree(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new node receives so slowly that its first copies stall. No replica is missing, so the cluster is healthy."""
+    monkeypatch.setattr(progress, "STALLED_S", progress.HELD_S)
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.write_records(100)
+        machine = await cluster.join()
+        machine.node.snapshots.installer._throttle._bytes_per_s_max = 1
+        await pass_time(2 * progress.STALLED_S)
+        clock = cluster.machine("n2").clock
+        status = await cluster.run_on("n2", lambda node: node.administration.status.status(clock.now() + 5))
+        copy = next(copy for copy in status.copies if copy.HasField("partition"))
+        (move,) = (move for move in status.moves if move.HasField("partition") and move.partition == copy.partition)
+        assert (copy.target, copy.is_running, copy.is_stalled) == (machine.name, True, True)
+        assert (move.bytes_done, move.bytes_total) == (copy.bytes_done, copy.bytes_total)
+        assert status.health == cluster_pb2.CLUSTER_HEALTH_HEALTHY
+        assert [problem.reason for problem in status.problems] == ["COPY_STALLED"]
+        samples = await samples_of(machine)
+        assert samples[f'copy_done_bytes{{partition="{copy.partition}"}}'] == copy.bytes_done > 0
+        assert samples[f'copy_stalled{{partition="{copy.partition}",reason="NO_DATA"}}'] == 1
 
     run_without_faults(scenario)
 

@@ -16,7 +16,7 @@ from ..output import (
     tab_separated,
 )
 from .cluster import natural_order
-from .moves import group_field, group_name
+from .moves import duration_text, group_field, group_name
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -107,14 +107,3 @@ def moves_text(change: "ClusterChange") -> str:
         return "no moves"
     time = f", about {duration_text(change.seconds)}" if change.seconds > 0 else ""
     return f"{count_text(len(change.moves), 'move')}, {size_text(change.bytes)} to copy{time}"
-
-
-def duration_text(seconds: float) -> str:
-    """A human-readable duration.
-
-    >>> duration_text(0.2), duration_text(89), duration_text(900), duration_text(9_000)
-    ('1 s', '89 s', '15 min', '2.5 h')
-    """
-    if seconds < 90:
-        return f"{max(1.0, seconds):.0f} s"
-    return f"{seconds / 60:.0f} min" if seconds < 5_400 else f"{seconds / 3_600:.1f} h"

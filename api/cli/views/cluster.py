@@ -23,6 +23,7 @@ from ..output import (
     styled,
     tab_separated,
 )
+from .copies import copy_parts
 from .health import HEALTH_STYLES, problem_lines
 from .moves import group_name, move_parts
 from .waiting_transactions import cluster_transactions, transactions_text
@@ -90,7 +91,7 @@ def status_table(
     if status.health in HEALTH_STYLES and current < configured:
         factor += f", currently {current}"
     title = f"cluster {status.cluster_name}  id {status.cluster_id}  epoch {status.epoch}{factor}"
-    parts = map(frame, [*move_parts(status), nodes_table(status, wide)])
+    parts = map(frame, [*move_parts(status), *copy_parts(status.copies), nodes_table(status, wide)])
     return stacked(styled(title, "bold"), *problem_lines(status), *parts, *version_lines(status), *notes(status))
 
 

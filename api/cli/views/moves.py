@@ -90,6 +90,7 @@ def events_between(before: "ClusterStatus | None", after: "ClusterStatus") -> It
     if after.health in HEALTH_STYLES and after.health != known_health:
         yield StatusEvent(["health", after.health, reasons_text(after)], health_text(after))
     yield from move_events(before, after)
+    yield from stall_events(before, after)
     if after.is_settled and (before is None or not before.is_settled):
         yield StatusEvent(["settled", after.epoch], f"settled at epoch {after.epoch}")
 
@@ -108,6 +109,14 @@ def move_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Itera
             yield StatusEvent(["move", group_field(move.partition), *step_of(move)], text)
 
 
+def stall_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Iterator[StatusEvent]:
+    known = {(copy.partition, copy.target) for copy in (before.copies if before else ()) if copy.is_stalled}
+    for copy in after.copies:
+        if copy.is_stalled and (copy.partition, copy.target) not in known:
+            text = f"{group_name(copy.partition)} to {copy.target}: stalled, {copy.message}"
+            yield StatusEvent(["stalled", group_field(copy.partition), copy.target, copy.reason], text)
+
+
 def states_of(status: "ClusterStatus | None") -> Mapping[str, tuple[str, str]]:
     """Name and state of each node, by id."""
     return {each.node.id: (each.node.name, each.node.state) for each in (status.nodes if status else ())}
@@ -119,3 +128,14 @@ def step_of(move: "Move") -> tuple[str, str, str]:
 
 def group_field(partition: int | None) -> str:
     return "system" if partition is None else str(partition)
+
+
+def duration_text(seconds: float) -> str:
+    """A human-readable duration.
+
+    >>> duration_text(0.2), duration_text(89), duration_text(900), duration_text(9_000)
+    ('1 s', '89 s', '15 min', '2.5 h')
+    """
+    if seconds < 90:
+        return f"{max(1.0, seconds):.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 5_400 else f"{seconds / 3_600:.1f} h"

@@ -18,6 +18,7 @@ HEALTH_ADVICE = {
     "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME`.",
     "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, run `ringhold node remove NAME`.",
     "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
+    "COPY_STALLED": "Remove the cause that it names, and the copy goes on by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "NODE_STOPPING": "Start it again when it has stopped.",
     "UNDER_REPLICATED": "Stop no other node until the replicas are back.",

@@ -12,7 +12,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from ....api._internal.escaping import escaped
 from ....api.cli.index_values import index_value_text
 from ....api.cli.output import count_text, size_text
-from ....api.cli.views import access, changes, cluster, indexes, moves, records
+from ....api.cli.views import access, changes, cluster, copies, indexes, moves, records
 from ....api.limits import KIB
 from ...runtime.event_loop import next_slice
 from .texts import key_text, pieces, summary
@@ -60,6 +60,8 @@ def latency_text(seconds: float) -> str:
 
 FILTERS: Final = {
     "age": cluster.age_text,
+    "copy_figures": copies.figure_texts,
+    "copy_state": copies.state_text,
     "counted": count_text,
     "duration": records.ttl_text,
     "expiry": access.expiry_text,

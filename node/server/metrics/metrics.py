@@ -33,6 +33,7 @@ from ..admission.admission import Admission
 from ..deprecated import with_old_metrics
 from ..methods import METHODS
 from .call_counters import NO_METHOD, OK, CallCounters
+from .copy_metrics import copy_metrics
 from .healing_metrics import healing_metrics
 from .metric_families import Family, counter, family, gauge, histogram
 
@@ -272,6 +273,9 @@ class NodeCollector:
         yield counter("ringhold_snapshots_installed", "Snapshots installed.", counts.completed)
         yield counter("ringhold_snapshots_aborted", "Snapshots whose installation was aborted.", counts.aborted)
         yield counter("ringhold_snapshot_received_bytes", "Snapshot data received.", counts.bytes_received)
+        outrun = "Snapshots being sent for which writers are slowed down, because they would outrun them."
+        yield gauge("ringhold_snapshots_outrun", outrun, source.outrun_copies)
+        yield from copy_metrics(installer.copies())
         now, latency = self._clock.now(), self._node.replication.command_latency
         ratio = self._node.snapshots.pace.rate_factor(now)
         yield gauge("ringhold_snapshot_rate_ratio", "Fraction of the rate limit that snapshots may use now.", ratio)

@@ -8,6 +8,10 @@ from support.scrapes import samples_of
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
+from ringhold.node.server.metrics.copy_metrics import copy_metrics
+from ringhold.node.snapshots.installation import HoldReason
+
 RUNBOOK = "docs/operate/alerts.md"
 ONLY_WITH_TLS = "ringhold_certificate_expires_in_seconds"
 
@@ -31,6 +35,12 @@ def test_each_alert_fires_in_a_test_of_promtool() -> None:
     assert set(re.findall(r'alertname="(\w+)"', ALERT_TESTS.read_text())) == alerts().keys()
 
 
+def test_each_reason_of_a_stalled_copy_has_its_advice() -> None:
+    """The alert has the reason as a label."""
+    entry = (ROOT / RUNBOOK).read_text().partition("### RingholdCopyStalled")[2].partition("###")[0]
+    assert re.findall(r"^\| `(\w+)`", entry, re.MULTILINE) == list(HoldReason)
+
+
 def test_the_manual_loads_the_rules() -> None:
     """Its configuration names their file."""
     assert [(ROOT / path).is_file() for path in documented_configuration()["rule_files"]] == [True]
@@ -45,6 +55,8 @@ async def test_rules_and_panels_use_series_that_a_new_node_has() -> None:
     queries = " ".join([*(rule["expr"] for rule in rules()), *(query for _, query in panel_queries())])
     queries += (ROOT / RUNBOOK).read_text()
     served = {f"ringhold_{name.partition('{')[0]}" for name in series}
+    copy = CopyState(is_running=True, remaining_s=1, is_stalled=True)  # its series begin with it, too
+    served |= {family.name for family in copy_metrics([copy]) if family.series}
     assert set(re.findall(r"(?<![:\w])ringhold_\w+", queries)) - served == {ONLY_WITH_TLS}
     reasons = {reason for listed in re.findall(r'reason[=!~]+"(.+?)"', queries) for reason in listed.split("|")}
     assert "NO_PEERS" in reasons

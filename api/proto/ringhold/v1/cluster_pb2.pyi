@@ -238,7 +238,7 @@ class UnhealthyReplica(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., health: _Optional[_Union[ReplicaHealth, str]] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level", "last_backup", "continuous_backup", "healing")
+    __slots__ = ("cluster_name", "cluster_id", "epoch", "nodes", "unavailable_partitions", "lost_partitions", "replication_factor", "is_settled", "moves", "health", "problems", "effective_replication_factor", "feature_level", "last_backup", "continuous_backup", "healing", "copies")
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -255,6 +255,7 @@ class StatusResponse(_message.Message):
     LAST_BACKUP_FIELD_NUMBER: _ClassVar[int]
     CONTINUOUS_BACKUP_FIELD_NUMBER: _ClassVar[int]
     HEALING_FIELD_NUMBER: _ClassVar[int]
+    COPIES_FIELD_NUMBER: _ClassVar[int]
     cluster_name: str
     cluster_id: str
     epoch: int
@@ -271,7 +272,36 @@ class StatusResponse(_message.Message):
     last_backup: CompletedBackup
     continuous_backup: ContinuousBackup
     healing: Healing
-    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ..., last_backup: _Optional[_Union[CompletedBackup, _Mapping]] = ..., continuous_backup: _Optional[_Union[ContinuousBackup, _Mapping]] = ..., healing: _Optional[_Union[Healing, _Mapping]] = ...) -> None: ...
+    copies: _containers.RepeatedCompositeFieldContainer[ReplicaCopy]
+    def __init__(self, cluster_name: _Optional[str] = ..., cluster_id: _Optional[str] = ..., epoch: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[NodeStatus, _Mapping]]] = ..., unavailable_partitions: _Optional[_Iterable[int]] = ..., lost_partitions: _Optional[_Iterable[int]] = ..., replication_factor: _Optional[int] = ..., is_settled: bool = ..., moves: _Optional[_Iterable[_Union[Move, _Mapping]]] = ..., health: _Optional[_Union[ClusterHealth, str]] = ..., problems: _Optional[_Iterable[_Union[HealthProblem, _Mapping]]] = ..., effective_replication_factor: _Optional[int] = ..., feature_level: _Optional[int] = ..., last_backup: _Optional[_Union[CompletedBackup, _Mapping]] = ..., continuous_backup: _Optional[_Union[ContinuousBackup, _Mapping]] = ..., healing: _Optional[_Union[Healing, _Mapping]] = ..., copies: _Optional[_Iterable[_Union[ReplicaCopy, _Mapping]]] = ...) -> None: ...
+
+class ReplicaCopy(_message.Message):
+    __slots__ = ("partition", "target", "source", "is_running", "bytes_done", "bytes_total", "bytes_per_s", "remaining_s", "attempts", "is_stalled", "reason", "message")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    TARGET_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    IS_RUNNING_FIELD_NUMBER: _ClassVar[int]
+    BYTES_DONE_FIELD_NUMBER: _ClassVar[int]
+    BYTES_TOTAL_FIELD_NUMBER: _ClassVar[int]
+    BYTES_PER_S_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_S_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    IS_STALLED_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    target: str
+    source: str
+    is_running: bool
+    bytes_done: int
+    bytes_total: int
+    bytes_per_s: int
+    remaining_s: int
+    attempts: int
+    is_stalled: bool
+    reason: str
+    message: str
+    def __init__(self, partition: _Optional[int] = ..., target: _Optional[str] = ..., source: _Optional[str] = ..., is_running: bool = ..., bytes_done: _Optional[int] = ..., bytes_total: _Optional[int] = ..., bytes_per_s: _Optional[int] = ..., remaining_s: _Optional[int] = ..., attempts: _Optional[int] = ..., is_stalled: bool = ..., reason: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class Healing(_message.Message):
     __slots__ = ("after_s", "waits")

@@ -24,6 +24,7 @@ from .activity import plotted_sample
 from .prefixes import listed_quotas
 
 COLOURS = 8
+COPIES_SHOWN_MAX = 8
 MOVES_SHOWN_MAX = 12
 NOTES_SHOWN_MAX = 20
 PARTITIONS_SHOWN_MAX = 32
@@ -48,6 +49,7 @@ ADVICE: Final = {
     "NODE_STOPPING": "The other nodes serve its keys. Start it again when it has stopped.",
     "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, remove it on the page Ring.",
     "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
+    "COPY_STALLED": "Remove the cause that it names, and the copy goes on by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "REBUILDING": "Wait, and stop no other node.",
     "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
@@ -72,10 +74,11 @@ EFFECTS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class ShownCluster:
-    """`status` has only the first moves, running ones first. `colours` has a CSS class for each node's name."""
+    """`status` has only the first moves and copies, waiting ones last. `colours` has a CSS class by node name."""
 
     status: ClusterStatus
     move_count: int
+    copy_count: int
     colours: Mapping[str, str]
 
     @property
@@ -87,11 +90,11 @@ def shown_cluster(answer: cluster_pb2.StatusResponse) -> ShownCluster:
     moves = sorted(answer.moves, key=lambda move: move.step == cluster_pb2.MOVE_STEP_WAITING)[:MOVES_SHOWN_MAX]
     brief = cluster_pb2.StatusResponse()
     brief.CopyFrom(answer)
-    del brief.moves[:], brief.nodes[:]
+    del brief.moves[:], brief.nodes[:], brief.copies[COPIES_SHOWN_MAX:]
     brief.nodes.extend(each for each in answer.nodes if each.node.state != cluster_pb2.NODE_STATE_REMOVED)
     status = sorted_by_name(result_of(ClusterStatus, brief, moves=tuple(result_of(Move, move) for move in moves)))
     colours = {each.node.name: f"n{at % COLOURS}" for at, each in enumerate(status.nodes)}
-    return ShownCluster(status, len(answer.moves), colours)
+    return ShownCluster(status, len(answer.moves), len(answer.copies), colours)
 
 
 async def overview(visit: Visit) -> RenderedPage | web.Response:

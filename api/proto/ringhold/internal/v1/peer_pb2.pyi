@@ -834,7 +834,7 @@ class HashTagLoad(_message.Message):
     def __init__(self, tag: _Optional[bytes] = ..., operations_per_s: _Optional[float] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "healing", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "continuous_backup", "read_only_partitions", "failed_indexes", "failed_rebuilds", "transactions", "load", "usual_sync_s", "peers_sync_s")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "copies", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "healing", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "continuous_backup", "read_only_partitions", "failed_indexes", "failed_rebuilds", "transactions", "load", "usual_sync_s", "peers_sync_s")
     LED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -845,6 +845,7 @@ class DescribeReply(_message.Message):
     TOPOLOGY_EPOCH_FIELD_NUMBER: _ClassVar[int]
     LEADERSHIP_BLOCKERS_FIELD_NUMBER: _ClassVar[int]
     UNHEALTHY_REPLICAS_FIELD_NUMBER: _ClassVar[int]
+    COPIES_FIELD_NUMBER: _ClassVar[int]
     SCRUB_FIELD_NUMBER: _ClassVar[int]
     UNREACHABLE_PEERS_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATE_EXPIRES_IN_S_FIELD_NUMBER: _ClassVar[int]
@@ -878,6 +879,7 @@ class DescribeReply(_message.Message):
     topology_epoch: int
     leadership_blockers: _containers.RepeatedScalarFieldContainer[str]
     unhealthy_replicas: _containers.RepeatedCompositeFieldContainer[UnhealthyReplica]
+    copies: _containers.RepeatedCompositeFieldContainer[CopyState]
     scrub: ScrubState
     unreachable_peers: _containers.RepeatedCompositeFieldContainer[UnreachablePeer]
     certificate_expires_in_s: float
@@ -901,7 +903,7 @@ class DescribeReply(_message.Message):
     load: KeyLoad
     usual_sync_s: float
     peers_sync_s: float
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ...) -> None: ...
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., copies: _Optional[_Iterable[_Union[CopyState, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ...) -> None: ...
 
 class UnfinishedRestore(_message.Message):
     __slots__ = ("description", "makes_copies")
@@ -960,6 +962,32 @@ class UnhealthyReplica(_message.Message):
     status: int
     reason: str
     def __init__(self, group: _Optional[int] = ..., status: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
+
+class CopyState(_message.Message):
+    __slots__ = ("group", "source_id", "is_running", "bytes_done", "bytes_total", "bytes_per_s", "remaining_s", "attempts", "is_stalled", "reason", "message")
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_ID_FIELD_NUMBER: _ClassVar[int]
+    IS_RUNNING_FIELD_NUMBER: _ClassVar[int]
+    BYTES_DONE_FIELD_NUMBER: _ClassVar[int]
+    BYTES_TOTAL_FIELD_NUMBER: _ClassVar[int]
+    BYTES_PER_S_FIELD_NUMBER: _ClassVar[int]
+    REMAINING_S_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    IS_STALLED_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    MESSAGE_FIELD_NUMBER: _ClassVar[int]
+    group: int
+    source_id: str
+    is_running: bool
+    bytes_done: int
+    bytes_total: int
+    bytes_per_s: int
+    remaining_s: int
+    attempts: int
+    is_stalled: bool
+    reason: str
+    message: str
+    def __init__(self, group: _Optional[int] = ..., source_id: _Optional[str] = ..., is_running: bool = ..., bytes_done: _Optional[int] = ..., bytes_total: _Optional[int] = ..., bytes_per_s: _Optional[int] = ..., remaining_s: _Optional[int] = ..., attempts: _Optional[int] = ..., is_stalled: bool = ..., reason: _Optional[str] = ..., message: _Optional[str] = ...) -> None: ...
 
 class ScrubState(_message.Message):
     __slots__ = ("age_s", "bytes", "damage_found", "is_running", "indexes_with_duplicates")
