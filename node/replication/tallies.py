@@ -1,7 +1,7 @@
 """Keeps, for each replica and each prefix with a quota, the bytes of its records. See docs/internals/usage.md.
 
 A replica reads the rows of a prefix once, and from then on adds what each batch changes. Followers do so too, so a new
-leader has its figures at once. Tallies are only in memory: no stored byte and no outcome depends on them.
+leader has its figures at once. Tallies are not replicated: no row of a group and no outcome depends on them.
 """
 
 import asyncio
@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP
+from ..own_records.saved_tallies import SavedTally
 from ..runtime.event_loop import next_slice
 from ..statemachine.contract import StateMachine
 from ..statemachine.encoding import NO_INDEXES, ROW
@@ -77,6 +78,19 @@ class Tallies:
         tally = self._tallies[row_key(group, prefix)]
         assert tally.machine is self._machines[group], "the tally is of rows that have been replaced"
         return tally
+
+    def saved(self) -> list[SavedTally]:
+        """What `resume` needs in the next process."""
+        self.follow_replicas()
+        return [SavedTally(start, each.position, each.used_bytes) for start, each in self._tallies.items()]
+
+    def resume(self, saved: Iterable[SavedTally]) -> None:
+        """Continue the tallies of the last process. No row may have changed since they were saved."""
+        self.follow_replicas()
+        for start, position, used_bytes in saved:
+            if (tally := self._tallies.get(start)) is not None:
+                tally.position = position
+                tally.used_bytes = used_bytes
 
     def _renew(self) -> None:
         self._tallied = dict(self._machines)

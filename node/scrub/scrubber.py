@@ -146,9 +146,13 @@ class Scrubber:
             try:
                 return ScrubRecord.decode(stored)
             except Damaged as error:
-                self.damage_found += 1
-                self._log_damage(Damage(None, f"the node's record scrub: {error}", "the scrub begins again"))
+                self.report_discarded("scrub", error)
         return ScrubRecord(saved_at_ms=self._wall_clock_ms())
+
+    def report_discarded(self, name: str, error: Damaged) -> None:
+        """Report a damaged record that a starting node does without, so that no scrub would find it."""
+        self.damage_found += 1
+        self._log_damage(Damage(None, f"the node's record {name}: {error}", "discarded"))
 
     def start(self) -> None:
         """Called when the replicas are open, also if `run` is not. Raises EngineFailed."""

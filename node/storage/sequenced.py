@@ -23,7 +23,7 @@ therefore has no additional page to write.
 """
 
 
-def load_position(engine: Engine) -> EnginePosition | None:
+def load_position(engine: EngineView | Engine) -> EnginePosition | None:
     """Return the position of an engine, None if it has none. Raises Damaged, EngineFailed."""
     stored = engine.get(POSITION_KEY)
     return None if stored is None else EnginePosition.decode(stored)

@@ -7,6 +7,7 @@ from simulation.test_index_builds import soon
 from simulation.test_patch_matches import adding, fields, finish
 from simulation.test_unique_builds import built
 from simulation.test_usage import du, store
+from support.damage import flip_bit
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
@@ -18,6 +19,7 @@ from ringhold.api.proto.ringhold.v1 import backups_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.api.proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest
 from ringhold.node.admin.quota_sums import IDLE_INTERVAL_S
+from ringhold.node.own_records.saved_tallies import TALLIES_KEY
 from ringhold.node.replication import tallies
 from ringhold.ring import changes, topology
 from ringhold.ring.hashing import partition_of
@@ -230,3 +232,40 @@ async def test_invalid_quotas_are_refused_and_earlier_releases_never_see_one(mon
         node.topology_store._current = replace(plain, feature_level=2)
         with pytest.raises(Unsupported, match="cluster upgrade"):
             await limit(node, b"b", 1)
+
+
+async def used_after_boot(machine):
+    machine.boot()
+    await eventually(lambda: machine.is_ready)
+    await pass_time(2 * LAG_S)
+    return (await used(machine.node))[b"q/"]
+
+
+@virtual_time
+async def test_a_node_that_was_stopped_reads_no_records_and_counts_what_it_has_missed(monkeypatch):
+    async with cluster() as made:
+        await limit(made.node(0), b"q/", 10**6)
+        await pass_time(LAG_S)
+        monkeypatch.setattr(tallies.Tallies, "_read_slice", lambda *_: pytest.fail("the records are read again"))
+        for turn in range(3):
+            await made.machines[turn].stop()
+            await store(made.node(turn - 1), {b"q/%d%d" % (turn, number): bytes(6) for number in range(10)})
+            assert await used_after_boot(made.machines[turn]) == 100 * (turn + 1)
+        assert not made.failures
+
+
+@virtual_time
+async def test_tallies_are_counted_again_after_a_crash_or_if_they_are_damaged():
+    """tests/releases/test_own_records.py has a release that changes the records in between."""
+    async with cluster(1) as made:
+        (machine,) = made.machines
+        await limit(machine.node, b"q/", 10**6)
+        await put(machine.node, b"q/1", bytes(7))
+        await machine.stop()
+        assert await used_after_boot(machine) == 10
+        await put(machine.node, b"q/2", bytes(7))
+        machine.crash(0.0, silently=True)
+        assert await used_after_boot(machine) == 20
+        await machine.stop()
+        flip_bit(machine.engine, TALLIES_KEY)
+        assert (await used_after_boot(machine), machine.node.scrubber.damage_found) == (20, 1)

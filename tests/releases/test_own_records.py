@@ -1,0 +1,41 @@
+"""A folder with the records of the scrub and of the tallies goes to 0.3.0, which knows neither, and back (P14)."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
+from support.releases import FORMAT_4
+
+from ringhold import Client
+from ringhold.node.own_records.saved_tallies import take_tallies
+from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.memory import MemoryEngine
+from ringhold.node.storage.sequenced import load_position
+
+
+def valid_tallies(node):
+    """What the next start of a stopped node would continue."""
+    (file,) = node.data_dir.glob("engine/*.sqlite*")
+    copy = MemoryEngine()
+    with closing(sqlite3.connect(file)) as database:
+        copy.write(WriteBatch(dict(database.execute("SELECT key, value FROM rows"))))
+    return take_tallies(copy, load_position(copy))
+
+
+@pytest.mark.long
+def test_the_release_finds_no_damage_and_its_writes_are_counted(tmp_path):
+    (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "4", "--engine", "sqlite"])
+    with running_nodes(nodes), Client([node.grpc], timeout=60) as client:
+        client.admin.set_quota("q/", 1_000)
+        for turn, (following, saved_bytes) in enumerate([(FORMAT_4, 10), (None, 0), (None, 30)], 1):
+            client.set(f"q/{turn}", bytes(7))
+            wait_until(lambda turn=turn: client.admin.quotas()[0].used_bytes == 10 * turn, "the records are counted")
+            assert run_ringhold("scrub", "--endpoints", node.grpc).returncode == 0
+            assert node.terminate() == 0
+            assert sum(each.used_bytes for each in valid_tallies(node)) == saved_bytes
+            node.release = following
+            node.start()
+            node.wait_until_ready()
+        wait_until(lambda: client.admin.quotas()[0].used_bytes == 30, "the tallies are summed")
+        assert client.admin.status().nodes[0].scrub_age_s is not None
