@@ -304,7 +304,7 @@ class DuplicateValue(Conflict):
 
 
 class QuotaExceeded(Conflict):
-    """The write would make a record larger under a prefix that has used up its quota. Nothing was changed."""
+    """A write or the build of an index would add to a prefix that has used up its quota. Nothing was changed."""
 
     @property
     def prefix(self) -> bytes:

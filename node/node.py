@@ -29,6 +29,7 @@ from .datadir.folder import format_of_level
 from .gateway.gateway import Gateway, GatewayHost
 from .gateway.peer_service import PeerHandler, PeerService, at_once, in_task
 from .gateway.routing.retries import RetryConfig
+from .indexes.build_quotas import BuildQuotas
 from .indexes.claim_audit import ClaimAudit
 from .indexes.service import IndexService
 from .membership.cluster_membership import ClusterMembership
@@ -231,8 +232,13 @@ class RunningNode:
         self._catching_up = CatchingUp(
             context=context, replication=replication, is_alive=self.membership.gossip.is_reachable
         )
+        self.backups = BackupService(context=context, replication=replication, submitter=self.gateway.submitter)
         self.indexes = IndexService(
-            context=context, replication=replication, router=router, transactions=self.gateway.coordinator
+            context=context,
+            replication=replication,
+            router=router,
+            transactions=self.gateway.coordinator,
+            quotas=BuildQuotas(proposals=replication.proposals, read_mode=self.backups.modes.read),
         )
         self.claim_audit = ClaimAudit(context=context, router=router, coordinator=self.gateway.coordinator)
         self.scrubber = Scrubber(
@@ -243,7 +249,6 @@ class RunningNode:
             bytes_per_s=settings.scrub_bytes_per_s,
             wall_clock_ms=self._parts.wall_clock_ms,
         )
-        self.backups = BackupService(context=context, replication=replication, submitter=self.gateway.submitter)
         access = self.administration.access_commands
         self.topology_contact = TopologyContact(committed_epoch=access.committed_epoch, clock=context.clock)
         self.peer_service = PeerService(self._peer_handlers(), self.supervisor)

@@ -48,7 +48,7 @@ class BackupService:
             {"hold": leader.hold, "release": leader.release, "backup": leader.answer, "instant_page": pages.serve},
         )
         self._coordinator = InstantCoordinator(context=context, peers=self._peers, hold_s_max=leader.hold_s_max)
-        self._modes = ClusterModes(peers=self._peers, coordinator=self._coordinator)
+        self.modes = ClusterModes(peers=self._peers, coordinator=self._coordinator)
         self._restoring = Restoring(submitter=submitter, limits=context.settings.limits, rng=context.rng)
 
     def peer_handlers(self) -> dict[str, PeerHandler]:
@@ -175,17 +175,17 @@ class BackupService:
 
     async def get_mode(self, _request: pb2.GetModeRequest, deadline: float) -> pb2.GetModeResponse:
         self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
-        return pb2.GetModeResponse(mode=await self._modes.read(deadline))
+        return pb2.GetModeResponse(mode=await self.modes.read(deadline))
 
     async def change_mode(
         self, request: pb2.ChangeModeRequest, deadline: float, _author: Author | None = None
     ) -> pb2.ChangeModeResponse:
-        await self._modes.change(request.mode, self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).cluster_id, deadline)
+        await self.modes.change(request.mode, self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).cluster_id, deadline)
         return pb2.ChangeModeResponse()
 
     async def advance_standby(self, request: pb2.AdvanceStandbyRequest, deadline: float) -> pb2.AdvanceStandbyResponse:
         cluster_id = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).cluster_id
-        return pb2.AdvanceStandbyResponse(lasting_keys=await self._modes.advance(request.mode, cluster_id, deadline))
+        return pb2.AdvanceStandbyResponse(lasting_keys=await self.modes.advance(request.mode, cluster_id, deadline))
 
     async def prepare_restore(
         self, request: pb2.PrepareRestoreRequest, deadline: float, _author: Author | None = None

@@ -27,6 +27,7 @@ from ..statemachine.catalog import (
 )
 from ..statemachine.levels import LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ..statemachine.stored_names import public_name, stored_name
+from .build_quotas import BuildQuotas
 from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
@@ -61,9 +62,16 @@ class IndexService:
     """Builds the parts of this package, and has the handlers. They raise RingholdError."""
 
     def __init__(
-        self, *, context: NodeContext, replication: Replication, router: Router, transactions: Coordinator
+        self,
+        *,
+        context: NodeContext,
+        replication: Replication,
+        router: Router,
+        transactions: Coordinator,
+        quotas: BuildQuotas,
     ) -> None:
         self._context = context
+        self._quotas = quotas
         submitter = Submitter(router=router, coordinator=transactions)
         self.builder = builder = IndexBuilder(context=context, replication=replication, submitter=submitter)
         self.catalogs = Catalogs(context=context, router=router, replica_set=replication.replica_set, builder=builder)
@@ -88,6 +96,7 @@ class IndexService:
                 wanted = new_definition(sent, level)
                 check_room_for_index(user, wanted, catalog, level)
                 check_new_name(name, wanted.rules, catalog)
+                await self._quotas.check(user, wanted.prefix, deadline)
                 if keys := await self.catalogs.keys_with_entries(coordinator.partitions, name, deadline):
                     if (await coordinator.reconcile(deadline))[0] != catalog:
                         continue  # they may be those of the same index, which another caller has just created
@@ -107,6 +116,7 @@ class IndexService:
             index = describe_with_successor(entry, catalog, copies, user)
             if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
                 return pb2.CreateIndexResponse(index=index)
+            await self._quotas.check(user, entry.prefix, deadline)
             if await self._build_again(entry, catalog, copies, deadline):
                 return pb2.CreateIndexResponse(index=await self._wait_for_build(entry, user, deadline))
 
@@ -194,6 +204,7 @@ class IndexService:
                 raise error_for(Reason.CHANGE_REFUSED, message)
             check_room_for_successor(user, catalog)
             check_room_for_index(user, wanted, catalog, level)
+            await self._quotas.check(user, wanted.prefix, deadline)
             if successor is not None:
                 successor.is_dropped = True
             entry = new_successor(current, wanted, catalog.version + 1)

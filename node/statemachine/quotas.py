@@ -92,11 +92,14 @@ class FullQuotas:
 
 
 def quota_error(refusal: str, log_time_ms: int) -> RingholdError:
-    """It does not say how much is used, because the user may have rights on only a part of the prefix."""
     limit, _, prefix = refusal.partition(" ")
-    details = {"prefix": prefix, "limit": limit, "log_time_ms": str(log_time_ms)}
+    return quota_exceeded("this write", {"prefix": prefix, "limit": limit, "log_time_ms": str(log_time_ms)})
+
+
+def quota_exceeded(refused: str, details: dict[str, str]) -> RingholdError:
+    """It does not say how much is used, because the user may have rights on only a part of the prefix."""
     message = (
-        f"the prefix {format_key(bytes_in(details, 'prefix'))} has used up its quota of {limit} bytes, and this write "
-        "would add to it: delete records there, or have the quota raised"
+        f"the prefix {format_key(bytes_in(details, 'prefix'))} has used up its quota of {details['limit']} bytes, and "
+        f"{refused} would add to it: delete records there, or have the quota raised"
     )
     return error_for(Reason.QUOTA_EXCEEDED, message, details)

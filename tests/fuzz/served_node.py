@@ -148,7 +148,11 @@ def dispatcher_for(cluster: SmallCluster, rules: AccessRules, errors: list[BaseE
     context: Any = SimpleNamespace(topology_store=store)
     replication: Any = SimpleNamespace(groups=None, replica_set=None)
     indexes = IndexService(
-        context=context, replication=replication, router=node.gateway.router, transactions=node.gateway.coordinator
+        context=context,
+        replication=replication,
+        router=node.gateway.router,
+        transactions=node.gateway.coordinator,
+        quotas=cast("Any", Unused()),
     )
     backends = Backends(
         indexes=indexes,

@@ -984,7 +984,10 @@ class IndexAdministrator(DocumentClient):
             return answer
         if isinstance(answer, InDoubt) and has_reason(answer.__cause__, "CHANGE_REFUSED"):
             return None  # a refusal after an attempt without an answer, which a client can't report as final
-        if has_reason(answer, "FEATURE_NOT_ENABLED") and self._draw.has("previous_level"):
+        refusal = answer.__cause__ if isinstance(answer, InDoubt) else answer
+        if has_reason(refusal, "QUOTA_EXCEEDED") and self._draw.has("quotas"):
+            assert isinstance(request, indexes_pb2.CreateIndexRequest | indexes_pb2.RebuildIndexRequest), answer
+        elif has_reason(answer, "FEATURE_NOT_ENABLED") and self._draw.has("previous_level"):
             assert isinstance(request, indexes_pb2.RebuildIndexRequest), answer
         elif not has_reason(answer, "CHANGE_REFUSED"):
             self._check_failure(answer, InDoubt)

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 import pytest
-from simulation.test_index_builds import soon
+from simulation.test_index_builds import settled, soon
 from simulation.test_patch_matches import adding, fields, finish
 from simulation.test_unique_builds import built
 from simulation.test_usage import du, store
@@ -11,19 +11,21 @@ from support.damage import flip_bit
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.access_rules import Grant, Right, Role, User
+from ringhold.api._internal.access_rules import Grant, Permissions, Right, Role, User
 from ringhold.api._internal.wire.access import message_of
 from ringhold.api.errors import AccessDenied, ChangeRefused, InvalidRequest, KeyNotFound, QuotaExceeded, Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
-from ringhold.api.proto.ringhold.v1 import backups_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.api.proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest
 from ringhold.node.admin.quota_sums import IDLE_INTERVAL_S
+from ringhold.node.indexes.build_quotas import forbids_build
 from ringhold.node.own_records.saved_tallies import TALLIES_KEY
 from ringhold.node.replication import tallies
+from ringhold.node.statemachine.backup_commands import REQUEST_BYTES
 from ringhold.ring import changes, topology
 from ringhold.ring.hashing import partition_of
-from ringhold.ring.topology import Topology, group_of_partition
+from ringhold.ring.topology import Quota, Topology, group_of_partition
 
 LAG_S = IDLE_INTERVAL_S + 1
 
@@ -269,3 +271,48 @@ async def test_tallies_are_counted_again_after_a_crash_or_if_they_are_damaged():
         await machine.stop()
         flip_bit(machine.engine, TALLIES_KEY)
         assert (await used_after_boot(machine), machine.node.scrubber.damage_found) == (20, 1)
+
+
+@virtual_time
+async def test_no_build_begins_under_a_full_quota_except_in_a_standby():
+    """A program that declares its existing indexes at each start goes on."""
+
+    async def declare(name, prefix=b"q/", unique=False):
+        definition = {"name": name, "prefix": prefix, "fields": ["a"], "unique": unique}
+        await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node))
+
+    async def rebuild(name, **changes):
+        await node.indexes.rebuild(indexes_pb2.RebuildIndexRequest(name=name, **changes), soon(node))
+
+    async with cluster() as made:
+        await store(node := made.node(0), {b"q/1": b'{"a":1}', b"q/2": b'{"a":1}'})
+        await declare("ready")
+        await declare("failed", unique=True)
+        await limit(made.node(1), b"q/", 10)
+        await pass_time(LAG_S)
+        await declare("ready")
+        await declare("free", b"free/")
+        before = await settled(node)
+        for refused in (
+            declare("new"),
+            declare("failed", unique=True),
+            rebuild("ready"),
+            rebuild("free", prefix=b"q/"),
+        ):
+            with pytest.raises(QuotaExceeded, match="the build of this index") as caught:
+                await refused
+            assert (caught.value.prefix, caught.value.bytes_max) == (b"q/", 10)
+        assert await settled(node) == before
+        standby = backups_pb2.ClusterMode(kind="KIND_STANDBY", step=1, request_id=bytes(REQUEST_BYTES))
+        await node.backups.modes.change(standby, node.topology_store.cluster_id, soon(node))
+        await declare("new")
+
+
+@pytest.mark.parametrize(
+    ("prefix", "stops_tenant", "stops_operator"),
+    [(b"q/", True, True), (b"q/a", True, True), (b"q", True, False), (b"", True, False), (b"r/", False, False)],
+)
+def test_only_who_may_change_a_full_quota_builds_an_index_around_it(prefix, stops_tenant, stops_operator):
+    users = Permissions("tenant", {Right.QUOTA: ()}), Permissions("operator", {Right.QUOTA: (b"q/",)}), None
+    found = [forbids_build(Quota(b"q/", 0), user, prefix) for user in users]
+    assert found == [stops_tenant, stops_operator, stops_operator]

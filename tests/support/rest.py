@@ -46,7 +46,8 @@ def indexes_at_level_1(router: Any) -> IndexService:
     """Its requests are checked, and then rejected, so it needs no system group."""
     context: Any = SimpleNamespace(topology_store=SimpleNamespace(current=None))
     replication: Any = SimpleNamespace(groups=None, replica_set=None)
-    return IndexService(context=context, replication=replication, router=router, transactions=cast("Any", Unused()))
+    unused: Any = Unused()
+    return IndexService(context=context, replication=replication, router=router, transactions=unused, quotas=unused)
 
 
 class RestNode:
