@@ -145,11 +145,11 @@ class LocalCluster:
         self._run(nodes)
 
     def reset(self, *, keep_indexes: "bool | Sequence[DeclaredIndex]" = False) -> None:
-        """Starts the nodes that have ended, and removes all records and declared indexes.
+        """Starts the nodes that have ended, and removes all records, quotas and declared indexes.
 
         With `keep_indexes=True` the indexes stay. With an earlier result of `list_indexes`, exactly those remain.
-        If the cluster has got users or roles, or its nodes or replication factor were changed, a new cluster takes its
-        place at the same addresses, which needs new clients.
+        If the cluster has got users or roles, was frozen or a standby, or its nodes or replication factor were changed,
+        a new cluster takes its place at the same addresses, which needs new clients.
         """
         if keep_indexes is not True:
             self._kept_indexes = keep_indexes or ()
@@ -171,6 +171,8 @@ class LocalCluster:
             if not self._kept_indexes:  # with `first_users_dir`, the new cluster refuses calls without a token
                 return
         with self.client() as client:
+            for quota in client.admin.quotas():
+                client.admin.remove_quota(quota.prefix)
             client.delete_range(prefix=b"")
             declare_only(client, [index for index in self._kept_indexes if index.state != "DROPPING"])
 
@@ -192,6 +194,8 @@ class LocalCluster:
         if "first_users_dir" in self._settings:  # its users may appear at any moment
             return False
         access, topology = client.admin.list_access(), client.admin.topology()
+        if client.admin.backups.mode().step:  # it has been frozen or a standby
+            return False
         serving = sorted(node.name for node in topology.nodes if node.state == "NORMAL" and not node.cordoned)
         has_its_factor = topology.replication_factor == int(self._settings["replication_factor"])
         healing = client.admin.status().healing
@@ -251,7 +255,7 @@ def declare_only(client: "Client", wanted: "Sequence[DeclaredIndex]") -> None:
 
 def definition_of(index: "DeclaredIndex") -> dict[str, Any]:
     """The arguments of `create_index`."""
-    return {name: getattr(index, name) for name in ("name", "prefix", "fields", "unique", "rules")}
+    return {name: getattr(index, name) for name in ("name", "prefix", "fields", "unique", "filter", "rules")}
 
 
 def reserved_port() -> socket.socket:

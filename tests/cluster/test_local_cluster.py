@@ -11,6 +11,8 @@ import psutil
 import pytest
 from support.nodes import wait_until
 
+from ringhold.api.backup.continuous.modes import next_mode
+from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 from ringhold.testing import LocalCluster, NodeNotReady
 
 pytestmark = pytest.mark.long
@@ -178,15 +180,29 @@ def test_three_nodes():
     exec(WITHOUT_PYTEST, {})
 
 
+@pytest.mark.long
+def test_a_reset_removes_quotas_and_brings_back_the_filter_of_an_index():
+    """Also if an index that differs only in its filter has taken the name."""
+    with LocalCluster() as cluster, cluster.client(timeout=60) as client:
+        kept = client.create_index("open", prefix="user/", fields=["login"], filter={"closed": False})
+        client.drop_index("open")
+        client.create_index("open", prefix="user/", fields=["login"])
+        client.admin.set_quota("user/", 0)
+        cluster.reset(keep_indexes=[kept])
+        assert (client.admin.quotas(), [each.filter for each in client.list_indexes()]) == ([], [kept.filter])
+        client.set("user/1", "{}")
+
+
 @pytest.mark.exhaustive
 def test_a_reset_after_any_change():
-    """It brings back killed nodes, and removes users and changes of members."""
+    """It brings back killed nodes, and removes users, a freeze and changes of members."""
     with LocalCluster() as cluster:
         endpoints = cluster.endpoints
         for disturb in (
             lambda _: cluster.kill("node-1"),
             lambda admin: admin.create_user("root", roles=["admin"]),
             lambda admin: admin.set_replication_factor(3),
+            lambda admin: admin.backups.change_mode(next_mode(admin.backups.mode(), ClusterMode.KIND_FROZEN)),
         ):
             with cluster.client(timeout=60) as client:
                 client.set("key", "value")
