@@ -30,6 +30,8 @@ class EagerTask:
         """Run until `work` waits or ends. Returns whether it waits."""
         work, loop, task = self._work, self._loop, cast("asyncio.Task[None]", self)
         assert work is not None, "the task has ended"
+        if self._must_cancel and self._awaited is not None and not self._awaited.cancelled():
+            self._awaited.exception()  # the cancellation takes its place, so asyncio must not log it as never retrieved
         self._awaited = None
         _enter_task(loop, task)
         try:

@@ -1,6 +1,7 @@
 """A task whose first step runs at once behaves like one of asyncio."""
 
 import asyncio
+import gc
 
 import pytest
 
@@ -72,3 +73,21 @@ async def test_a_cancellation_is_never_lost(is_ready: bool) -> None:
     async with asyncio.timeout(60):
         await cancelled.wait()
     assert task.done()
+
+
+async def test_an_error_that_a_cancellation_overtakes_is_not_logged() -> None:
+    """A caller gives up just when its request fails, as when both reach their deadline."""
+    loop, logged = asyncio.get_running_loop(), []
+    loop.set_exception_handler(lambda _, context: logged.append(context["message"]))
+    part = loop.create_future()
+
+    async def work() -> None:
+        await asyncio.gather(part)
+
+    task, _ = await started(work())
+    part.add_done_callback(lambda _: task.cancel())
+    part.set_exception(TimeoutError())
+    for _ in range(3):  # the part ends, then the gathering, then the task
+        await asyncio.sleep(0)
+    gc.collect()
+    assert (task.done(), logged) == (True, [])
