@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import grpc
@@ -32,7 +32,8 @@ CONNECT_S_MAX = 2.0
 PING_S = 5.0
 """Idle time before a ping. Without an answer the connection is closed after half of this time."""
 CLOSE_S_MAX = 1.0
-"""How long to wait for the peer's close frame."""
+"""How long to wait until the last frames have left and the peer's close frame has arrived."""
+UNSENT_POLL_S = 0.01
 FRAME_BYTES_MAX = 64 * 1024 * 1024
 """Limit for received frames, unless `frame_bytes_max_for` raises it. Nodes send much smaller ones."""
 OPENING_BYTES_MAX = 2_048
@@ -74,7 +75,7 @@ class OpeningLimit:
 class AcceptedWebSocket(web.WebSocketResponse):
     """A WebSocket on which a caller can send only OPENING_BYTES_MAX until `remove_opening_limit` is called.
 
-    Only this class and `RaftWebSocket.write_now` use private attributes of aiohttp, which has no interface for what
+    Only this class and `RaftWebSocket` use private attributes of aiohttp, which has no interface for what
     they do. So setup.cfg allows only the minor version that is tested.
     """
 
@@ -96,12 +97,15 @@ class AcceptedWebSocket(web.WebSocketResponse):
 class RaftWebSocket:
     """One end of a WebSocket, as an `AcceptedStream`."""
 
-    def __init__(self, *, socket: ClientWebSocketResponse | web.WebSocketResponse, peer: str, kind: str) -> None:
+    def __init__(
+        self, *, socket: ClientWebSocketResponse | web.WebSocketResponse, peer: str, kind: str, has_tls: bool
+    ) -> None:
         self.kind = kind
         """The `KIND_PARAMETER`; empty without one."""
         self._socket = socket
         self._peer = peer
         self._writer: Any = socket._writer  # noqa: SLF001
+        self._has_tls = has_tls
 
     def peer(self) -> str:
         return self._peer
@@ -136,7 +140,33 @@ class RaftWebSocket:
 
     async def abort(self, code: grpc.StatusCode, details: str, /) -> None:
         reason = f"{code.name}: {details}".encode()[:REASON_BYTES_MAX].decode(errors="ignore")
-        await self._socket.close(code=WSCloseCode.POLICY_VIOLATION, message=reason.encode())
+        await self.close(WSCloseCode.POLICY_VIOLATION, reason.encode())
+
+    async def close(self, code: int = WSCloseCode.OK, reason: bytes = b"") -> None:
+        """End the connection within CLOSE_S_MAX, also if the peer has stopped reading.
+
+        aiohttp must not wait for room here. It does so without a limit, and on a future that it shares with `write`,
+        which a cancelled `write` leaves cancelled.
+        """
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CLOSE_S_MAX):
+                    while self._has_unsent_bytes:  # noqa: ASYNC110 - a transport has no event for this
+                        await asyncio.sleep(UNSENT_POLL_S)
+                    await self._socket.close(code=code, message=reason)
+        finally:
+            if self._has_unsent_bytes:  # a transport that is merely closed keeps them, and its descriptor
+                self._writer.transport.abort()
+            if not self._writer.transport.is_closing():
+                self._writer.transport.close()
+            await self._socket.close()  # it can't write any more, and only ends the pings
+
+    @property
+    def _has_unsent_bytes(self) -> bool:
+        transport = self._writer.transport
+        if self._has_tls and transport.is_closing():  # it may not be asked any more, and asyncio limits its shutdown
+            return False
+        return bool(transport.get_write_buffer_size())
 
 
 def frame_bytes_max_for(message_bytes_max: int) -> int:
@@ -168,14 +198,18 @@ async def connect(
                 f"{scheme}://{address}{RAFT_PATH}",
                 params={KIND_PARAMETER: kind} if kind else None,
                 heartbeat=PING_S,
+                autoclose=False,
                 timeout=ClientWSTimeout(ws_close=CLOSE_S_MAX),
                 max_msg_size=frame_bytes_max,
                 **options,
             )
     except (ClientError, TimeoutError) as error:
         raise WebSocketFailed(str(error) or f"no answer within {timeout_s:.1f} s") from error
-    async with socket:
-        yield RaftWebSocket(socket=socket, peer=address, kind=kind)
+    stream = RaftWebSocket(socket=socket, peer=address, kind=kind, has_tls=tls is not None)
+    try:
+        yield stream
+    finally:
+        await stream.close()
 
 
 def raft_route(
@@ -184,13 +218,17 @@ def raft_route(
     """The route of the HTTP server. `serve` is called with each WebSocket, which is closed when it returns."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
-        socket = AcceptedWebSocket(heartbeat=PING_S, timeout=CLOSE_S_MAX, max_msg_size=frame_bytes_max, compress=False)
+        socket = AcceptedWebSocket(
+            heartbeat=PING_S, autoclose=False, timeout=CLOSE_S_MAX, max_msg_size=frame_bytes_max, compress=False
+        )
         await socket.prepare(request)
+        stream = RaftWebSocket(
+            socket=socket, peer=request.remote or "", kind=request.query.get(KIND_PARAMETER, ""), has_tls=request.secure
+        )
         try:
-            kind = request.query.get(KIND_PARAMETER, "")
-            await serve(RaftWebSocket(socket=socket, peer=request.remote or "", kind=kind))
+            await serve(stream)
         finally:
-            await socket.close()
+            await stream.close()
         return socket
 
     return web.get(RAFT_PATH, handle)

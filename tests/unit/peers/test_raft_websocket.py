@@ -1,0 +1,46 @@
+"""Closing a WebSocket between nodes ends, whatever the other end does (P8)."""
+
+import asyncio
+from contextlib import suppress
+
+import pytest
+from aiohttp.test_utils import RawTestServer
+
+from ringhold.node.peers import raft_websocket
+from ringhold.node.peers.raft_websocket import connect, make_client_session, raft_route
+
+
+@pytest.mark.parametrize("was_write_cancelled", [False, True])
+@pytest.mark.parametrize("closer", ["opener", "acceptor"])
+async def test_a_peer_that_reads_nothing_does_not_keep_the_connection(monkeypatch, closer, was_write_cancelled):
+    """The descriptor is released, and the cancellation of an earlier write does not reach the task that closes."""
+    monkeypatch.setattr(raft_websocket, "CLOSE_S_MAX", 0.05)
+    monkeypatch.setattr(raft_websocket, "PING_S", 600)
+    is_deaf, closed, sockets = asyncio.Event(), asyncio.Event(), []
+
+    async def use(stream, side):
+        transport = stream._writer.transport
+        if side != closer:
+            transport.pause_reading()
+            is_deaf.set()
+            await closed.wait()
+            return
+        await is_deaf.wait()
+        sockets.append(transport.get_extra_info("socket"))
+        while transport.get_write_buffer_size() < 8_000_000:
+            stream.write_now(bytes(1_000_000))
+        if was_write_cancelled:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(stream.write(b"more"), 0.01)
+
+    async def handle(request):
+        response = await raft_route(lambda stream: use(stream, "acceptor")).handler(request)
+        closed.set()
+        return response
+
+    async with asyncio.timeout(30), RawTestServer(handle) as server, make_client_session() as client:
+        async with connect(client, f"127.0.0.1:{server.port}", timeout_factor=10) as stream:
+            await use(stream, "opener")
+        await asyncio.sleep(0)
+        assert [each.fileno() for each in sockets] == [-1]
+        closed.set()
