@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from ..._internal.aggregates.results import Aggregate, AggregateGroup, report_of
+from ..._internal.documents.json_layout import on_one_line
 from ..._internal.escaping import escaped_json
 from ..output import borderless_table, stacked, styled, tab_separated
 
@@ -21,7 +22,8 @@ def aggregate_json(result: Aggregate) -> bytes:
     groups = [report.group_json(each, *report.group_by) for each in result.groups]
     answer = {"total": report.group_json(result.total), "groups": groups}
     line = msgspec.json.encode({**answer, "skipped": result.skipped, "examined": result.examined})
-    return escaped_json(msgspec.json.format(line, indent=0).decode()).encode() + b"\n"
+    spaced = "".join(on_one_line(line.decode(), " "))  # `msgspec.json.format` refuses a lone surrogate
+    return escaped_json(spaced).encode() + b"\n"
 
 
 def aggregate_plain(result: Aggregate) -> bytes:
