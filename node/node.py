@@ -273,7 +273,7 @@ class RunningNode:
             "describe": at_once(lambda _: Reply(describe=self.describe())),
             "activity_limit": at_once(self.administration.activity_log.serve),
             "epoch": changes.serve_epoch,
-            "placement": at_once(lambda _: Reply(placement=placements.report())),
+            "placement": at_once(lambda sent: Reply(placement=placements.report(sent.placement))),
             "witness": at_once(lambda _: Reply(witness=rebalancing.witness.testify())),
             "membership": at_once(lambda sent: Reply(membership=placements.check_membership(sent.membership))),
             "change_replicas": at_once(

@@ -5,17 +5,22 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from ..errors import RingholdError
-from .errors import CommandFailed, ExitCode, error_message, exit_code_of
+from ..errors import RingholdError, Unavailable
+from .errors import CommandFailed, ExitCode, error_message, exit_code_of, print_note
 from .output import OutputFormat, console, json_line, tab_separated, write_stdout
 from .views.cluster import status_table, status_view
-from .views.moves import events_between, reports_moves
+from .views.moves import blocking_events, events_between, reports_moves, stall_events
 
 if TYPE_CHECKING:
     from ..client import Client, ClusterStatus
 
 POLL_INTERVAL_S = 1.0
 """Pause between two status requests. Each request reaches every node."""
+
+OUTAGE_SHARE = 0.1
+OUTAGE_S_MAX = 300.0
+"""Polling outlasts an outage of this share of the time that it has run, up to this many seconds. So a wait of hours
+does not end with one lost request, and a wrong address fails at once."""
 
 
 def watch(client: "Client", form: OutputFormat, wide: bool = False) -> None:
@@ -52,8 +57,16 @@ def statuses_until_settled(client: "Client") -> "Iterator[ClusterStatus]":
 
 def poll_status(client: "Client") -> "Iterator[ClusterStatus]":
     """Yield a status every POLL_INTERVAL_S, without end."""
+    began_at = answered_at = time.monotonic()
     while True:
-        yield client.admin.status()
+        try:
+            status = client.admin.status()
+        except Unavailable:
+            if time.monotonic() - answered_at >= min(OUTAGE_S_MAX, OUTAGE_SHARE * (answered_at - began_at)):
+                raise
+        else:
+            answered_at = time.monotonic()
+            yield status
         time.sleep(POLL_INTERVAL_S)
 
 
@@ -77,6 +90,7 @@ def follow_removal(
 ) -> None:
     """Return when the node is removed. Calls `report` for each status before. Raises CommandFailed if it stays."""
     node_id: str | None = None
+    before: ClusterStatus | None = None
     for status in statuses:
         if status.epoch < epoch:
             continue  # from a node that does not know the change yet
@@ -87,4 +101,7 @@ def follow_removal(
         if node.state != "LEAVING":
             raise CommandFailed(f"the decommission of {name} was cancelled")
         node_id = node.id  # another node may get the name as soon as this one is removed
+        for event in (*blocking_events(before, status), *stall_events(before, status)):
+            print_note(event.sentence)
+        before = status
         report(status)

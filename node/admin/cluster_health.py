@@ -8,9 +8,11 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from math import ceil
 from typing import TypeAlias
 
 from ...api.errors import format_key
+from ...api.limits import MIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState, DescribeReply
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
@@ -55,6 +57,8 @@ class ClusterReport:
     led: Collection[int]
     members: Mapping[str, Member] = field(default_factory=dict)
     voters: Mapping[int, Sequence[str]] = field(default_factory=dict)
+    missing_space: Mapping[str, int] = field(default_factory=dict)
+    """By node id, the bytes that moves to it wait for."""
 
     @cached_property
     def unhealthy(self) -> frozenset[tuple[str, int]]:
@@ -155,6 +159,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from replica_problems(report)
     yield from copy_problems(report)
     yield from healing_problems(report)
+    yield from move_problems(report)
     yield from transaction_problems(report)
     yield from duplicate_problems(report)
     yield from failed_index_problems(report)
@@ -289,6 +294,14 @@ def healing_problems(report: ClusterReport) -> Iterator[Problem]:
     if names := sorted(node.name for node in vacated if node.id not in report.descriptions):
         are = counted(names, "node is", "nodes are")
         yield HEALTHY, "NODE_VACATED", f"{are} dead and vacated, so other nodes take the replicas: {listed(names)}"
+
+
+def move_problems(report: ClusterReport) -> Iterator[Problem]:
+    """The cluster stays healthy: the old replicas serve, and a restart that enlarges a disk must not wait."""
+    missing = report.missing_space
+    full = (node for node in report.topology.nodes if node.id in missing)
+    if names := sorted(f"{node.name} ({ceil(missing[node.id] / MIB):,} MiB more)" for node in full):
+        yield HEALTHY, "MOVE_BLOCKED", f"moves wait for disk space on {listed(names)}"
 
 
 def transaction_problems(report: ClusterReport) -> Iterator[Problem]:

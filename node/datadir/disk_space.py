@@ -191,6 +191,11 @@ class Reserve:
         on_device = self.space.free_bytes - self.bytes * COPY_FLOOR_PERCENT // 200
         return above if on_device >= 0 else min(above, on_device)
 
+    @property
+    def room_for_moves(self) -> int:
+        """What new replicas may take, those that are being copied included."""
+        return self.bytes_above(MOVE_FLOOR_PERCENT) - self.unchecked_bytes
+
     def reserve_copy(self, expected_bytes: int, *, replaced_bytes: int = 0) -> "Reservation":
         """Reserve the space for a copy, before it deletes or writes anything. Raises NoRoom.
 
@@ -212,18 +217,19 @@ class Reserve:
 class Reservation:
     """The space of one running copy. It is kept from other copies, but not from clients: they come first.
 
-    Rows that replace at least as many are also accepted on a full disk, but not if the device has almost no space: an
-    engine needs some before it reuses that of deleted rows.
+    Rows that replace at least as many may go down to the reserve. They are also accepted on a disk that is full
+    already, where clients have no room to lose, but not if the device has almost no space: an engine needs some before
+    it reuses that of deleted rows.
     """
 
     def __init__(self, *, reserve: Reserve, expected_bytes: int, replaced_bytes: int) -> None:
         self._reserve = reserve
         self._left_bytes = 0
-        self._replaceable_bytes: float = replaced_bytes
-        if replaced_bytes and expected_bytes <= replaced_bytes:
+        self._replaceable_bytes = replaced_bytes
+        is_no_larger = replaced_bytes > 0 and expected_bytes <= replaced_bytes
+        self._may_use_reserve = is_no_larger and reserve.is_short
+        if is_no_larger:
             self._check_replacing()
-            if reserve.is_short:  # clients have no room to lose here, and the group would lose a replica
-                self._replaceable_bytes = inf
         else:
             self._check_growing(expected_bytes - replaced_bytes + reserve.reserved_bytes)
         self._hold(expected_bytes)
@@ -232,8 +238,10 @@ class Reservation:
         """Count keys and values of this size, before they are written. Raises NoRoom, and then counts nothing."""
         reserve = self._reserve
         size = ceil(row_bytes * FILL_FACTOR)
-        if row_bytes <= self._replaceable_bytes:
+        if self._may_use_reserve:
             self._check_replacing()
+        elif row_bytes <= self._replaceable_bytes:  # the engine may not have returned the space of the old rows
+            self._check(size + reserve.unchecked_bytes - reserve.bytes_above(100))
         elif size <= self._left_bytes:
             self._check_growing(size)
         else:  # the estimate was too low, which the other copies must not pay for

@@ -5,6 +5,7 @@ Operations are idempotent: they name a node and the state that it should have.
 """
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 
 from google.protobuf.message import DecodeError
@@ -29,9 +30,12 @@ from ..statemachine.levels import not_enabled
 from .authors import check_author
 from .cluster_upgrade import ClusterUpgrade
 from .majorities import check_majorities
-from .moves import node_names
+from .moves import node_names, overfilled_by
 from .rebalancer import CollectedPlacements, PlacementCollector
 from .topology_changes import RunInThread, TopologyChanges, errors_for_clients
+
+MEASURE_S = 0.5
+"""How long a dry run waits for the sizes of replicas. A change does not wait, because each move checks its room."""
 
 
 class AdminCommands:
@@ -104,7 +108,10 @@ class AdminCommands:
         with errors_for_clients():
             # Before any node is pinned to a feature level, which can't be undone.
             current, _ = await topology_changes.dry_run(partial(allowed_for, author))
-            placements = await self._placement_collector.collect(current)
+            placements = await self._placement_collector.collect_with_sizes(current)
+            if request.dry_run and placements.space.unmeasured:
+                await self._router.clock.sleep(MEASURE_S)
+                placements = await self._placement_collector.collect_with_sizes(current)
             if request.operations[0].raise_feature_level:
                 before, after = await self._cluster_upgrade.raise_level(is_dry_run=request.dry_run)
             else:
@@ -113,6 +120,10 @@ class AdminCommands:
         topology_plan = await self._run_in_thread(
             lambda: plan_change(before, after, placements.bytes_of, self._snapshot_bytes_per_s)
         )
+        room_of = {node: room.room_bytes for node, room in placements.space.rooms.items()}
+        if full := sorted(node_names(after, overfilled_by(after, placements, room_of))):
+            warning = f"there is not enough disk space on {', '.join(full)}: moves will wait until there is"
+            topology_plan = replace(topology_plan, warnings=(*topology_plan.warnings, warning))
         return change_response(topology_plan, after, before.epoch if request.dry_run else after.epoch)
 
     def _apply_operations(

@@ -101,7 +101,7 @@ class Healer:
         nodes = [node.id for node in topology.nodes if node.state is not NodeState.REMOVED]
         request, testify = Request(witness=WitnessRequest()), self._witness.testify
         placements, replies = await asyncio.gather(
-            self._placement_collector.collect(topology),
+            self._placement_collector.collect_with_sizes(topology),
             ask_nodes(self._router, nodes, request, lambda: Reply(witness=testify()), REQUEST_S_MAX),
         )
         return without_stalled(Evidence(placements, {node_id: reply.witness for node_id, reply in replies.items()}))

@@ -4,7 +4,6 @@ Moves are safe whatever their reason, so a wrong decision loses no data. These r
 vain, from filling its disks, and from giving up the spread of its replicas. See docs/internals/cluster.md, "Healing".
 """
 
-from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
@@ -16,8 +15,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
 from ...ring.changes import TopologyChangeRefused, forget_vacating, reinstate, vacate
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import HEALING_LEVEL, NodeRecord, NodeState, Topology
-from ..statemachine.cost import DISK_FACTOR
-from .moves import voters_of_moving_groups
+from .moves import blocked_moves, overfilled_by, voters_of_moving_groups
 from .rebalancer import CollectedPlacements
 
 RETURN_S = 60
@@ -201,6 +199,8 @@ def decide_about_dead(evidence: Evidence) -> Decision:
         elif remaining_s:
             cause = f"it begins in {duration_text(remaining_s)} (heal_after_s is {after_s})"
             waits.append(Wait(of_host, Obstacle(WaitReason.NOT_DUE, cause), remaining_s))
+        elif evidence.placements.space.unmeasured:
+            waits.append(Wait(of_host, Obstacle(WaitReason.NOT_DUE, "their sizes are being measured"), remaining_s))
         elif unfinished := being_vacated(evidence):
             waits.append(Wait(of_host, after_others(unfinished), remaining_s))
         else:
@@ -263,12 +263,12 @@ def cluster_obstacle(evidence: Evidence, dead: Sequence[NodeRecord]) -> Obstacle
 
 
 def being_vacated(evidence: Evidence) -> list[NodeRecord]:
-    """The VACATED nodes whose replicas are being rebuilt. A move to a node that does not answer may never end."""
-    topology = evidence.topology
+    """The VACATED nodes whose replicas are being rebuilt. A move to a silent or full node may never end."""
+    topology, blocked = evidence.topology, blocked_moves(evidence.placements)
     holders = {
         node_id
         for group, voters in voters_of_moving_groups(evidence.placements).items()
-        if evidence.unanswering.isdisjoint(topology.targets_of(group))
+        if evidence.unanswering.isdisjoint(topology.targets_of(group)) and group not in blocked
         for node_id in voters
     }
     return [node for node in topology.nodes if node.state is NodeState.VACATED and node.id in holders]
@@ -320,25 +320,9 @@ def spread_obstacle(before: Topology, after: Topology) -> Obstacle | None:
 
 
 def overfilled_nodes(evidence: Evidence, after: Topology) -> list[NodeRecord]:
-    """The nodes that get new targets, and have no room for all that is to be copied to their host.
-
-    The nodes of one host are taken to share a disk. Replicas that leave a node free their space only afterwards.
-    """
-    before, placements = evidence.topology, evidence.placements
-    nodes = {node.id: node for node in after.nodes}
-    moving = voters_of_moving_groups(placements)
-    growth: Counter[tuple[str, str]] = Counter()
-    receivers: set[str] = set()
-    for group in after.groups:
-        for node_id in set(after.targets_of(group)).difference(moving.get(group, before.targets_of(group))):
-            growth[host_of(nodes[node_id])] += placements.bytes_of.get(group, 0) * DISK_FACTOR
-            if node_id not in before.targets_of(group):
-                receivers.add(node_id)
-    return [
-        nodes[node_id]
-        for node_id in sorted(receivers & evidence.witnesses.keys())
-        if evidence.witnesses[node_id].room_bytes <= growth[host_of(nodes[node_id])]
-    ]
+    room_of = {node_id: witness.room_bytes for node_id, witness in evidence.witnesses.items()}
+    overfilled = overfilled_by(after, evidence.placements, room_of)
+    return [node for node in after.nodes if node.id in overfilled]
 
 
 def decide_about_returned(evidence: Evidence, *, are_needed: bool) -> Decision:

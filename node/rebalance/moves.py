@@ -1,11 +1,13 @@
-"""Describes the moves in progress for `ringhold status`."""
+"""Describes the moves in progress, and the disk space that they lack."""
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...ring.topology import SYSTEM_GROUP, Topology, partition_of_group
+from .hosts import Host, host_in
 from .rebalancer import CollectedPlacements
 from .steps import Placement
 
@@ -28,6 +30,43 @@ def voters_of_moving_groups(collected: CollectedPlacements) -> dict[int, Sequenc
     """
     known = {group: voters for group, voters in collected.topology.moving if group not in collected.settled_groups}
     return {**known, **{group: placement.voters for group, placement in collected.unsettled.items()}}
+
+
+def blocked_moves(collected: CollectedPlacements) -> dict[int, list[str]]:
+    """By group, the nodes that have no disk space for the replica that they should get next."""
+    room, blocked = collected.copy_room(), {}
+    for group, placement in collected.unsettled.items():
+        missing = [node for node in collected.topology.targets_of(group) if node not in placement.members]
+        if full := [node for node in missing if room.missing_bytes(group, node)]:
+            blocked[group] = full
+    return blocked
+
+
+def missing_space(collected: CollectedPlacements) -> dict[str, int]:
+    """By node id, the bytes that its blocked moves lack together with the others that are blocked on its host."""
+    room = collected.copy_room()
+    blocked = [(group, node) for group, nodes in blocked_moves(collected).items() for node in nodes]
+    of_host: dict[Host, int] = {}
+    for group, node in blocked:
+        of_host[host_in(collected.topology, node)] = room.missing_bytes(group, node)
+        room.claim(group, node)
+    return {node: of_host[host_in(collected.topology, node)] for _, node in blocked}
+
+
+def overfilled_by(after: Topology, collected: CollectedPlacements, room_of: Mapping[str, int]) -> list[str]:
+    """The ids of the nodes that get new targets, and have no room for all that is to be copied to their host.
+
+    Replicas that leave a node free their space only afterwards.
+    """
+    before, moving = collected.topology, voters_of_moving_groups(collected)
+    growth: Counter[Host] = Counter()
+    receivers: set[str] = set()
+    for group in after.groups:
+        for node in set(after.targets_of(group)).difference(moving.get(group, before.targets_of(group))):
+            growth[host_in(after, node)] += collected.space.needed_bytes(group)
+            if node not in before.targets_of(group):
+                receivers.add(node)
+    return [node for node in sorted(receivers & room_of.keys()) if room_of[node] <= growth[host_in(after, node)]]
 
 
 def describe_move(

@@ -14,7 +14,10 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
     MembershipReply,
     MembershipRequest,
     PlacementReply,
+    PlacementRequest,
+    RoomReport,
 )
+from ..datadir.disk_space import Reserve
 from ..own_records.topology_store import TopologyStore
 from ..replication.membership_change import LedGroup, MembershipChangeRefused, MembershipChanges
 from ..replication.replicas import ReplicaSet
@@ -32,16 +35,18 @@ class PlacementService:
         changes: MembershipChanges,
         topology_store: TopologyStore,
         installs: InstallCounts,
+        reserve: Reserve,
     ) -> None:
         self._replica_set = replica_set
         self._changes = changes
         self._store = topology_store
         self._installs = installs
+        self._reserve = reserve
 
-    def report(self) -> PlacementReply:
+    def report(self, request: PlacementRequest) -> PlacementReply:
         """The groups that this node leads, and which of them are at their targets."""
         topology = self._store.topology
-        reply = PlacementReply(epoch=topology.epoch)
+        reply = PlacementReply(epoch=topology.epoch, room=self._room())
         settled, unsettled = [], []
         for led in self._changes.led_groups():
             voters = led.configuration.voting_nodes
@@ -56,7 +61,25 @@ class PlacementService:
         reply.bytes.extend(map(self._replica_set.stored_bytes, groups))
         running = self._installs.running.values()
         reply.installing.extend(InstallState(group=each.group, bytes=each.bytes) for each in running)
+        for group in groups if request.with_all_sizes else groups[len(settled) :]:
+            reply.disk_bytes[group] = self._replica_set.disk_bytes(group)
+            if not self._replica_set.sizes.is_known(group):
+                reply.unmeasured_groups.append(group)
         return reply
+
+    def _room(self) -> RoomReport | None:
+        reserve = self._reserve
+        if not reserve.space.total_bytes:
+            return None
+        copied = [
+            group
+            for group, replica in self._replica_set.replicas.items()
+            if replica.is_healthy and replica.node_id not in replica.configuration.voting_nodes
+        ]
+        running = [group for group, each in self._installs.running.items() if each.state is not None]
+        return RoomReport(
+            room_bytes=reserve.room_for_moves, reserved_bytes=reserve.reserved_bytes, begun_groups=copied + running
+        )
 
     def change_replicas(self, request: ChangeReplicasRequest) -> ChangeReplicasReply:
         """Append a configuration, if the request is based on the current topology epoch and configuration."""

@@ -30,7 +30,9 @@ from ..gateway.routing.scatter import ask_nodes
 from ..replication.pending import AnchorOutOfRange, LeadershipLost, NotLeader
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog
+from ..statemachine.cost import DISK_FACTOR
 from .placements import PlacementService, decode_placements
+from .room import CopyRoom, ReportedSpace
 from .steps import AddLearner, MembershipStep, Placement, next_steps, settled_members
 from .topology_changes import TopologyChanges
 
@@ -67,18 +69,29 @@ class CollectedPlacements:
     settled_groups: set[int] = field(default_factory=set)
     bytes_of: dict[int, int] = field(default_factory=dict)
     installed_bytes: dict[tuple[str, int], int] = field(default_factory=dict)
+    space: ReportedSpace = field(default_factory=ReportedSpace)
 
     def add_reply(self, node_id: str, reply: PlacementReply) -> None:
         """Add the reply of a node. Placements that were compared with another topology epoch are ignored."""
         for install in reply.installing:
             self.installed_bytes[node_id, install.group] = install.bytes
+        if reply.HasField("room"):
+            self.space.rooms[node_id] = reply.room
         if reply.epoch != self.topology.epoch:
             return
         placements = list(decode_placements(reply, node_id))
         groups = [*reply.settled_groups, *(each.group for each in placements)]
         self.bytes_of.update(zip(groups, reply.bytes, strict=True))
+        for group in groups:
+            self.space.disk_bytes[group] = reply.disk_bytes.get(group, self.bytes_of[group] * DISK_FACTOR)
+        self.space.unmeasured.update(reply.unmeasured_groups)
         self.settled_groups.update(reply.settled_groups)
         self.unsettled.update((each.group, each) for each in placements)
+
+    def copy_room(self) -> CopyRoom:
+        """The disk space that the learners leave for further ones."""
+        learners = [(group, node) for group, each in self.unsettled.items() for node in each.learners]
+        return CopyRoom(topology=self.topology, space=self.space, learners=learners)
 
     @property
     def members(self) -> Members:
@@ -97,10 +110,17 @@ class PlacementCollector:
 
     async def collect(self, topology: Topology) -> CollectedPlacements:
         """The replies of the nodes that are reachable and answer within `REQUEST_S_MAX`."""
+        return await self._collect(topology, PlacementRequest())
+
+    async def collect_with_sizes(self, topology: Topology) -> CollectedPlacements:
+        """As `collect`, with the sizes on disk also of the groups that do not move. Their leaders read samples."""
+        return await self._collect(topology, PlacementRequest(with_all_sizes=True))
+
+    async def _collect(self, topology: Topology, asked: PlacementRequest) -> CollectedPlacements:
         collected = CollectedPlacements(topology)
         nodes = [node.id for node in topology.nodes if node.state is not NodeState.REMOVED]
-        request, report = Request(placement=PlacementRequest()), self._placement_service.report
-        replies = await ask_nodes(self._router, nodes, request, lambda: Reply(placement=report()), REQUEST_S_MAX)
+        request, report = Request(placement=asked), self._placement_service.report
+        replies = await ask_nodes(self._router, nodes, request, lambda: Reply(placement=report(asked)), REQUEST_S_MAX)
         for node_id, reply in replies.items():
             collected.add_reply(node_id, reply.placement)
         return collected
@@ -161,7 +181,7 @@ class Rebalancer:
         if topology is None or not self._topology_changes.is_leader:
             return False
         collected = await self._placement_collector.collect(topology)
-        steps = next_steps(topology, collected.unsettled, self._is_alive)
+        steps = next_steps(topology, collected.unsettled, self._is_alive, collected.copy_room())
         await asyncio.gather(*(self._execute(step, topology.epoch) for step in steps))
         await self._settle(collected)
         return bool(steps) or not topology.is_settled

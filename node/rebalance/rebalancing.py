@@ -37,7 +37,11 @@ class Rebalancing:
             groups=replication.groups, proposals=replication.proposals, store=store, run_in_thread=run_in_thread
         )
         self.placements = PlacementService(
-            replica_set=replica_set, changes=replication.membership_changes, topology_store=store, installs=installs
+            replica_set=replica_set,
+            changes=replication.membership_changes,
+            topology_store=store,
+            installs=installs,
+            reserve=replication.admission.reserve,
         )
         self.placement_collector = collector = PlacementCollector(
             node_id=node_id, router=router, placement_service=self.placements

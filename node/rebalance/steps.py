@@ -10,9 +10,10 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import partial
-from typing import NamedTuple
 
 from ...ring.topology import Topology
+from .hosts import Host, host_in
+from .room import CopyRoom
 
 COPIES_PER_TARGET_MAX = 4
 """Learners on one node at a time. With more, snapshots wait for the node's installer. With fewer, the installer is idle
@@ -22,17 +23,6 @@ COPIES_PER_SOURCE_MAX = 4
 """Learners of groups with the same leader at a time."""
 
 REMOVALS_PER_ROUND_MAX = 16
-
-
-class Host(NamedTuple):
-    zone: str
-    name: str
-
-
-def host_in(topology: Topology, node_id: str) -> Host:
-    """A node that the topology does not know counts as a host of its own."""
-    node = topology.node(node_id)
-    return Host("", node_id) if node is None else Host(node.zone, node.host)
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,14 +65,17 @@ class RemoveMember(MembershipStep):
 
 
 def next_steps(
-    topology: Topology, placements: Mapping[int, Placement], is_alive: Callable[[str], bool]
+    topology: Topology,
+    placements: Mapping[int, Placement],
+    is_alive: Callable[[str], bool],
+    room: CopyRoom | None = None,
 ) -> list[MembershipStep]:
     """The steps that can be taken now, at most one for each group. Groups with a dead voter come first.
 
     `placements` has the groups whose leaders have replied; other groups wait. `is_alive` says whether a node runs and
-    can store. It orders and delays steps, but does not determine targets.
+    can store. It orders and delays steps, but does not determine targets. New learners claim their part of `room`.
     """
-    copies = RunningCopies(placements.values())
+    copies = RunningCopies(placements.values(), room=room)
     removals = 0
     steps: list[MembershipStep] = []
     for placement in sorted(placements.values(), key=lambda each: (all(map(is_alive, each.voters)), each.group)):
@@ -123,7 +116,8 @@ def next_step(
         return _first_removal(placement, extra_voters, missing, is_alive, host_of)
     if missing:
         # A host or zone without a voter comes first: that addition lets a voter go whose place gets another one.
-        neighbours = {node: _beside(node, placement.voters, host_of) for node in missing if is_alive(node)}
+        able = [node for node in missing if is_alive(node) and copies.has_disk_space(placement.group, node)]
+        neighbours = {node: _beside(node, placement.voters, host_of) for node in able}
         best = [node for node, count in neighbours.items() if count == min(neighbours.values())]
         node = next((node for node in best if copies.has_room(placement.leader, node)), None)
         return (
@@ -169,7 +163,8 @@ def _removal(placement: Placement, node: str) -> RemoveMember:
 class RunningCopies:
     """Counts the replicas that are being copied to and from each node."""
 
-    def __init__(self, placements: Iterable[Placement]) -> None:
+    def __init__(self, placements: Iterable[Placement], *, room: CopyRoom | None = None) -> None:
+        self._room = room
         self._to: Counter[str] = Counter()
         self._from: Counter[str] = Counter()
         for placement in placements:
@@ -180,7 +175,13 @@ class RunningCopies:
         """Whether another copy from `source` to `target` can start."""
         return self._to[target] < COPIES_PER_TARGET_MAX and self._from[source] < COPIES_PER_SOURCE_MAX
 
+    def has_disk_space(self, group: int, target: str) -> bool:
+        """Whether a replica of the group is known to fit on `target`."""
+        return self._room is None or (self._room.is_measured(group) and not self._room.missing_bytes(group, target))
+
     def add(self, step: AddLearner) -> None:
+        if self._room is not None:
+            self._room.claim(step.group, step.node)
         self._count(step.leader, step.node)
 
     def _count(self, source: str, target: str) -> None:

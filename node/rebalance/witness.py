@@ -114,7 +114,5 @@ class Witness:
                 reply.silent_ms[node_id] = int(seconds * 1000)
             elif node_id in once_vacated:
                 reply.alive_ms[node_id] = int(seconds * 1000)
-        reserve = self._reserve
-        if not reserve.is_short:
-            reply.room_bytes = max(0, reserve.space.free_bytes + reserve.reusable_bytes - reserve.bytes)
+        reply.room_bytes = max(0, self._reserve.room_for_moves)
         return reply

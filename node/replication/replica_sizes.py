@@ -6,6 +6,7 @@ supplies what the counters lack. It is drawn only when somebody asks. See docs/i
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from math import ceil, inf
 
@@ -33,7 +34,15 @@ RENEWAL_S = 10.0
 RENEWAL_SHARE = 0.125
 """A sample is drawn again if it has this age, and this share of the records has changed."""
 
-EXPIRY_S = 60.0
+REWRITES_MIN = 10_000
+"""Changes that leave the size as it is renew a sample only from this number on. Small, busy groups would cost much."""
+
+STEPS_PER_SLICE = 4
+
+MEASURE_S_MAX = 3.0
+"""How long a copy waits for a sample. Its target gives up a stream that is silent for long."""
+
+EXPIRY_S = 600.0
 """At this age, a sample that is due for renewal is no longer a basis for decisions."""
 
 OUTCOME_BYTES = 80
@@ -73,7 +82,7 @@ class RecordSample:
         if max(state.bytes, self.state.bytes) <= UNSAMPLED_BYTES_MAX:
             return False
         is_resized = abs(state.bytes - self.state.bytes) > RENEWAL_SHARE * self.state.bytes
-        is_rewritten = abs(state.revision - self.state.revision) > RENEWAL_SHARE * self.state.keys
+        is_rewritten = abs(state.revision - self.state.revision) > max(REWRITES_MIN, RENEWAL_SHARE * state.keys)
         is_indexed_anew = self.state.has_unfinished_index or state.catalogs_adopted != self.state.catalogs_adopted
         return is_resized or is_rewritten or is_indexed_anew
 
@@ -100,7 +109,8 @@ class ReplicaSizes:
         self._state_machines = state_machines
         self._clock = clock
         self._samples: dict[int, RecordSample] = {}
-        self._wanted: dict[int, None] = {}
+        self._wanted: dict[int, asyncio.Event] = {}
+        """By group, the event that is set when its sample has been drawn."""
         self._is_wanted = asyncio.Event()
 
     def disk_bytes(self, group: int) -> int:
@@ -108,14 +118,25 @@ class ReplicaSizes:
         machine = self._state_machines.get(group)
         if machine is None:
             return 0
-        if self._is_outdated(group, RENEWAL_S):
-            self._wanted[group] = None
-            self._is_wanted.set()
+        self._ask_if_due(group)
         return self._sample_of(group).disk_bytes(machine.state)
 
     def is_known(self, group: int) -> bool:
         """Whether `disk_bytes` rests on a sample of the present records. Before the first, it lacks the index rows."""
         return not self._is_outdated(group, EXPIRY_S)
+
+    async def measure(self, group: int) -> None:
+        """Wait for a sample if one is due, for at most `MEASURE_S_MAX`."""
+        self._ask_if_due(group)
+        if group in self._wanted:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(MEASURE_S_MAX):
+                    await self._wanted[group].wait()
+
+    def _ask_if_due(self, group: int) -> None:
+        if group not in self._wanted and self._is_outdated(group, RENEWAL_S):
+            self._wanted[group] = asyncio.Event()
+            self._is_wanted.set()
 
     def _sample_of(self, group: int) -> RecordSample:
         return self._samples.get(group) or RecordSample(GroupState())
@@ -131,21 +152,22 @@ class ReplicaSizes:
             await self._is_wanted.wait()
             self._is_wanted.clear()
             for group in list(self._wanted):
-                await self.measure(group)
-                del self._wanted[group]
+                await self._draw(group)
+                self._wanted.pop(group).set()
 
-    async def measure(self, group: int) -> None:
-        """Draw a sample now, if one is due. Raises EngineFailed."""
-        if not self._is_outdated(group, RENEWAL_S):
+    async def _draw(self, group: int) -> None:
+        machine = self._state_machines.get(group)
+        if machine is None:
             return
-        machine = self._state_machines[group]
         sample = RecordSample(GroupState.FromString(machine.state.SerializeToString()))
         fitting = SAMPLED_BYTES * machine.state.keys // max(1, machine.state.bytes)
         ranges_max = min(max(SAMPLED_RANGES_MIN, fitting), SAMPLED_RANGES_MAX)
-        for rows, weight in sample_rows(self._reader, *kind_range(Kind.ROW, group), ranges_max=ranges_max):
+        steps = sample_rows(self._reader, *kind_range(Kind.ROW, group), ranges_max=ranges_max)
+        for number, (rows, weight) in enumerate(steps):
             for key, stored in rows:
                 sample.add(key, stored, weight)
-            await asyncio.sleep(0)
+            if number % STEPS_PER_SLICE == 0:
+                await asyncio.sleep(0)
         if self._state_machines.get(group) is machine:  # otherwise its rows were being deleted
             sample.drawn_at = self._clock.now()
             self._samples[group] = sample

@@ -19,7 +19,7 @@ from ..runtime.events import EventLog
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
 from ..storage.range_deletion import delete_ranges
-from ..storage.replica_records import INSTALLING
+from ..storage.replica_records import DAMAGED, INSTALLING
 from ..storage.space import FILL_FACTOR
 from .chunks import InvalidChunk, snapshot_ranges
 from .installation import HoldReason, Installation, InstallCounts, Obstacle, SnapshotNeed
@@ -271,17 +271,26 @@ class SnapshotInstaller:
     async def _begin(self, installation: Installation) -> None:
         """Delete the old rows, now that the first chunk is here. Raises InstallAborted and NoRoom."""
         group, need, replica_set = installation.group, self._needs[installation.group], self._replica_set
-        await replica_set.sizes.measure(group)
         index = self._check_newer(installation)
-        # Both sizes must be of the same kind.
-        replaced_bytes = replica_set.disk_bytes(group) if installation.is_live else replica_set.stored_bytes(group)
+        if replica_set.records[group].status == DAMAGED:
+            replica_set.begin_install(group)  # without room, the abort deletes its rows, and the next attempt has more
         expected_bytes = max(installation.disk_bytes, need.disk_bytes_min)
+        replaced_bytes = self._replaced_bytes(installation)
         self._reservations[group] = self._disk_reserve.reserve_copy(expected_bytes, replaced_bytes=replaced_bytes)
         figures = {"source": installation.source, "index": index}
         self._log("snapshot_started", group=group, replica=installation.replica_id, **figures)
         need.begin(self._clock.now())
         replica_set.begin_install(group)
         await self._delete_partial_rows(installation)
+
+    def _replaced_bytes(self, installation: Installation) -> int:
+        """The size of the present rows, in the measure of the source. Two samples differ even for equal replicas."""
+        assert installation.state is not None
+        if not self._replica_set.is_healthy(installation.group):
+            return 0
+        own_bytes, new_bytes = self._replica_set.stored_bytes(installation.group), installation.state.bytes
+        expected_bytes = max(1, installation.disk_bytes)
+        return expected_bytes if own_bytes >= new_bytes else expected_bytes * own_bytes // new_bytes
 
     async def _write(self, installation: Installation, batch: WriteBatch, size: int) -> float:
         """Write a chunk of `size` bytes. Returns the time that this took the event loop. Raises as `_begin`."""

@@ -62,6 +62,7 @@ from ringhold.node.replication.membership_change import MembershipChanges
 from ringhold.node.replication.promotions import Promotions
 from ringhold.node.replication.proposals import Proposals
 from ringhold.node.replication.raft_storage import load_replica, put_writes
+from ringhold.node.replication.replica_sizes import RecordSample
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.write_loop import WriteLoop
@@ -228,6 +229,7 @@ RECORDS_TO_PLAIN_OPERATION = used_by(records, to_plain_operation)
 RECORD_EXPIRY_TICK = method(RecordExpiry.tick)
 RECORD_STATE_MACHINE_CHANGE_RECORDS = method(RecordStateMachine._change_records)
 RECORD_STATE_MACHINE_REMOVE_EXPIRED = method(RecordStateMachine._remove_expired)
+RECORD_SAMPLE_DISK_BYTES = method(RecordSample.disk_bytes)
 RECORD_STATE_MACHINE_APPLY = method(RecordStateMachine.apply)
 RECORD_STATE_MACHINE_DELETE_RANGE = method(RecordStateMachine._delete_range)
 RECORD_STATE_MACHINE_EVALUATE = method(RecordStateMachine._evaluate)

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 MOVES_SHOWN_MAX = 20  # rows of the table of moves
 STEP_ORDER = ("COPYING", "REMOVING", "UNKNOWN", "WAITING")
+BLOCKING_PROBLEMS = ("MOVE_BLOCKED",)
 STABLE_STATES = ("NORMAL", "REMOVED")
 
 
@@ -91,6 +92,7 @@ def events_between(before: "ClusterStatus | None", after: "ClusterStatus") -> It
         yield StatusEvent(["health", after.health, reasons_text(after)], health_text(after))
     yield from move_events(before, after)
     yield from stall_events(before, after)
+    yield from blocking_events(before, after)
     if after.is_settled and (before is None or not before.is_settled):
         yield StatusEvent(["settled", after.epoch], f"settled at epoch {after.epoch}")
 
@@ -115,6 +117,14 @@ def stall_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Iter
         if copy.is_stalled and (copy.partition, copy.target) not in known:
             text = f"{group_name(copy.partition)} to {copy.target}: stalled, {copy.message}"
             yield StatusEvent(["stalled", group_field(copy.partition), copy.target, copy.reason], text)
+
+
+def blocking_events(before: "ClusterStatus | None", after: "ClusterStatus") -> Iterator[StatusEvent]:
+    """The problems that have begun to hold up moves. The figures in their messages change all the time."""
+    known = {problem.reason for problem in before.problems} if before else set()
+    for problem in after.problems:
+        if problem.reason in BLOCKING_PROBLEMS and problem.reason not in known:
+            yield StatusEvent(["blocked", problem.reason], problem.message)
 
 
 def states_of(status: "ClusterStatus | None") -> Mapping[str, tuple[str, str]]:

@@ -17,6 +17,7 @@ HEALTH_ADVICE = {
     "DISK_FULL": "Free some space, or add a node.",
     "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME`.",
     "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, run `ringhold node remove NAME`.",
+    "MOVE_BLOCKED": "Free some space, or add a node, and the moves go on by themselves.",
     "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
     "COPY_STALLED": "Remove the cause that it names, and the copy goes on by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",

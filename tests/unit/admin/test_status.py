@@ -46,6 +46,7 @@ async def status_collector(
                 changes=node.replication.membership_changes,
                 topology_store=store,
                 installs=InstallCounts(),
+                reserve=node.replication.admission.reserve,
             ),
         ),
         clock=cluster.clock,

@@ -8,6 +8,8 @@ import sys
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -22,8 +24,9 @@ from ringhold.api.cli import status_polling as watching
 from ringhold.api.cli.output import OutputFormat
 from ringhold.api.cli.views import changes as change_views
 from ringhold.api.cli.views import moves as move_views
+from ringhold.api.client import HealthProblem
 from ringhold.api.client.results import ClusterStatus, Move, Node, NodeStatus
-from ringhold.api.errors import error_for
+from ringhold.api.errors import Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 
 LEAVING = {"node-3": cluster_pb2.NODE_STATE_LEAVING}
@@ -470,6 +473,30 @@ def test_wait_follows_the_id_of_the_node() -> None:
     statuses = iter([node_in("LEAVING"), node_in("JOINING", "other"), node_in("NORMAL", "other")])
     watching.follow_removal(statuses, "node-3", 1, lambda _status: None)
     assert list(statuses) == [node_in("NORMAL", "other")]
+
+
+def test_wait_says_once_why_moves_are_blocked(capsys: pytest.CaptureFixture[str]) -> None:
+    statuses = [replace(node_in("LEAVING"), problems=(HealthProblem("MOVE_BLOCKED", f"{n} MiB"),)) for n in (1, 2)]
+    watching.follow_removal(statuses, "node-3", 1, lambda _status: None)
+    assert capsys.readouterr().err == "1 MiB\n"
+
+
+def test_a_long_wait_outlasts_an_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    """After an hour it bears five minutes without an answer, and no more."""
+    pauses, passed = iter([3_600, 200, 1, 200, 200]), []
+    clock = SimpleNamespace(monotonic=lambda: sum(passed), sleep=lambda _: passed.append(next(pauses)))
+    monkeypatch.setattr(watching, "time", clock)
+    answers = iter([True, True, False, True, False, False])
+
+    def status() -> ClusterStatus:
+        if not next(answers):
+            raise error_for("NOT_READY", "not yet")
+        return node_in("LEAVING")
+
+    statuses = watching.poll_status(SimpleNamespace(admin=SimpleNamespace(status=status)))
+    assert [next(statuses) for _ in range(3)] == [node_in("LEAVING")] * 3
+    with pytest.raises(Unavailable):
+        next(statuses)
 
 
 def test_wait_that_fails(ringhold: RunCommand, cluster: FakeCluster) -> None:

@@ -62,6 +62,7 @@ async def status(cluster: SmallCluster) -> ClusterStatus:
                 changes=node.replication.membership_changes,
                 topology_store=store,
                 installs=InstallCounts(),
+                reserve=node.replication.admission.reserve,
             ),
         ),
         clock=cluster.clock,

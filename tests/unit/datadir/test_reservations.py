@@ -72,3 +72,11 @@ def test_a_full_member_replaces_its_rows_by_no_larger_ones_until_the_device_has_
     write(reserve, reservation, 400)
     with pytest.raises(NoRoom):
         write(reserve, reservation, 400)
+
+
+def test_a_replacement_stops_at_the_reserve_if_the_old_rows_keep_their_space() -> None:
+    reserve = reserve_with(FLOOR)
+    reservation = reserve.reserve_copy(5_000, replaced_bytes=5_000)
+    with pytest.raises(NoRoom):
+        write(reserve, reservation, 400)
+    assert RESERVE <= reserve.space.free_bytes < RESERVE + 100

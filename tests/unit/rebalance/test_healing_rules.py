@@ -10,6 +10,7 @@ from support.ring_nodes import node_record
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
 from ringhold.node.rebalance.healing_rules import FORGET_S, Decision, Evidence, decide
 from ringhold.node.rebalance.rebalancer import CollectedPlacements
+from ringhold.node.rebalance.room import GROWTH_FACTOR, ReportedSpace
 from ringhold.node.rebalance.steps import Placement
 from ringhold.node.rebalance.witness import COUNTED_S_MAX, Sighting, Spell, next_spells
 from ringhold.node.statemachine.topology import encode_change
@@ -36,7 +37,7 @@ def moved(topology: Topology) -> Topology:
 
 def evidence(topology: Topology, silent: Mapping[str, float], alive: Mapping[str, float] = {}) -> Evidence:
     """All nodes but the silent ones say the same, and have much room. Every group has a leader."""
-    placements = CollectedPlacements(topology, bytes_of=dict.fromkeys(topology.groups, GROUP_BYTES))
+    placements = CollectedPlacements(topology, space=ReportedSpace(dict.fromkeys(topology.groups, GROUP_BYTES)))
     for group, holders in topology.moving:
         placements.unsettled[group] = Placement(group, holders[0], 1, True, holders)
     placements.settled_groups.update(set(topology.groups) - placements.unsettled.keys())
@@ -172,10 +173,16 @@ def test_replicas_go_only_where_they_fit(nodes: str, full: str, expected: str) -
     assert all(loads(decision.after)[node_id] <= loads(before)[node_id] for node_id in full)
 
 
+def test_nothing_is_vacated_while_a_size_may_lack_its_index_rows() -> None:
+    seen = evidence(cluster(FIVE), {"a": DUE})
+    seen.placements.space.unmeasured.add(1)
+    assert verdict(decide(seen)) == "a NOT_DUE"
+
+
 def test_the_nodes_of_a_host_share_its_room() -> None:
     """Each could take its own part, but they have one disk."""
     before = cluster("a:1 b:1 c:1 d:1")
-    needed = 2 * GROUP_BYTES * loads(before)["a"]
+    needed = int(GROWTH_FACTOR * GROUP_BYTES) * loads(before)["a"]
     for room, expected in ((needed - 1, "a NO_ROOM!"), (needed + 1, "vacate a")):
         seen = evidence(before, {"a": DUE})
         for witness in seen.witnesses.values():

@@ -48,6 +48,7 @@ ADVICE: Final = {
     "NODE_DOWN": "Start the node again. If it is gone, remove it on the page Ring.",
     "NODE_STOPPING": "The other nodes serve its keys. Start it again when it has stopped.",
     "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, remove it on the page Ring.",
+    "MOVE_BLOCKED": "Free some space, or add a node, and the moves go on by themselves.",
     "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
     "COPY_STALLED": "Remove the cause that it names, and the copy goes on by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",

@@ -1038,22 +1038,47 @@ class WitnessReply(_message.Message):
     def __init__(self, silent_ms: _Optional[_Mapping[str, int]] = ..., alive_ms: _Optional[_Mapping[str, int]] = ..., room_bytes: _Optional[int] = ..., version: _Optional[str] = ..., feature_level_max: _Optional[int] = ..., disk_stalled: bool = ...) -> None: ...
 
 class PlacementRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("with_all_sizes",)
+    WITH_ALL_SIZES_FIELD_NUMBER: _ClassVar[int]
+    with_all_sizes: bool
+    def __init__(self, with_all_sizes: bool = ...) -> None: ...
 
 class PlacementReply(_message.Message):
-    __slots__ = ("epoch", "settled_groups", "unsettled_groups", "bytes", "installing")
+    __slots__ = ("epoch", "settled_groups", "unsettled_groups", "bytes", "installing", "disk_bytes", "unmeasured_groups", "room")
+    class DiskBytesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     SETTLED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     UNSETTLED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
     INSTALLING_FIELD_NUMBER: _ClassVar[int]
+    DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
+    UNMEASURED_GROUPS_FIELD_NUMBER: _ClassVar[int]
+    ROOM_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     settled_groups: _containers.RepeatedScalarFieldContainer[int]
     unsettled_groups: _containers.RepeatedCompositeFieldContainer[GroupPlacement]
     bytes: _containers.RepeatedScalarFieldContainer[int]
     installing: _containers.RepeatedCompositeFieldContainer[InstallState]
-    def __init__(self, epoch: _Optional[int] = ..., settled_groups: _Optional[_Iterable[int]] = ..., unsettled_groups: _Optional[_Iterable[_Union[GroupPlacement, _Mapping]]] = ..., bytes: _Optional[_Iterable[int]] = ..., installing: _Optional[_Iterable[_Union[InstallState, _Mapping]]] = ...) -> None: ...
+    disk_bytes: _containers.ScalarMap[int, int]
+    unmeasured_groups: _containers.RepeatedScalarFieldContainer[int]
+    room: RoomReport
+    def __init__(self, epoch: _Optional[int] = ..., settled_groups: _Optional[_Iterable[int]] = ..., unsettled_groups: _Optional[_Iterable[_Union[GroupPlacement, _Mapping]]] = ..., bytes: _Optional[_Iterable[int]] = ..., installing: _Optional[_Iterable[_Union[InstallState, _Mapping]]] = ..., disk_bytes: _Optional[_Mapping[int, int]] = ..., unmeasured_groups: _Optional[_Iterable[int]] = ..., room: _Optional[_Union[RoomReport, _Mapping]] = ...) -> None: ...
+
+class RoomReport(_message.Message):
+    __slots__ = ("room_bytes", "reserved_bytes", "begun_groups")
+    ROOM_BYTES_FIELD_NUMBER: _ClassVar[int]
+    RESERVED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    BEGUN_GROUPS_FIELD_NUMBER: _ClassVar[int]
+    room_bytes: int
+    reserved_bytes: int
+    begun_groups: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, room_bytes: _Optional[int] = ..., reserved_bytes: _Optional[int] = ..., begun_groups: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class InstallState(_message.Message):
     __slots__ = ("group", "bytes")
