@@ -30,8 +30,8 @@ spec:
       automountServiceAccountToken: true # for the permissions in service-account.yaml
       enableServiceLinks: false # nodes find each other by DNS and ignore variables such as RINGHOLD_PORT
       # A restart takes seconds. A pod that is scaled away needs time to copy its data to the other nodes: allow 1 s for
-      # every 32 MiB of all leaving volumes together (half of snapshot_bytes_per_s_max), plus 30 minutes.
-      terminationGracePeriodSeconds: 3600
+      # every 4 MiB of all leaving volumes together (the slowest pace of copies under load), plus 30 minutes.
+      terminationGracePeriodSeconds: 86400
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532

@@ -12,8 +12,8 @@ replicas: null
 processes: 1
 # As long as DNS caches an answer, so that each answer during a rollout has the address of a pod that still runs.
 minReadySeconds: 30
-# For pods that are scaled away: allow 1 s for every 32 MiB of all leaving volumes together, plus 30 minutes.
-terminationGracePeriodSeconds: 3600
+# For pods that are scaled away: allow 1 s for every 4 MiB of all leaving volumes together, plus 30 minutes.
+terminationGracePeriodSeconds: 86400
 clusterDomain: cluster.local
 
 storage: # Kubernetes does not let an upgrade change these

@@ -211,11 +211,11 @@ def test_probes() -> None:
 
 
 def test_pods_have_time_to_leave() -> None:
-    """The grace period is long enough to copy several full volumes at half of the maximum rate, plus 30 minutes."""
+    """The grace period is long enough to copy several full volumes at the slowest pace under load, plus 30 minutes."""
     spec = resource("StatefulSet")["spec"]
     (claim,) = spec["volumeClaimTemplates"]
     gibibytes = int(claim["spec"]["resources"]["requests"]["storage"].removesuffix("Gi"))
-    copying_s = gibibytes * 1024**3 / (node_config(arguments(0)).snapshot_bytes_per_s_max / 2)
+    copying_s = gibibytes * 1024**3 / (node_config(arguments(0)).snapshot_bytes_per_s_max / 16)
     assert spec["template"]["spec"]["terminationGracePeriodSeconds"] >= LEAVING_PODS * copying_s + 1_800
 
 
