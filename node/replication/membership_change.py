@@ -12,6 +12,7 @@ from ..raft.replica import Replica
 from ..runtime.clock import Clock
 from .leader_transfer import LeaderTransfers
 from .pending import PendingCommand
+from .promotions import Promotions
 from .write_loop import WriteLoop
 
 
@@ -52,6 +53,7 @@ class MembershipChanges:
         self._transfers = transfers
         self._write_loop = write_loop
         self._clock = clock
+        self.promotions = Promotions(replicas=replicas, transfers=transfers)
 
     def led_groups(self) -> Iterator[LedGroup]:
         """The groups that are led by healthy replicas of this node."""

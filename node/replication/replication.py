@@ -49,7 +49,6 @@ from .pending import (
     CommandAdmission,
     PendingCommand,
 )
-from .promotions import Promotions
 from .proposals import ProposalLimits, Proposals
 from .replicas import ReplicaSet
 from .tallies import Tallies
@@ -165,7 +164,6 @@ class Replication:
         self.command_latency = CommandLatency(clock.now())
         self.admission = make_admission(config, self.command_latency)
         self.transfers = transfers = LeaderTransfers(self._node_id, support)
-        self.promotions = Promotions(replicas=self._replicas, transfers=transfers)
         self.write_loop = write_loop = WriteLoop(
             engine=engine,
             clock=clock,
@@ -222,7 +220,7 @@ class Replication:
             support=self._support,
             rng=self._rng,
             may_vote_from=may_vote_from,
-            config=replace(self._config.replica, plan_promotion=self.promotions.plan),
+            config=replace(self._config.replica, plan_promotion=self.membership_changes.promotions.plan),
         )
 
     def set_feature_level(self, level: int) -> None:

@@ -141,11 +141,8 @@ class InvariantChecker:
 
         That is excused if a voter is in trouble already.
         """
-        topology, state, support = (
-            self._current_node().replication.promotions.topology,
-            replica.leader_state,
-            replica.support,
-        )
+        topology = self._current_node().replication.membership_changes.promotions.topology
+        state, support = replica.leader_state, replica.support
         if topology is None or state is None or len(topology.targets_of(replica.group)) != len(before.voters):
             return
         for node in set(before.voting_nodes) - {replica.node_id}:

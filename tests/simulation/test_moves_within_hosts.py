@@ -12,7 +12,8 @@ from simulation.invariants import checking_invariants
 from simulation.loop import holds_within, simulate
 from simulation.machines import Machine
 from simulation.patches import patched
-from simulation.simulator import Simulator
+from simulation.simulator import Simulator, run_scenario
+from simulation.workload import WorkloadSettings
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
@@ -91,3 +92,34 @@ def test_a_plain_promotion_loses_the_quorum_and_breaks_the_invariant() -> None:
         violations = simulate(move_and_lose("host", "a", 1, 0.004))
     assert "would lose its majority with" in violations[0]
     assert violations[-1] == "a group has no leader"
+
+
+@LONG
+def test_no_request_fails_while_replicas_move_within_all_hosts_and_one_of_them_fails() -> None:
+    async def scenario(simulator: Simulator) -> None:
+        cluster = FaultFreeCluster(simulator)
+        for machine in cluster.machines:
+            machine.boot()
+        await simulator.wait_until_healthy()
+        for client in simulator.clients:
+            client.endpoints = tuple(machine.grpc_address for machine in cluster.machines[1:])
+        is_over, settings = False, WorkloadSettings(0.1, 10.0, may_fail=False)
+        working = asyncio.gather(*(client.run(settings, lambda: is_over) for client in simulator.clients[:3]))
+        added = [simulator.new_machine("") for _ in range(3)]
+        victims = [cluster.machines[0], added[0]]
+        with power_cut(victims, at_promotion=4, after_s=0.002):
+            for host, machine in zip(("n1", "n2", "n3"), added, strict=True):
+                machine.host = host
+                cluster.machines.append(machine)
+                machine.boot()
+            await cluster.wait_until(lambda: not any(machine.is_up for machine in victims))
+        await pass_time(12)
+        for machine in victims:
+            machine.boot()
+        await simulator.wait_until_healthy()
+        is_over = True
+        await working
+        await simulator.read_all()
+
+    result = run_scenario(scenario, 1)
+    assert not result.violations, result.describe()

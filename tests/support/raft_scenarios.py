@@ -259,6 +259,7 @@ NODE_COMMANDS: Mapping[str, Callable[..., None]] = {
     "transfer": ScenarioNode.transfer_leadership,
     "add": ScenarioNode.add_learner,
     "promote": ScenarioNode.promote,
+    "replace": ScenarioNode.plan_replacement,
     "remove": ScenarioNode.remove,
 }
 """The first argument of these commands is the node."""

@@ -5,7 +5,7 @@ one step, and reports what changed.
 """
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from support.raft_disk import (
     GROUP,
@@ -21,7 +21,7 @@ from support.scenario_format import describe_entries, describe_log, describe_mem
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.raft.configuration import Configuration, Promotion, ReplicaDescriptor
 from ringhold.node.raft.messages import GONE, LEADER_KINDS, SNAPSHOT_OFFER
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.states import Ready, Writes
@@ -291,6 +291,9 @@ class ScenarioNode:
     def promote(self, node: str) -> None:
         configuration = self.replica.configuration
         self._propose_members(configuration.with_promoted(configuration.members[node]))
+
+    def plan_replacement(self, node: str) -> None:
+        self.replica.config = replace(self.replica.config, plan_promotion=lambda *_: Promotion(replaces=node))
 
     def remove(self, node: str) -> None:
         self._propose_members(self.replica.configuration.without(node))
