@@ -8,6 +8,12 @@ Result = TypeVar("Result")
 Sliced: TypeAlias = Generator[int, None, Result]
 """Yields wherever it may pause: the work since the last time, in bytes (docs/internals/cost.md)."""
 
+WORK_PER_SLICE = 32 * 1024
+"""A node pauses after so much (node/runtime/slices.py): less than half a millisecond, which a Get may have to wait."""
+
+WORK_PER_STEP = WORK_PER_SLICE // 4
+"""A hot loop may add up so much before it yields. A node reads its clock only between two steps."""
+
 
 class MemoryNotice(int):
     """No work, so a caller that never pauses can ignore it."""
@@ -21,7 +27,7 @@ A node that runs many computations in turn lets only a few go on from there, and
 
 
 def finished(steps: Sliced[Result]) -> Result:
-    """Runs a computation without pauses."""
+    """Runs a computation without pauses. A node must not, unless its work has a small bound."""
     try:
         while True:
             next(steps)

@@ -14,12 +14,12 @@ from ..gateway.mutations import checked_ttl, refusal_of
 from ..gateway.outcomes import applied_outcome
 from ..gateway.submitter import Submitter
 from ..replication.pending import Applied
-from ..runtime.event_loop import next_slice
+from ..runtime.slices import Slice
 from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, NOT_INDEXABLE, StoredRecord
 from ..statemachine.levels import owner_at
 from ..statemachine.operations import Command, encode_delete, encode_restore, encode_standby_step
 
-RECORDS_PER_SLICE = 128
+RECORD_WORK = 256
 
 Restored = tuple[BackupRecord, bytes]
 """A record with its operation."""
@@ -47,6 +47,7 @@ class Restoring:
         partitions, owner = topology.partitions, owner_at(topology.feature_level, user)
         by_partition: dict[int, list[Restored]] = {}
         keys: set[bytes] = set()
+        slice_ = Slice()
         for record in request.records:
             if (key := record.key) in keys:
                 raise InvalidRequest(Reason.ARGUMENT_INVALID, f"the batch has the key {format_key(key)} twice")
@@ -57,8 +58,8 @@ class Restoring:
             else:
                 operation = encode_restore(key, self._checked(record), overwrites=request.overwrite)
             by_partition.setdefault(partition_of(key, partitions), []).append((record, operation))
-            if len(keys) % RECORDS_PER_SLICE == 0:
-                await next_slice()
+            if slice_.spend(RECORD_WORK):
+                await slice_.pause()
         if request.check_only:
             return RestoreRecordsResponse()
         parts = [

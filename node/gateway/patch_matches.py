@@ -20,7 +20,7 @@ from ...api.errors import InvalidRequest, Reason, error_for
 from ...api.proto.ringhold.v1 import queries_pb2
 from ...ring.hashing import hashed_part
 from ...ring.topology import Topology
-from ..runtime.event_loop import with_pauses
+from ..runtime.slices import with_pauses
 from ..statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
 from ..statemachine.levels import owner_at
 from ..statemachine.operations import CHECK, EDIT, Command, encode_operation

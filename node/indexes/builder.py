@@ -14,7 +14,7 @@ from ..gateway.routing.failures import PEER_ERRORS
 from ..gateway.submitter import Submitter
 from ..replication.pending import keys_locked
 from ..replication.replication import Replication
-from ..runtime.event_loop import with_pauses
+from ..runtime.slices import with_pauses
 from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_copy
 from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, cost_to_append, decoding_work
 from ..statemachine.encoding import (
@@ -103,7 +103,7 @@ class IndexBuilder:
         try:
             if (index := load_copy(engine, group).unfinished) is None:
                 return False
-            step = await with_pauses(next_step(engine, group, stamp, index))
+            step = await with_pauses(next_step(engine, group, stamp, index), work_max=SLICE_WORK_MAX)
             if not self._has_work(group):
                 return False
             unfit = [record.key for record in step.records if record.problem]

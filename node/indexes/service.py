@@ -14,7 +14,7 @@ from ..gateway.routing.router import Router
 from ..gateway.submitter import Submitter
 from ..gateway.transactions.coordinator import Coordinator
 from ..replication.replication import Replication
-from ..runtime.event_loop import next_slice
+from ..runtime.slices import Slice
 from ..statemachine.catalog import (
     BUILDING,
     DROPPING,
@@ -44,8 +44,8 @@ from .rights import (
 from .successors import changed_definition, current_entry, drop_entries, entries_by_name, new_successor, successor_entry
 
 FAILURES_SHOWN_MAX = 10
-PARTS_PER_SLICE = 1_024
-"""A list describes so many indexes, times the partitions, without a pause."""
+PART_WORK = 32
+"""Of describing one index in one partition."""
 
 PARTIAL_MARK = "(partial) "
 """Version 0.2.0 compares only the fields, and would rely on a partial index to find and to constrain all records."""
@@ -241,10 +241,10 @@ class IndexService:
             catalog = Catalog(entries=[entry for entry in catalog.entries if entry.name == request.name])
         level = self._context.topology_store.topology.feature_level
         response = pb2.ListDefinitionsResponse(latest_rules=latest_rules_at(level))
-        per_slice = max(1, PARTS_PER_SLICE // max(1, len(copies)))
-        for number, (name, its) in enumerate(sorted(entries_by_name(catalog).items()), 1):
-            if number % per_slice == 0:
-                await next_slice()
+        slice_ = Slice()
+        for name, its in sorted(entries_by_name(catalog).items()):
+            if slice_.spend(PART_WORK * max(1, len(copies))):
+                await slice_.pause()
             entry = current_entry(its, name)
             if entry is not None and (user is None or any(may_see(user, each) for each in its.entries)):
                 described = describe_with_successor(entry, its, copies, user, silent)

@@ -12,9 +12,10 @@ from functools import partial
 from math import inf
 from typing import TypeAlias
 
-from ...api._internal.slicing import NEEDS_MEMORY, Sliced
+from ...api._internal.slicing import Sliced
 from ...api.errors import Overloaded, Reason, RingholdError
 from ..runtime.clock import Clock
+from ..runtime.slices import Slice
 from ..statemachine.operations import Operation
 from .lock_queues import pass_on
 from .pending import AnchorOutOfRange, Applied, CommandAdmission, CommandId, NotLeader, keys_locked
@@ -22,6 +23,9 @@ from .replicas import ReplicaSet
 
 Steps: TypeAlias = Sliced[asyncio.Future[Applied]]
 """They end by proposing their command, and return its outcome."""
+
+PREPARING_S_MAX = 0.02
+"""The time of a slice. Ordinary commands use up its work first: they are appended in larger batches if none waits."""
 
 UNAWAITED_S_MAX = 1.0
 """A command that nobody has waited for this long is dropped. Its gateway repeats it sooner after a timeout, and would
@@ -64,13 +68,13 @@ class Preparations:
         self._replica_set = replica_set
         self._admission = admission
         self._clock = clock
-        self._work_max = work_max
+        self._new_slice = partial(Slice, now=clock.now, work_max=work_max, seconds_max=PREPARING_S_MAX)
         self._bytes_max = bytes_max
         self._by_id: dict[CommandId, Preparation] = {}
         self._bytes = 0
         self._large: Preparation | None = None
-        self._work_at_once = 0
-        """What `start` has done in this iteration of the event loop."""
+        self._at_once: Slice | None = None
+        """What `start` may still do in this iteration of the event loop."""
 
     def start(self, preparation: Preparation, *, keeps_order: bool) -> asyncio.Future[Applied]:
         """Run the steps of a command, now or later, and return its outcome.
@@ -83,17 +87,15 @@ class Preparations:
         if self._by_id and (repeated := self._by_id.get(command_id)) is not None:
             return repeated.new_outcome()
         if not (keeps_order and group in self.by_group):
-            before = self._work_at_once
+            if self._at_once is None:
+                self._at_once = self._new_slice()
+                loop.call_soon(self._end_iteration)
             try:
-                while self._work_at_once < self._work_max and not preparation.needs_memory:
-                    self._work_at_once += (work := next(steps))
-                    preparation.needs_memory = work is NEEDS_MEMORY
+                if not self._at_once.is_over:
+                    preparation.needs_memory = self._at_once.advance(steps)
             except StopIteration as proposed:
                 outcome: asyncio.Future[Applied] = proposed.value
                 return outcome
-            finally:
-                if self._work_at_once and not before:
-                    loop.call_soon(self._end_iteration)
         if self._bytes >= self._bytes_max:
             raise Overloaded(
                 Reason.OVERLOADED, "too many commands wait for their index entries", {"retry_after_ms": "100"}
@@ -118,14 +120,16 @@ class Preparations:
                 preparation.awaited_at = -inf
 
     def _end_iteration(self) -> None:
-        self._work_at_once = 0
+        self._at_once = None
 
     def _run_slice(self) -> None:
         group = next(iter(self.by_group))
-        queue, work = self.by_group[group], 0
+        queue, slice_ = self.by_group[group], self._new_slice()
         try:
-            while queue and work < self._work_max:
-                work += self._take_step(queue)
+            while queue:
+                size = queue[0].size
+                if not self._continue_first(queue, slice_) or slice_.spend(size):
+                    break
         finally:
             del self.by_group[group]
             if queue:
@@ -133,8 +137,11 @@ class Preparations:
             if self.by_group:
                 asyncio.get_running_loop().call_soon(self._run_slice)
 
-    def _take_step(self, queue: deque[Preparation]) -> int:
-        """Continue the first command of a queue, and remove it if it has ended. Returns the work."""
+    def _continue_first(self, queue: deque[Preparation], slice_: Slice) -> bool:
+        """Continue the first command of a queue, and remove it if it has ended. Returns whether it has.
+
+        One that must wait for memory ends the slice of its group, so that the groups also take turns in that.
+        """
         first, now, has_ended = queue[0], self._clock.now(), True
         if not all(outcome.done() for outcome in first.outcomes):
             first.awaited_at = now
@@ -143,9 +150,9 @@ class Preparations:
             if replica is None or not replica.is_leader or not replica.is_healthy or self._admission.is_closed:
                 raise self._replica_set.not_leader(group)
             if now - first.awaited_at <= UNAWAITED_S_MAX:
-                work = self._continue(first)
+                if self._take_memory(first):
+                    first.needs_memory |= slice_.advance(first.steps)
                 has_ended = False
-                return work
         except StopIteration as proposed:
             for outcome in first.outcomes:
                 proposed.value.add_done_callback(partial(pass_on, outcome))
@@ -159,16 +166,11 @@ class Preparations:
                 if self._large is first:
                     self._large = None
                     first.steps.close()  # the traceback of its error would keep them
-        return first.size
+        return has_ended
 
-    def _continue(self, preparation: Preparation) -> int:
-        """One that must wait for memory ends the slice of its group, so that the groups also take turns in that."""
-        if preparation.needs_memory:
-            self._large = self._large or preparation
-            if self._large is not preparation:
-                return self._work_max
-        work = next(preparation.steps)
-        if work is NEEDS_MEMORY and not preparation.needs_memory:
-            preparation.needs_memory = True
-            return self._work_max
-        return work
+    def _take_memory(self, preparation: Preparation) -> bool:
+        """Whether a command may go on: it needs no turn for memory, or has it now."""
+        if not preparation.needs_memory:
+            return True
+        self._large = self._large or preparation
+        return self._large is preparation

@@ -2,21 +2,16 @@
 
 import asyncio
 import selectors
+import time
 from collections.abc import Callable
 from contextlib import nullcontext
 from typing import TypeAlias
-
-from ...api._internal.slicing import Result, Sliced
-from ...api.limits import KIB
 
 Poll: TypeAlias = Callable[[bool], bool]
 """Called once in each iteration of the loop. The argument is whether the loop has nothing else to do and will wait.
 
 Returns whether it has scheduled callbacks, so that the loop must not wait.
 """
-
-WORK_PER_SLICE = 32 * KIB
-"""See `with_pauses`. Parsing so many bytes takes less than half a millisecond."""
 
 GIVE_WAY_S_MAX = 0.001
 """See `next_idle_slice`. Higher: a busy node answers short requests sooner, and long reads later."""
@@ -46,6 +41,8 @@ class PollingSelector(selectors.DefaultSelector):
 
 class NodeEventLoop(asyncio.SelectorEventLoop):
     """asyncio's event loop with a PollingSelector."""
+
+    time = staticmethod(time.monotonic)  # as in asyncio, but without a method around it: a slice reads it at each step
 
     def __init__(self) -> None:
         self._polling_selector = PollingSelector(self.time)
@@ -85,20 +82,6 @@ async def next_slice() -> None:
     loop = asyncio.get_running_loop()
     async with loop.slice_lock if isinstance(loop, NodeEventLoop) else nullcontext():
         await asyncio.sleep(0)
-
-
-async def with_pauses(steps: Sliced[Result]) -> Result:
-    """Run a computation, and wait for `next_slice` whenever it has done the work of one."""
-    work = 0
-    while True:
-        try:
-            work += next(steps)
-        except StopIteration as end:
-            result: Result = end.value
-            return result
-        if work >= WORK_PER_SLICE:
-            work = 0
-            await next_slice()
 
 
 async def next_idle_slice() -> None:

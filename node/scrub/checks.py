@@ -27,8 +27,9 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
     LogSummary,
     ReplicaRecord,
 )
+from ..runtime.slices import Slice
 from ..statemachine.catalog import DROPPING, Outline, decode_catalog, load_copy
-from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, decoding_work
+from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, decoding_work
 from ..statemachine.dedupe import SHARES_MINUTE, decode_share, decode_stored_outcome
 from ..statemachine.encoding import (
     DERIVED,
@@ -240,7 +241,7 @@ def check_records(open_view: OpenView, now: Now, group: int, counted: RecordCoun
                 view, counted.is_one_view = open_view(), False
             try:
                 rows = view.scan(start, end, limit=limit, bytes_max=2 * BYTES_PER_SLICE_MAX)
-                step = yield from check_record_rows(view, group, rows, counted)
+                step = yield from check_record_rows(view, now, group, rows, counted)
             except ViewClosed:
                 counted.is_one_view = False
                 continue
@@ -327,13 +328,14 @@ def count_findings(group: int, counted: RecordCount) -> list[ScrubFinding]:
 
 
 def check_record_rows(
-    view: EngineView, group: int, rows: Sequence[Row], counted: RecordCount
+    view: EngineView, now: Now, group: int, rows: Sequence[Row], counted: RecordCount
 ) -> Generator[ScrubStep, None, ScrubStep]:
     """Verify the first records, and that all of their index entries exist. Adds them to `counted`.
 
     Yields an empty step for each pause within a record.
     """
-    cost, count = Cost(), 0
+    slice_ = Slice(now=now, work_max=SLICE_WORK_MAX)
+    count = 0
     findings: list[ScrubFinding] = []
     wanted: dict[bytes, bytes] = {}
     readable: list[tuple[bytes, bytes, list[IndexEntry]]] = []
@@ -342,7 +344,7 @@ def check_record_rows(
     except Damaged:
         catalog = None  # `check_group` reports it
     for stored_key, stored in rows:
-        if count and cost.work + len(wanted) * ROW_WORK >= SLICE_WORK_MAX:
+        if slice_.is_over or len(wanted) * ROW_WORK >= SLICE_WORK_MAX:
             break
         count += 1
         key = keyspace.split_row_key(stored_key)[1]
@@ -358,14 +360,14 @@ def check_record_rows(
                 ScrubFinding(DamagedPart.ROWS, f"the record of {abbreviate(key)} has no expiry entry", entry)
             )
         derived = derived_entries(stored)
-        cost.work += decoding_work(stored[HEADER_BYTES + ROW_HEAD_BYTES :])
+        slice_.spend(decoding_work(stored[HEADER_BYTES + ROW_HEAD_BYTES :]))
         readable.append((key, record.value, derived))
         wanted |= {keyspace.index_key(group, name, value, key): key for name, value in (*record.indexes, *derived)}
-    missing = yield from in_steps(check_entries_exist(view, wanted), cost)
+    missing = yield from in_steps(check_entries_exist(view, wanted), slice_)
     # Deriving comes last and needs no view. It can outlast one, and would then begin again and again.
     for key, value, derived in readable:
         if catalog is not None and (
-            problem := (yield from in_steps(check_derived(catalog, key, value, derived), cost))
+            problem := (yield from in_steps(check_derived(catalog, key, value, derived), slice_))
         ):
             description = f"the record of {abbreviate(key)} {problem}"
             findings.append(ScrubFinding(DamagedPart.ROWS, description, keyspace.row_key(group, key)))
@@ -387,17 +389,16 @@ def check_entries_exist(view: EngineView, wanted: Mapping[bytes, bytes]) -> Slic
     return findings
 
 
-def in_steps(steps: Sliced[Content], cost: Cost) -> Generator[ScrubStep, None, Content]:
-    """Run a computation, and pause whenever `cost` has the work of a slice."""
+def in_steps(steps: Sliced[Content], slice_: Slice) -> Generator[ScrubStep, None, Content]:
+    """Run a computation, and pause with an empty step after each slice."""
     while True:
         try:
-            cost.work += next(steps)
+            slice_.advance(steps)
         except StopIteration as end:
             result: Content = end.value
             return result
-        if cost.work >= SLICE_WORK_MAX:
-            cost.work = 0
-            yield ScrubStep(0, 0)
+        yield ScrubStep(0, 0)
+        slice_.renew()
 
 
 def derived_entries(stored: bytes) -> list[IndexEntry]:

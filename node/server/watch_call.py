@@ -9,14 +9,14 @@ from ...api._internal.access_rules import Permissions, Right
 from ...api.errors import AccessDenied, InvalidRequest, Overloaded, Reason
 from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ..gateway.watch.streams import WatchStream
-from ..runtime.event_loop import next_slice
+from ..runtime.slices import Slice
 from .access.rights import keep_allowed
 from .admission.unread_answers import UnreadAnswers
 
 WATCH_UNREAD_S_MAX = 30.0
 """A stream ends if its client accepts no message for this long. The client continues from its last tokens."""
 
-CHECKS_PER_SLICE = 128
+CHECK_WORK = 256
 
 Authorize: TypeAlias = Callable[[WatchRequest | None], Permissions | None]
 """Returns the present rights of the caller; None if there are no users. Raises if a given watch is not allowed."""
@@ -100,13 +100,14 @@ class WatchCall:
             keep_allowed(permissions, Right.WATCH, response.changes)
 
     async def _check_all_watches(self) -> None:
-        for number, watcher in enumerate(list(self._stream.watchers.values()), 1):
+        slice_ = Slice()
+        for watcher in list(self._stream.watchers.values()):
             try:
                 self._authorize(watcher.selection.as_request())
             except AccessDenied as error:
                 await self._write(self._stream.refuse(watcher.watch_id, error))
-            if number % CHECKS_PER_SLICE == 0:
-                await next_slice()
+            if slice_.spend(CHECK_WORK):
+                await slice_.pause()
 
     async def _write(self, response: WatchResponse) -> None:
         """Raises Overloaded if the client does not read."""

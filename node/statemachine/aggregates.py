@@ -4,7 +4,7 @@ A group is read in the order of its keys, also if an index finds the records. A 
 however many entries it has, and however they change between two pages.
 """
 
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import compress
 from operator import itemgetter
 from struct import Struct, error
@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from ...api._internal.aggregates.accumulation import Accumulation
 from ...api._internal.filters.parsing import Filter
-from ...api._internal.slicing import NEEDS_MEMORY, Sliced
+from ...api._internal.slicing import WORK_PER_STEP, Sliced
 from ...api.limits import KIB, MIB
 from ...ring.hashing import hashed_part
 from ..storage.checksums import Damaged, verify_checksums
@@ -28,20 +28,17 @@ from ..storage.keyspace import (
     row_key,
     row_ranges,
 )
+from .cost import Cost
 from .encoding import EXPIRING_ROW, NUMBER_BYTES, ROW_HEAD_BYTES, SIZE_BYTES
-from .queries import PAIRS_PER_SLICE, ROWS_PER_READ, GroupCount, Pause, QuerySpec, ReadTimes, RowsDamaged
+from .queries import PAIRS_PER_SLICE, ROWS_PER_READ, GroupCount, QuerySpec, ReadTimes, RowsDamaged
 
 RECORDS_PER_BATCH = 256
 BYTES_PER_BATCH = 64 * KIB
 
-WORK_PER_SLICE = 48 * KIB
 RECORD_WORK = 256
 ENTRY_WORK = 64
 SEEK_WORK = 2 * KIB
-"""Work is counted in bytes that are parsed. A record, an index entry and the start of a range count as so many more.
-
-A slice takes less than half a millisecond: an aggregate runs for seconds, and each other request waits for one.
-"""
+"""Work is counted in bytes that are parsed. A record, an index entry and the start of a range add so many."""
 
 COPIES_PER_PARSE = 4
 """So many bytes of a row are read and verified in the time that one is parsed."""
@@ -70,30 +67,18 @@ class NodeAggregate(NamedTuple):
 
 def aggregate_in_slices(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, is_late: Callable[[], bool]
-) -> Generator[Pause, None, NodeAggregate]:
-    """Add up one group after the other, and yield after each slice. Raises RowsDamaged, RECORD_NOT_AGGREGATABLE.
+) -> Sliced[NodeAggregate]:
+    """Add up one group after the other. Raises RowsDamaged, RECORD_NOT_AGGREGATABLE.
 
     The page ends after `spec.limit` records, before its part exceeds `spec.bytes_max`, after too much work, or when it
     `is_late`. It always gets further. The groups after the last one that it has read have no count.
     """
     page = AggregatePage(view=view, spec=spec, times=times, is_late=is_late)
-    steps = page.add_groups(groups)
-    pause_at = WORK_PER_SLICE
-    try:
-        while True:
-            page.work += (step := next(steps))
-            if step is NEEDS_MEMORY:
-                yield NEEDS_MEMORY
-            elif page.work >= pause_at:
-                pause_at = page.work + WORK_PER_SLICE
-                yield None
-    except StopIteration as end:
-        answer: NodeAggregate = end.value
-        return answer
+    return page.cost.counting(page.add_groups(groups), WORK_PER_STEP)
 
 
 class AggregatePage:
-    """`work` is what its generators have yielded so far."""
+    """`cost` has the work that its generators have yielded so far."""
 
     def __init__(self, *, view: EngineView, spec: QuerySpec, times: ReadTimes, is_late: Callable[[], bool]) -> None:
         assert spec.aggregate is not None
@@ -107,7 +92,7 @@ class AggregatePage:
         self._batch_max = max(1, min(RECORDS_PER_BATCH, spec.bytes_max // 2 // self._accumulation.record_bytes_max))
         self._examined = 0
         self._examined_min = 0
-        self.work = 0
+        self.cost = Cost()
 
     def add_groups(self, groups: Sequence[int]) -> Sliced[NodeAggregate]:
         counts: list[GroupCount] = []
@@ -123,7 +108,7 @@ class AggregatePage:
     def _is_full(self) -> bool:
         if self._examined >= self._spec.limit or self._accumulation.size >= self._spec.bytes_max // 2:
             return True
-        return self.work >= WORK_PER_PAGE_MAX or (self._examined >= self._examined_min and self._is_late())
+        return self.cost.work >= WORK_PER_PAGE_MAX or (self._examined >= self._examined_min and self._is_late())
 
     def _add_group(self, group: int) -> Sliced[bytes]:
         """Return the last key that was added, if the group may have more; else b""."""

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ...api._internal.slicing import Result, Sliced
+from ...api._internal.slicing import NEEDS_MEMORY, Result, Sliced
 from ...api.limits import KIB, MIB
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import END
@@ -27,7 +27,7 @@ PATCH_WORK = 8 * KIB
 """What a leader spends on the smallest patch, or on the comparison of a field."""
 
 SLICE_WORK_MAX = 2 * MIB
-"""After this much, work pauses until other callbacks have run. Raising it delays all other requests for longer."""
+"""A slice of commands, of a build or of a scrub. Raising it delays all other requests for longer."""
 
 DISK_FACTOR = 2
 """How much of its device an engine may need for a byte, with half-empty pages and its write-ahead log."""
@@ -54,13 +54,18 @@ class Cost(msgspec.Struct):
         """What the limit of a role counts."""
         return self.written + self.deleted
 
-    def counting(self, steps: Sliced[Result]) -> Sliced[Result]:
-        """The same computation, whose work is also added to this tally."""
+    def counting(self, steps: Sliced[Result], step_work_min: int = 0) -> Sliced[Result]:
+        """The same computation, whose work is also added to this tally. Steps below `step_work_min` are joined."""
+        yielded = self.work
         try:
             while True:
-                work = next(steps)
-                self.work += work
-                yield work
+                step = next(steps)
+                self.work += step
+                if step is NEEDS_MEMORY:
+                    yield step
+                elif self.work - yielded >= step_work_min:
+                    yield self.work - yielded
+                    yielded = self.work
         except StopIteration as end:
             result: Result = end.value
             return result

@@ -4,13 +4,13 @@ A filter may reject nearly all records, and testing one costs far more than read
 in the order of the page, and no further than the page needs. See docs/internals/pages.md.
 """
 
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from operator import gt, itemgetter, lt
 from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from ...api._internal.slicing import NEEDS_MEMORY
+from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_SLICE, WORK_PER_STEP, Sliced
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, bounds_after, escape, row_key
@@ -26,7 +26,6 @@ from .queries import (
     TESTED_BYTES_PER_PAGE_MAX,
     GroupPair,
     NodeCounts,
-    Pause,
     QuerySpec,
     ReadTimes,
     count_in_slices,
@@ -42,9 +41,6 @@ RECORD_WORK = 128
 KEY_WORK = 32
 """Work is counted in bytes that are parsed. Reading a record, or only its key, counts as so many more."""
 
-WORK_PER_SLICE = BYTES_PER_SLICE // 2
-"""Less than half a millisecond, which is what a Get may have to wait."""
-
 CHUNK_ROWS_MIN = 8
 CHUNK_ROWS_MAX = 256
 """The rows that a scan reads of one group at a time. A seek costs as much as testing a few."""
@@ -56,7 +52,7 @@ _pair_of = itemgetter(0)
 
 
 class Examination:
-    """Tests the records of one page, and counts what that takes. Its generators yield after each slice."""
+    """Tests the records of one page, and counts what that takes."""
 
     def __init__(self, *, view: EngineView, spec: QuerySpec, times: ReadTimes) -> None:
         assert spec.filter is not None, "only a filter needs the values of records"
@@ -65,7 +61,7 @@ class Examination:
         self._filter = spec.filter
         self._times = times
         self._rows_per_read = 1
-        self._pause_at = WORK_PER_SLICE
+        self._yield_at = WORK_PER_STEP
         self.examined = 0
         self.work = 0
 
@@ -91,7 +87,7 @@ class Examination:
 
     def test(  # noqa: C901 - a further generator would cost each record
         self, candidates: Sequence[Candidate]
-    ) -> Generator[Pause, None, tuple[int, list[Match]]]:
+    ) -> Sliced[tuple[int, list[Match]]]:
         """Return how many were tested, and the matches among them. Raises RowsDamaged.
 
         It tests at least one, and all unless the work of the page is used up.
@@ -113,29 +109,33 @@ class Examination:
                 value = value_in_row(row)
                 document = read_at_once(value)
                 is_match, flat_work = (None, 0) if document is None else test_flat(document)
-                if is_match is not None and work + flat_work < self._pause_at:
+                if is_match is not None:
                     work += flat_work
                 else:
                     steps = self._filter.matches_sliced(value) if document is None else self._filter.test(document)
                     try:
                         while True:
                             work += (step := next(steps))
-                            if work >= self._pause_at or step is NEEDS_MEMORY:
-                                self._pause_at = work + WORK_PER_SLICE
-                                yield NEEDS_MEMORY if step is NEEDS_MEMORY else None
+                            if work >= self._yield_at or step is NEEDS_MEMORY:
+                                yield NEEDS_MEMORY if step is NEEDS_MEMORY else self._take_work(work)
                     except StopIteration as end:
                         is_match = end.value
                 # The entries come last: the condition for `once` is slower than a filter, and nearly always holds.
                 if is_match and (not spec.where or self._has_entries(pair, group, row)):
                     matches.append((pair, row if spec.with_records else b""))
-            if work >= self._pause_at:
-                self._pause_at = work + WORK_PER_SLICE
-                yield None
+            if work >= self._yield_at:
+                yield self._take_work(work)
             if work >= TESTED_BYTES_PER_PAGE_MAX:
                 break
         self.work = work
         self.examined += tested
         return tested, matches
+
+    def _take_work(self, work: int) -> int:
+        """The part of the page's `work` that was not yielded yet."""
+        yielded = self._yield_at - WORK_PER_STEP
+        self._yield_at = work + WORK_PER_STEP
+        return work - yielded
 
     def _has_entries(self, pair: bytes, group: int, row: bytes) -> bool:
         spec = self._spec
@@ -145,7 +145,7 @@ class Examination:
 
     def matching_keys(
         self, group: int, keys: list[bytes], _tested_bytes: int
-    ) -> Generator[Pause, None, tuple[list[bytes], list[bytes], int]]:
+    ) -> Sliced[tuple[list[bytes], list[bytes], int]]:
         """The `Matching` of a count."""
         skip, work_before = self._spec.pair_offset(), self.work
         pairs = [(key[skip:], group) for key in keys]
@@ -160,14 +160,14 @@ class Examination:
 
 def filtered_count(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
-) -> Generator[Pause, None, NodeCounts]:
+) -> Sliced[NodeCounts]:
     """`count_in_slices` for a query with a filter."""
     return count_in_slices(view, groups, spec, times, Examination(view=view, spec=spec, times=times).matching_keys)
 
 
 def filtered_query(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
-) -> Generator[Pause, None, NodeMatches]:
+) -> Sliced[NodeMatches]:
     """`query_in_slices` for a query with a filter. It ends early after `spec.examined_max` records, or too much work.
 
     A full page may claim more matches although there are none: to find the next could take as long as the page.
@@ -181,7 +181,7 @@ def filtered_query(
 
 def _index_matches(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: Examination
-) -> Generator[Pause, None, NodeMatches]:
+) -> Sliced[NodeMatches]:
     """Merges the next entries of all groups, and tests their records in that order.
 
     The keys that the query skips are never tested, so nothing in the answer depends on their values.
@@ -220,7 +220,7 @@ def _index_matches(
 
 def _scan_matches(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: Examination
-) -> Generator[Pause, None, NodeMatches]:
+) -> Sliced[NodeMatches]:
     """Tests adjacent rows, which are read several times faster than others, of the group that is furthest behind."""
     precedes, first, last = (gt, max, min) if spec.descending else (lt, min, max)
     ranges = dict(zip(groups, spec.stored_ranges(groups), strict=True))
@@ -278,15 +278,13 @@ def _between(whole: KeyRange, group: int, front: bytes, page_end: bytes, spec: Q
     return row_key(group, front), row_key(group, page_end) + b"\x00" if page_end else whole[1]
 
 
-def _first_keys(
-    view: EngineView, ranges: dict[int, KeyRange], spec: QuerySpec
-) -> Generator[Pause, None, dict[int, bytes]]:
+def _first_keys(view: EngineView, ranges: dict[int, KeyRange], spec: QuerySpec) -> Sliced[dict[int, bytes]]:
     """The first key in the range of each group that has one."""
     groups = list(ranges)
     fronts: dict[int, bytes] = {}
     for start in range(0, len(groups), SCANS_PER_SLICE):
         if start:
-            yield None
+            yield WORK_PER_SLICE
         some = groups[start : start + SCANS_PER_SLICE]
         scans = view.scan_keys([ranges[group] for group in some], limit=1, reverse=spec.descending)
         fronts.update({group: keys[0][PREFIX_BYTES:] for group, keys in zip(some, scans, strict=True) if keys})

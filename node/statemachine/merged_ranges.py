@@ -4,10 +4,11 @@ The pairs of such a query lack these leading fields, in its bounds and in its an
 like any others. See docs/internals/pages.md.
 """
 
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from ...api._internal.slicing import WORK_PER_SLICE, Sliced
 from ..storage.engine import EngineView
 from ..storage.keyspace import Bounds, leading_fields
 from .queries import GroupPair, QuerySpec, first_pairs
@@ -15,7 +16,7 @@ from .queries import GroupPair, QuerySpec, first_pairs
 
 def first_merged_pairs(
     view: EngineView, groups: Sequence[int], spec: QuerySpec
-) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
+) -> Sliced[tuple[list[GroupPair], int, bytes]]:
     """`first_pairs` for a query with `merged_fields`. Each range is read only as far as it may still contribute."""
     found: list[GroupPair] = []
     examined = 0
@@ -41,7 +42,7 @@ def first_merged_pairs(
             del found[spec.limit + 1 :]
             until = b""
             wanted = _up_to(wanted, found[-1][0], spec)
-        yield
+        yield WORK_PER_SLICE
     return found, examined, until
 
 

@@ -7,7 +7,7 @@ one pass.
 
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import compress, zip_longest
@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from ...api._internal.aggregates.aggregations import Aggregation
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
-from ...api._internal.slicing import NEEDS_MEMORY, MemoryNotice
+from ...api._internal.slicing import WORK_PER_SLICE, Sliced
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ...ring.hashing import hashed_part
 from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum
@@ -53,14 +53,20 @@ LARGE_SHARE = 24
 SCANS_PER_SLICE = 64
 ROWS_PER_SLICE = 32
 PAIRS_PER_SLICE = 512
-COUNTED_PER_SLICE = 1024
-"""A count that must look into each pair pauses after a quarter of them."""
+"""So many are read in one step, which is the work of a slice."""
+
+COUNTED_PAIR_WORK = 32
+"""A count that must look into each pair does four times as much."""
+PROJECTED_ROW_WORK = 128
 
 PAIRS_PER_SEEK = 16
 """A count takes about as long for the start of a range as for this many pairs."""
 
 BYTES_PER_SLICE = 64 * 1024
-"""Scans that read adjacent rows pause after this many bytes."""
+"""Of rows that are read in one step, to be tested."""
+
+READS_PER_PARSE = 2
+"""So many bytes of adjacent rows are read in the time that one is parsed."""
 
 BYTES_PER_SCAN = 1024 * 1024
 """One scan of adjacent rows ends at this size, however many it was asked for."""
@@ -94,10 +100,7 @@ GroupPair: TypeAlias = tuple[bytes, int]
 ReadTimes: TypeAlias = Mapping[int, ReadTime]
 """The log times of a view, for those groups that have records with a TTL."""
 
-Pause: TypeAlias = MemoryNotice | None
-"""What a query yields after a slice."""
-
-Matching: TypeAlias = Callable[[int, list[bytes], int], Generator[Pause, None, tuple[list[bytes], list[bytes], int]]]
+Matching: TypeAlias = Callable[[int, list[bytes], int], Sliced[tuple[list[bytes], list[bytes], int]]]
 """Tests the records of stored keys in a group, as `_matching` does."""
 
 NO_TTL: ReadTimes = MappingProxyType({})
@@ -231,8 +234,8 @@ class Spent:
 
 def query_in_slices(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
-) -> Generator[Pause, None, NodeMatches]:
-    """Return the first matches of all groups together, and yield after each slice of a few milliseconds.
+) -> Sliced[NodeMatches]:
+    """Return the first matches of all groups together.
 
     Returns at most `spec.limit` matches and `spec.bytes_max` bytes, but at least one match. Rows are read in the same
     view as their index entries. Raises RowsDamaged, also if a match has no row, because both are always written
@@ -256,7 +259,7 @@ def query_in_slices(
     per_slice = ROWS_PER_SLICE if spec.with_records and not rows else PAIRS_PER_SLICE
     for start in range(0, len(wanted), per_slice):
         if start:
-            yield None
+            yield WORK_PER_SLICE
         pairs = wanted[start : start + per_slice]
         if rows:
             some = [(key, _row_of(key, group, rows[key], times)) for key, group in pairs]
@@ -273,28 +276,16 @@ def query_in_slices(
     return NodeMatches(matches, has_more, examined, b"" if has_more else read_until)
 
 
-def projected(matches: Sequence[Match], fields: Sequence[str]) -> Generator[Pause, None, list[Match]]:
-    chosen, work = chosen_by(fields), 0
+def projected(matches: Sequence[Match], fields: Sequence[str]) -> Sliced[list[Match]]:
+    chosen = chosen_by(fields)
     cut: list[Match] = []
     for pair, row in matches:
-        steps = project_row(row, chosen)
-        work += BYTES_PER_SLICE // PAIRS_PER_SLICE
-        try:
-            while True:
-                work += (step := next(steps))
-                if step is NEEDS_MEMORY:
-                    yield NEEDS_MEMORY
-                elif work >= BYTES_PER_SLICE:
-                    work = 0
-                    yield None
-        except StopIteration as end:
-            cut.append((pair, end.value))
+        cut.append((pair, (yield from project_row(row, chosen))))
+        yield PROJECTED_ROW_WORK
     return cut
 
 
-def _read_ahead(
-    view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec
-) -> Generator[None, None, dict[bytes, bytes]]:
+def _read_ahead(view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec) -> Sliced[dict[bytes, bytes]]:
     """The stored rows of the matches of a scan, by key. Those of a group are adjacent, so they need few seeks.
 
     Returns nothing if they are large or exceed the size of a page, or if expired rows are between them.
@@ -303,7 +294,7 @@ def _read_ahead(
     for key, group in wanted:
         by_group.setdefault(group, []).append(key)
     rows: dict[bytes, bytes] = {}
-    size, pause_at = 0, BYTES_PER_SLICE
+    size = 0
     for group, keys in by_group.items():
         keys.sort()
         for first in range(0, len(keys), ROWS_PER_SLICE):
@@ -311,19 +302,15 @@ def _read_ahead(
             last = row_key(group, some[-1])
             read = view.scan(row_key(group, some[0]), last + b"\x00", limit=len(some), bytes_max=BYTES_PER_SCAN)
             stored = [row for _, row in read]
-            size += sum(map(len, stored))
+            size += (added := sum(map(len, stored)))
             if size > spec.bytes_max or len(read) < len(some) or read[-1][0] != last:
                 return {}
             rows.update(zip(some, stored, strict=True))
-            if size >= pause_at:
-                pause_at = size + BYTES_PER_SLICE
-                yield
+            yield added // READS_PER_PARSE
     return rows
 
 
-def _first_records(
-    view: EngineView, group: int, spec: QuerySpec, times: ReadTimes
-) -> Generator[Pause, None, NodeMatches]:
+def _first_records(view: EngineView, group: int, spec: QuerySpec, times: ReadTimes) -> Sliced[NodeMatches]:
     """`query_in_slices` for a scan of one group without expired rows.
 
     The size of rows is known only after they are read, so each step reads as many as would fit if they were as large as
@@ -331,7 +318,7 @@ def _first_records(
     """
     (rest,) = spec.stored_ranges([group])
     matches: list[Match] = []
-    chunk, size, pause_at = 1, 0, BYTES_PER_SLICE
+    chunk, size = 1, 0
     while True:
         rows = view.scan(*rest, limit=chunk, reverse=spec.descending, bytes_max=BYTES_PER_SCAN)
         some = [(pair := key[PREFIX_BYTES:], _row_of(pair, group, stored, times)) for key, stored in rows]
@@ -343,9 +330,7 @@ def _first_records(
         fitting = max(0, spec.bytes_max - size) * len(rows) // added
         chunk = min(ROWS_PER_SLICE, fitting + 1, spec.limit + 1 - len(matches))
         rest = _after(rest, rows[-1][0], spec)
-        if size >= pause_at:
-            pause_at = size + BYTES_PER_SLICE
-            yield None
+        yield added // READS_PER_PARSE
     page = matches[: spec.limit]
     if size > spec.bytes_max:
         page = truncate_to_bytes(page, spec.bytes_max)
@@ -362,8 +347,8 @@ def count_in_slices(
     spec: QuerySpec,
     times: ReadTimes = NO_TTL,
     matching: Matching | None = None,
-) -> Generator[Pause, None, NodeCounts]:
-    """Count the pairs of one group after the other, and yield after each slice of a few milliseconds.
+) -> Sliced[NodeCounts]:
+    """Count the pairs of one group after the other.
 
     Ends when `spec.limit` pairs were examined, or too many bytes tested. The groups after that one have no count.
     """
@@ -372,8 +357,8 @@ def count_in_slices(
     matching = matching or partial(_matching, view, spec, times)
     skip = spec.pair_offset()
     counts: list[GroupCount] = []
-    left, names_left, tested_bytes, in_slice = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0, 0
-    slice_max = COUNTED_PER_SLICE // (4 if spec.counted_fields or spec.all_indexes or spec.hash_tag else 1)
+    left, names_left, tested_bytes = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0
+    pair_work = COUNTED_PAIR_WORK * (4 if spec.counted_fields or spec.all_indexes or spec.hash_tag else 1)
     stored_ranges = [part.stored_ranges(groups) for part in spec.parts()]
     for place, group in enumerate(groups):
         counted = 0
@@ -400,9 +385,7 @@ def count_in_slices(
                 if keys and (not left or is_cut or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
                     count = GroupCount(group, counted, keys[-1][skip:], indexes or (), tuple(values.items()))
                     return NodeCounts([*counts, count], spec.limit - left)
-                if (in_slice := in_slice + len(keys) + PAIRS_PER_SEEK) >= slice_max:
-                    in_slice = 0
-                    yield None
+                yield (len(keys) + PAIRS_PER_SEEK) * pair_work
                 if len(keys) < chunk:
                     break
                 rest = _after(rest, keys[-1], spec)
@@ -427,16 +410,14 @@ def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
     return [IndexCount(name, *sums[name]) for name in sorted(sums)]
 
 
-def first_pairs(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec
-) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
+def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[tuple[list[GroupPair], int, bytes]]:
     """`_first_pairs` in all ranges of a query, with those of expired records, for a caller that reads the rows."""
     return (_first_pairs_of_ranges if spec.ranges else _first_pairs)(view, groups, spec, NO_TTL, Spent())
 
 
 def _first_pairs(  # noqa: C901 - a further generator would cost each query
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
-) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
+) -> Sliced[tuple[list[GroupPair], int, bytes]]:
     """Return the first `spec.limit` + 1 pairs of all groups together, in order, and two fields of NodeMatches.
 
     A group is read further only while its next pair may be among them.
@@ -475,7 +456,7 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
             found.sort(key=_pair_of, reverse=spec.descending)
             del found[spec.limit + 1 :]
             if len(some) == SCANS_PER_SLICE or hidden:
-                yield
+                yield WORK_PER_SLICE
         left = {
             group: _after(left[group], key, spec)
             for group, key in last_keys.items()
@@ -494,7 +475,7 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
 
 def _first_pairs_of_ranges(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
-) -> Generator[None, None, tuple[list[GroupPair], int, bytes]]:
+) -> Sliced[tuple[list[GroupPair], int, bytes]]:
     """`_first_pairs` for one range after the other. They share all limits of the page."""
     found: list[GroupPair] = []
     examined = 0
@@ -510,7 +491,7 @@ def _first_pairs_of_ranges(
             # No key is empty, so this pair is between the matches of the two ranges.
             between = (part if spec.descending else following).bounds.start
             return found, examined, between if END in between else between + END
-        yield
+        yield WORK_PER_SLICE
     return found, examined, b""
 
 
@@ -552,7 +533,7 @@ def has_key_prefix(pair: bytes, key_prefixes: tuple[bytes, ...]) -> bool:
 
 def _matching(
     view: EngineView, spec: QuerySpec, times: ReadTimes, group: int, keys: list[bytes], tested_bytes: int
-) -> Generator[None, None, tuple[list[bytes], list[bytes], int]]:
+) -> Sliced[tuple[list[bytes], list[bytes], int]]:
     """Return the tested keys, those whose records meet `spec.where` and have not expired, and the bytes read for that.
 
     `tested_bytes` are those of the page so far. When they are used up, only the first keys are tested, at least one.
@@ -577,7 +558,7 @@ def _matching(
             ):
                 live.append(key)
         matches.clear()  # or each query that waits for its turn would keep them
-        yield
+        yield WORK_PER_SLICE
     return keys[:start], live, size
 
 

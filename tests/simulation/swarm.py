@@ -21,6 +21,7 @@ from ringhold.node.gateway.transactions import claims, coordinator, resolver
 from ringhold.node.peers import links
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
+from ringhold.node.runtime import slices
 from ringhold.node.statemachine import aggregates, filtered_queries, journals, parts, rehearsal
 
 from . import seams
@@ -129,7 +130,7 @@ LIMITS: Mapping[str, Limit] = {
             (seams.REPLICATION_INIT, with_tiny_slices),
             *constants("OPERATIONS_PER_SLICE", 2, batches),
             *constants("MATCHES_PER_SLICE", 2, local_query),
-            *constants("RECORDS_PER_SLICE", 2, restoring),
+            *constants("WORK_PER_SLICE", 512, slices),
             *constants("BATCH_WORK_MAX", 1, batches),
             *constants("LIGHT_OPERATION_BYTES_MAX", 0, batches),
             *constants("SMALL_TRANSACTION_BYTES_MAX", 0, gateway),
@@ -176,7 +177,8 @@ LIMITS: Mapping[str, Limit] = {
         [
             *constants("RECORDS_PER_BATCH", 1, aggregates),
             *constants("WORK_PER_PAGE_MAX", 1, aggregates),
-            *constants("WORK_PER_SLICE", 1, aggregates),
+            *constants("WORK_PER_STEP", 1, aggregates),
+            *constants("WORK_PER_SLICE", 1, slices),
             *constants("KEYS_BYTES_MAX", 40, aggregates),
         ],
     ),
@@ -184,7 +186,8 @@ LIMITS: Mapping[str, Limit] = {
         0.5,
         [
             *constants("TESTED_BYTES_PER_PAGE_MAX", 3_000, filtered_queries),
-            *constants("WORK_PER_SLICE", 1, filtered_queries),
+            *constants("WORK_PER_STEP", 1, filtered_queries),
+            *constants("WORK_PER_SLICE", 1, slices),
             *constants("FILTER_WORK_MAX", 0, rehearsal),
         ],
     ),

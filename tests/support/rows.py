@@ -2,8 +2,10 @@
 
 from collections.abc import Sequence
 
+from ringhold.api._internal.slicing import Result, Sliced, finished
 from ringhold.api._internal.wire.merge import NodeMatches
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
+from ringhold.node.runtime.slices import Slice
 from ringhold.node.statemachine.contract import StateMachine
 from ringhold.node.statemachine.operations import (
     Command,
@@ -61,13 +63,18 @@ class DictEngine:
 
 def query(rows: DictEngine, groups: Sequence[int], spec: QuerySpec) -> NodeMatches:
     """The result of a query, without pauses between its slices."""
-    slices = query_in_slices(rows, groups, spec)
+    return finished(query_in_slices(rows, groups, spec))
+
+
+def run_in_slices(steps: Sliced[Result]) -> tuple[Result, int]:
+    """The result, and the number of pauses that a node makes for its work."""
+    pauses = 0
     while True:
         try:
-            next(slices)
+            Slice(now=lambda: 0).advance(steps)
         except StopIteration as end:
-            found: NodeMatches = end.value
-            return found
+            return end.value, pauses
+        pauses += 1
 
 
 def apply(rows: DictEngine, machine: StateMachine, *entries: records.LogEntry) -> list[list[bytes]]:

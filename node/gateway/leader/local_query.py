@@ -4,14 +4,14 @@ Concurrent queries share the view (passes.py). A query gets a timer only while i
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
-from ....api._internal.slicing import NEEDS_MEMORY
+from ....api._internal.slicing import Sliced
 from ....api._internal.wire.merge import NodeMatches
 from ....api.errors import Overloaded, Reason
 from ....ring.topology import group_of_partition
@@ -20,6 +20,7 @@ from ...replication.pending import NotLeader
 from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_idle_slice, next_slice
+from ...runtime.slices import with_pauses
 from ...statemachine.aggregates import NodeAggregate, aggregate_in_slices
 from ...statemachine.assumed_indexes import check_assumed, is_as_assumed, with_public_names
 from ...statemachine.catalog import Outline
@@ -27,7 +28,6 @@ from ...statemachine.filtered_queries import filtered_count, filtered_query
 from ...statemachine.queries import (
     GroupCount,
     NodeCounts,
-    Pause,
     QuerySpec,
     ReadTimes,
     RowsDamaged,
@@ -304,7 +304,8 @@ class LocalQueries:
                     check_assumed(view, group, spec)  # raises, with the progress of builds or the damage
             if groups:
                 pause = next_slice if spec.filter is None and spec.aggregate is None else next_idle_slice
-                result = await self._run(steps_of(view, groups, spec, viewed.times, until), pause, until)
+                steps = steps_of(view, groups, spec, viewed.times, until)
+                result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
                 if spec.aggregate is not None:
                     part, counts, examined = result
                     found = NodeMatches([(b"", part)], has_more=False, examined=examined)
@@ -320,21 +321,6 @@ class LocalQueries:
             raise
         lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
         return NodeAnswer(found, refused, behind_ms, lost, counts)
-
-    async def _run(self, steps: Generator[Pause, None, Any], pause: Callable[[], Awaitable[None]], until: float) -> Any:
-        """The result of the steps. From their first NEEDS_MEMORY on, they run in one of the large turns."""
-        has_large_turn = False
-        try:
-            while True:
-                if next(steps) is NEEDS_MEMORY and not has_large_turn:
-                    has_large_turn = await wait_until(until, self._large_turns.acquire())
-                await wait_until(until, pause())
-        except StopIteration as end:
-            return end.value
-        finally:
-            if has_large_turn:
-                steps.close()  # the traceback of an error would keep what they hold
-                self._large_turns.release()
 
     def _outline(self, group: int) -> Outline | None:
         """None if it can't be read, which only a query of an index must report."""
@@ -355,7 +341,7 @@ async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:
 
 def steps_of(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, until: float
-) -> Generator[Pause, None, NodeMatches | NodeCounts | NodeAggregate]:
+) -> Sliced[NodeMatches | NodeCounts | NodeAggregate]:
     if spec.aggregate is not None:
         now = asyncio.get_running_loop().time
         ends_at = now() + min(AGGREGATE_S_MAX, (until - now()) / 2)
@@ -367,9 +353,7 @@ def steps_of(
     return (count_all_indexes if spec.all_indexes else count_in_slices)(view, groups, spec, times)
 
 
-def count_all_indexes(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes
-) -> Generator[Pause, None, NodeCounts]:
+def count_all_indexes(view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> Sliced[NodeCounts]:
     counts, examined = yield from count_in_slices(view, groups, spec, times)
     return NodeCounts([with_public_names(view, each) for each in counts], examined)
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from ....api._internal.filters.parsing import Filter, parse_filter
 from ....api._internal.wire.filtered import FILTERS_LEVEL, Filterable
 from ....ring.topology import Topology
-from ...runtime.event_loop import with_pauses
+from ...runtime.slices import with_pauses
 from ...statemachine.encoding import value_in_row
 from ...statemachine.levels import not_enabled
 

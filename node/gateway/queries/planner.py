@@ -26,7 +26,7 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalInd
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
-from ...runtime.event_loop import with_pauses
+from ...runtime.slices import with_pauses
 from ...statemachine.assumed_indexes import CatalogDiffers, serving_in
 from ...statemachine.catalog import DROPPING, FAILED, READY
 from ...statemachine.levels import not_enabled

@@ -20,7 +20,7 @@ from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...peers.exchange import RequestLost
 from ...replication.pending import NotLeader
-from ...runtime.event_loop import next_slice
+from ...runtime.slices import with_pauses
 from ...statemachine.queries import RowsDamaged, meets, projected
 from ...storage.keyspace import END, escape
 from ..leader.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
@@ -207,20 +207,9 @@ async def page_of(
         return response
     response.is_compound = is_compound(plan)
     if plan.spec.fields and request.with_records:
-        matches = await cut_to_fields(matches, plan)
+        matches = await with_pauses(projected(matches, plan.spec.fields))
     if request.stored_format:
         fill_stored(response.stored, matches, with_records=request.with_records)
     else:
         await fill_matches(response, Page(matches, False, None), [group], with_records=request.with_records)
     return response
-
-
-async def cut_to_fields(matches: list[Match], plan: Plan) -> list[Match]:
-    steps = projected(matches, plan.spec.fields)
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            cut: list[Match] = end.value
-            return cut
-        await next_slice()

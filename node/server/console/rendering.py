@@ -13,14 +13,13 @@ from ....api._internal.escaping import escaped
 from ....api.cli.index_values import index_value_text
 from ....api.cli.output import count_text, size_text
 from ....api.cli.views import access, changes, cluster, copies, indexes, moves, records
-from ....api.limits import KIB
-from ...runtime.event_loop import next_slice
+from ...runtime.slices import Slice
 from .texts import key_text, pieces, summary
 from .visit import link
 
 PACKAGE: Final = __name__.rpartition(".")[0]
 CONTENT_TYPES: Final = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "txt": "text/plain"}
-SLICE_BYTES = 4 * KIB
+CHARACTER_WORK = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,10 +103,9 @@ class Templates:
 
     async def render(self, template: str, values: Mapping[str, object]) -> bytes:
         """A template calls its filters as its output is taken, so pauses between parts divide all its work (P8)."""
-        body, paused_at = bytearray(), 0
+        body, slice_ = bytearray(), Slice()
         for part in self._environment.get_template(f"{template}.html").generate(values):
             body += part.encode(errors="backslashreplace")
-            if len(body) - paused_at > SLICE_BYTES:
-                paused_at = len(body)
-                await next_slice()
+            if slice_.spend(len(part) * CHARACTER_WORK):
+                await slice_.pause()
         return bytes(body)

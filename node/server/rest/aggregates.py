@@ -14,7 +14,7 @@ from ....api._internal.filters.parsing import FILTER_BYTES_MAX
 from ....api.errors import Reason, error_for
 from ....api.limits import too_large
 from ....api.proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
-from ...runtime.event_loop import with_pauses
+from ...runtime.slices import with_pauses
 from ..methods import QUERIES
 from . import models
 from .call import RestCall, Route

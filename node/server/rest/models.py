@@ -10,12 +10,12 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field, structs
 
 from ....api._internal.documents import json_forms
 from ....api.proto.ringhold.v1 import kv_pb2
-from ...runtime.event_loop import next_slice
+from ...runtime.slices import Slice
 
 Item = TypeVar("Item")
 Converted = TypeVar("Converted")
 
-ITEMS_PER_SLICE = 64
+ITEM_WORK = 512
 INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
 
 ONE_FIELD = Meta(min_length=1, max_length=1)
@@ -98,8 +98,9 @@ def age_fields(read: kv_pb2.Header | kv_pb2.ScanResponse | kv_pb2.GetByIndexResp
 async def in_slices(convert: Callable[[Item], Converted], items: Iterable[Item]) -> list[Converted]:
     """Convert the items of a page or a batch, and let other requests run in between (P8)."""
     converted = []
-    for number, item in enumerate(items, 1):
+    slice_ = Slice()
+    for item in items:
         converted.append(convert(item))
-        if number % ITEMS_PER_SLICE == 0:
-            await next_slice()
+        if slice_.spend(ITEM_WORK):
+            await slice_.pause()
     return converted

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 from msgspec.structs import replace
-from support.rows import DictEngine
+from support.rows import DictEngine, run_in_slices
 
 from ringhold.api._internal.aggregates.notation import NamedAggregation
 from ringhold.api._internal.filters.parsing import parse_filter
@@ -43,14 +43,7 @@ def store(engine, group, key, entries=(b"b",), expiry_ms=0, **fields):
 
 def page(engine, groups, spec, times=NO_TTL, is_late=lambda: False):
     """The answer, and the number of pauses."""
-    steps = aggregate_in_slices(engine, groups, spec, times, is_late)
-    pauses = 0
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            return end.value, pauses
-        pauses += 1
+    return run_in_slices(aggregate_in_slices(engine, groups, spec, times, is_late))
 
 
 def counted(engine, groups, next_spec, **options):

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 from msgspec.structs import replace
-from support.rows import DictEngine
+from support.rows import DictEngine, run_in_slices
 
 from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.wire.merge import response_bytes
@@ -49,20 +49,9 @@ def engine_with(rows):
     return engine
 
 
-def run(steps):
-    """The result, and the number of pauses."""
-    pauses = 0
-    while True:
-        try:
-            next(steps)
-        except StopIteration as end:
-            return end.value, pauses
-        pauses += 1
-
-
 def all_pages(engine, groups, spec, times=NO_TTL):
     while True:
-        page, _ = run(filtered_query(engine, groups, spec, times))
+        page, _ = run_in_slices(filtered_query(engine, groups, spec, times))
         yield page
         if not page.has_more and not page.read_until:
             return
@@ -115,7 +104,7 @@ def test_the_pages_have_each_live_match_once_and_in_order_whatever_ends_them(see
 def test_a_page_tests_few_records_beyond_its_last_match(index):
     dice, groups = random.Random(0), range(1, 9)
     rows = [Row(b"%05d" % number, dice.choice(groups), number % 10 == 0) for number in range(2_000)]
-    page, _ = run(filtered_query(engine_with(rows), groups, replace(SPEC, index=index, limit=50)))
+    page, _ = run_in_slices(filtered_query(engine_with(rows), groups, replace(SPEC, index=index, limit=50)))
     assert len(page.matches) == 50
     assert 491 <= page.examined < 650
 
@@ -127,11 +116,11 @@ def test_large_records_are_tested_one_in_a_slice_and_once_and_a_page_ends_by_the
     groups = range(1, 4)
     engine = engine_with([Row(b"%02d" % number, 1 + number % 3, False, padding=MIB - 100) for number in range(12)])
     spec = replace(SPEC, index=index)
-    page, pauses = run(filtered_query(engine, groups, spec))
+    page, pauses = run_in_slices(filtered_query(engine, groups, spec))
     assert page.read_until
     assert 1 < page.examined <= min(8, pauses)
     assert sum(each.examined for each in all_pages(engine, groups, spec)) == 12
-    counted, pauses = run(filtered_count(engine, groups, replace(spec, count_only=True)))
+    counted, pauses = run_in_slices(filtered_count(engine, groups, replace(spec, count_only=True)))
     assert counted.counts[-1].last
     assert 1 < counted.examined <= min(8, pauses)
 
@@ -141,7 +130,7 @@ def test_a_small_record_that_is_much_work_for_the_filter_has_pauses():
     record = StoredRecord(json.dumps({"a": [0] * 2_000}).encode(), 1, 1)
     engine.rows[keyspace.row_key(1, b"k")] = add_checksum(record.encode())
     costly = parse_filter(json.dumps({"$or": [{"a": {"$gt": number}} for number in range(50)]}))
-    page, pauses = run(filtered_query(engine, [1], replace(SPEC, filter=costly)))
+    page, pauses = run_in_slices(filtered_query(engine, [1], replace(SPEC, filter=costly)))
     assert not page.matches
     assert pauses > 20
 
@@ -163,4 +152,4 @@ def test_a_damaged_row_is_an_error_and_no_mismatch(index):
     key = keyspace.row_key(1, b"k")
     engine.rows[key] = engine.rows[key].replace(b"true", b"null")
     with pytest.raises(RowsDamaged):
-        run(filtered_query(engine, [1], replace(SPEC, index=index)))
+        run_in_slices(filtered_query(engine, [1], replace(SPEC, index=index)))

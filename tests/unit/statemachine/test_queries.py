@@ -1,7 +1,7 @@
 """The part of an index query that one node answers: results, and the number of reads."""
 
 import pytest
-from support.rows import DictEngine, apply, command_of, query, set_of
+from support.rows import DictEngine, apply, command_of, query, run_in_slices, set_of
 
 from ringhold.api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
@@ -109,7 +109,7 @@ def test_group_with_all_matches_is_read_further(descending: bool) -> None:
 def test_query_pauses_between_slices() -> None:
     """With many groups the caller can run other tasks in between."""
     rows = rows_of(1, 10)
-    pauses = sum(1 for _ in query_in_slices(rows, range(1, 641), spec_of()))
+    pauses = run_in_slices(query_in_slices(rows, range(1, 641), spec_of()))[1]
     assert pauses >= 10
 
 
@@ -117,7 +117,7 @@ def test_rows_are_read_in_smaller_slices_than_index_entries() -> None:
     """Both take a similar time."""
     rows = rows_of(1, 100)
     for with_records, pauses in ((False, 0), (True, 3)):
-        assert sum(1 for _ in query_in_slices(rows, [1], spec_of(with_records=with_records))) == pauses
+        assert run_in_slices(query_in_slices(rows, [1], spec_of(with_records=with_records)))[1] == pauses
 
 
 def test_a_group_is_read_further_if_exactly_the_limit_was_found() -> None:
@@ -173,7 +173,7 @@ def test_a_scan_of_one_group_reads_few_rows_that_it_does_not_return() -> None:
     spec = QuerySpec("", Bounds(b"", b""), False, 100, 350_000, True)
     answer = query(rows, [1], spec)
     assert ([key for key, _ in answer.matches], answer.has_more, answer.examined) == ([b"000", b"001", b"002"], True, 4)
-    assert sum(1 for _ in query_in_slices(rows, [1], spec)) == 1
+    assert run_in_slices(query_in_slices(rows, [1], spec))[1] == 1
     rows.rows[keyspace.row_key(1, b"001")] += b"?"
     with pytest.raises(RowsDamaged):
         query(rows, [1], spec)

@@ -16,7 +16,7 @@ from .....api._internal.slicing import Sliced
 from .....api.errors import ConditionNotMet, KeyNotFound, Reason, Unsupported, error_for
 from .....api.limits import too_large
 from .....api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
-from ....runtime.event_loop import with_pauses
+from ....runtime.slices import with_pauses
 from ...rest.problems import malformed
 from ..texts import (
     INDENTED_CHARACTERS_MAX,

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from ....runtime.event_loop import with_pauses
+from ....runtime.slices import with_pauses
 from ...rest.problems import malformed
 from ..record_table import COLUMNS_MAX, RecordTable, StoredRecord, plain_table, record_table
 from ..visit import Visit
