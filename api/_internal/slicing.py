@@ -15,6 +15,10 @@ WORK_PER_STEP = WORK_PER_SLICE // 4
 """A hot loop may add up so much before it yields. A node reads its clock only between two steps."""
 
 
+class Surcharge(int):
+    """Work that ends slices, but does not count for the limits of patches: a patch that was legal must stay so."""
+
+
 class MemoryNotice(int):
     """No work, so a caller that never pauses can ignore it."""
 

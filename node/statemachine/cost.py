@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ...api._internal.slicing import NEEDS_MEMORY, Result, Sliced
+from ...api._internal.slicing import Result, Sliced
 from ...api.limits import KIB, MIB
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import END
@@ -60,10 +60,11 @@ class Cost(msgspec.Struct):
         try:
             while True:
                 step = next(steps)
-                self.work += step
-                if step is NEEDS_MEMORY:
+                if type(step) is not int:  # NEEDS_MEMORY, or a Surcharge, which no limit counts
                     yield step
-                elif self.work - yielded >= step_work_min:
+                    continue
+                self.work += step
+                if self.work - yielded >= step_work_min:
                     yield self.work - yielded
                     yielded = self.work
         except StopIteration as end:

@@ -14,7 +14,7 @@ from msgspec import Raw
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import MIB
 from ..indexes.index_fields import PATH_BYTES_MAX
-from ..slicing import Result, Sliced, finished
+from ..slicing import Result, Sliced, Surcharge, finished
 from .json_texts import (
     DEPTH_MAX,
     BrokenJson,
@@ -232,11 +232,15 @@ class Patcher:
         """Runs a computation whose work counts towards the limit. Raises TooMuchWork."""
         while True:
             try:
-                self.spend(next(steps))
+                work = next(steps)
             except StopIteration as end:
                 result: Result = end.value
                 return result
-            yield self.take_work()
+            if type(work) is Surcharge:
+                yield work
+            else:
+                self.spend(work)
+                yield self.take_work()
 
     def take_work(self) -> int:
         """What was spent since the last call."""

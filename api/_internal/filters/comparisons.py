@@ -1,11 +1,13 @@
 """Compares one decoded value with operands. A value of another type than the operand's is neither equal nor ordered."""
 
 import operator
+from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from typing import Any, TypeAlias
+from uuid import UUID
 
 from ...errors import InvalidRequest
 from ..indexes.caseless import folded
@@ -26,6 +28,8 @@ _ORDERS = {
 }
 _DAY_CHARACTERS = len("2026-01-31")
 _UTC = TimeZone("UTC")
+_COLLISIONS_MAX = 8
+"""A user can choose numbers and UUIDs that all have one hash. A set would compare a value with each of them."""
 
 
 def order_test(relation: Operator, operand: Operand) -> ValueTest:
@@ -46,23 +50,37 @@ def equality_test(operands: Iterable[Operand]) -> ValueTest:
     """Whether a value is equal to any of the operands. A missing field is equal to null."""
     tests: list[ValueTest] = []
     by_type: dict[object, list[Operand]] = {}
+    has_null = False
     for operand in operands:
         if operand.value is None:
-            tests.append(_is_null)
+            has_null = True
         elif isinstance(operand.value, tuple):
             tests.append(partial(_is_same_array, [equality_test([each]) for each in operand.value]))
         elif isinstance(operand.value, frozenset):
             tests.append(partial(_is_same_object, {name: equality_test([each]) for name, each in operand.value}))
         else:
             by_type.setdefault((type(operand.value), operand.conversion, operand.zone), []).append(operand)
+    if has_null:
+        tests.append(_is_null)
     tests += [_membership_test(each) for each in by_type.values()]
     return tests[0] if len(tests) == 1 else lambda value: any(test(value) for test in tests)
 
 
 def _membership_test(operands: list[Operand]) -> ValueTest:
     read = reading_of(operands[0])
-    wanted = frozenset(operand.value for operand in operands)
+    values = [operand.value for operand in operands]
+    may_collide = len(values) > _COLLISIONS_MAX and isinstance(values[0], int | Decimal | UUID)
+    if may_collide and len(values) - len(set(map(hash, values))) > _COLLISIONS_MAX:
+        return partial(_is_among, sorted(values), read)
+    wanted = frozenset(values)
     return lambda value: read(value) in wanted
+
+
+def _is_among(ordered: list[Any], read: Reading, value: Any) -> bool:
+    if (found := read(value)) is None:
+        return False
+    place = bisect_left(ordered, found)
+    return place < len(ordered) and ordered[place] == found
 
 
 def _is_null(value: Any) -> bool:

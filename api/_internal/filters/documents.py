@@ -41,10 +41,12 @@ ARRAY_WORK_FACTOR = 4
 class NoValue(Enum):
     MISSING = "the path leads to no value"
     SKIPPED = "an element of an array into which the path can't lead; unlike a missing field it is not equal to null"
+    DEAD_END = "an empty array on the way, which gives nothing to compare"
 
 
 MISSING = NoValue.MISSING
 SKIPPED = NoValue.SKIPPED
+DEAD_END = NoValue.DEAD_END
 
 _ARRAY, _OBJECT = b"[{"
 _decode_value = msgspec.json.Decoder(float_hook=Decimal).decode
@@ -145,7 +147,7 @@ def values_at(value: Any, path: Path, *, with_elements: bool = True) -> Iterator
     """What MongoDB compares for a path: the values at its end, or MISSING, and the elements of those that are arrays.
 
     On the way, an array stands for each of its objects, and a name that is a number also for that position. Each other
-    element gives SKIPPED, so the caller can pause in a long array.
+    element gives SKIPPED, and an empty array DEAD_END, so the caller can pause in a long array.
 
     >>> list(values_at({"a": [{"b": [1, 2]}, {}, 3]}, ("a", "b")))  # doctest: +ELLIPSIS
     [1, 2, [1, 2], <NoValue.MISSING...>, <NoValue.SKIPPED...>]
@@ -161,6 +163,8 @@ def values_at(value: Any, path: Path, *, with_elements: bool = True) -> Iterator
 
 
 def _values_in_array(array: list[Any], path: Path, with_elements: bool) -> Iterator[Any]:
+    if not array:
+        yield DEAD_END
     for element in array:
         if type(element) is dict:
             yield from values_at(element, path, with_elements=with_elements)

@@ -9,7 +9,7 @@ from typing import Any, TypeAlias, assert_never
 
 from ..indexes.caseless import FOLDING_WORK_FACTOR
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion
-from ..slicing import Sliced
+from ..slicing import Sliced, Surcharge
 from .comparisons import ValueTest, equality_test, order_test, prefix_test
 from .conditions import (
     And,
@@ -25,7 +25,7 @@ from .conditions import (
     Path,
     Prefix,
 )
-from .documents import MISSING, SKIPPED, Document, values_at
+from .documents import DEAD_END, MISSING, SKIPPED, Document, values_at
 
 Test: TypeAlias = Callable[[Any], Sliced[bool]]
 FlatTest: TypeAlias = Callable[[Document], tuple[bool | None, int]]
@@ -40,16 +40,23 @@ _LONG_INTEGER_WORK = 1_024
 """For each so many bits. Python converts an integer to compare it with a Decimal: 4,000 digits take 0.3 ms."""
 _FLAT_WORK_MAX = 4_096
 """A `FlatTest` can't pause, so it must be a small part of a slice."""
+_IDLE_WORK = Surcharge(2 * COMPARISON_WORK)
+"""Of a step that compares nothing: it meets an empty array, or a condition without parts."""
+_COMPOSITES_PER_STEP = 16
+_COMPOSITES_WORK = Surcharge(_COMPOSITES_PER_STEP * 4 * COMPARISON_WORK)
+"""Each array or object among the operands of `$in` converts the elements of a value again."""
 
 
 def compiled(condition: Condition) -> Test:
     match condition:
         case And(parts):
-            return partial(_all_hold, [compiled(part) for part in parts])
+            return partial(_all_hold, [_compiled_part(part) for part in parts])
         case Or(parts):
-            return partial(_any_holds, [compiled(part) for part in parts])
+            return partial(_any_holds, [_compiled_part(part) for part in parts])
         case Not(part):
-            return partial(_fails, compiled(part))
+            return partial(_fails, _compiled_part(part))
+        case OneOf(path, listed) if _has_many_composites(listed):
+            return _compiled_in_steps(path, listed)
         case Compare() | OneOf() | Prefix():
             test, operands = _comparison(condition)
             return partial(_any_folded if _folds(operands) else _any_value, condition.path, test, _work_of(operands))
@@ -61,6 +68,39 @@ def compiled(condition: Condition) -> Test:
             assert_never(condition)
 
 
+def _compiled_part(part: Condition) -> Test:
+    if isinstance(part, And | Or) and not part.parts:
+        return partial(_constant, isinstance(part, And))
+    return compiled(part)
+
+
+def _compiled_in_steps(path: Path, operands: Sequence[Operand]) -> Test:
+    """An `$in` that can pause between the arrays and objects with which it compares one value."""
+    composites = [each for each in operands if each.is_composite]
+    starts = range(0, len(composites), _COMPOSITES_PER_STEP)
+    composite_tests = [equality_test(composites[start : start + _COMPOSITES_PER_STEP]) for start in starts]
+    plain_test = equality_test(each for each in operands if not each.is_composite)
+    work = _work_of(operands)
+    folds = _folds(operands)
+
+    def any_value(document: Any) -> Sliced[bool]:
+        for value in values_at(document, path):
+            if value is DEAD_END:
+                yield _IDLE_WORK
+                continue
+            folding = _folding_work(value) if folds else 0
+            yield work + (_integer_work(value) if type(value) is int else folding)
+            if value is not SKIPPED and plain_test(value):
+                return True
+            for test in composite_tests if type(value) in (list, dict) else ():
+                if test(value):
+                    return True
+                yield _COMPOSITES_WORK
+        return False
+
+    return any_value
+
+
 def compiled_flat(condition: Condition) -> FlatTest:
     """The commonest filter without generators: comparisons that must all hold, of top-level fields without arrays."""
     comparisons = []
@@ -68,7 +108,7 @@ def compiled_flat(condition: Condition) -> FlatTest:
         if not isinstance(part, Compare | OneOf | Prefix) or len(part.path) != 1:
             return undecided
         test, operands = _comparison(part)
-        if _folds(operands):
+        if _folds(operands) or _has_many_composites(operands):
             return undecided
         comparisons.append((part.path[0], test, _work_of(operands)))
     if sum(work for _, _, work in comparisons) > _FLAT_WORK_MAX:
@@ -110,6 +150,10 @@ def _folds(operands: Sequence[Operand]) -> bool:
     return any(each.conversion is Conversion.CASELESS for each in operands)
 
 
+def _has_many_composites(operands: Sequence[Operand]) -> bool:
+    return sum(each.is_composite for each in operands) > _COMPOSITES_PER_STEP
+
+
 def _work_of(operands: Sequence[Operand]) -> int:
     """Of testing one value. Operands of one type are looked up in a set, but each composite one is walked."""
     work = COMPARISON_WORK + CONVERSION_WORK * len({(each.conversion, each.zone) for each in operands} - {(None, None)})
@@ -135,6 +179,11 @@ def _any_holds(tests: Sequence[Test], document: Any) -> Sliced[bool]:
     return False
 
 
+def _constant(holds: bool, _document: Any) -> Sliced[bool]:
+    yield _IDLE_WORK
+    return holds
+
+
 def _fails(test: Test, document: Any) -> Sliced[bool]:
     return not (yield from test(document))
 
@@ -144,6 +193,9 @@ def _any_value(path: Path, test: ValueTest, work: int, document: Any) -> Sliced[
         yield work + _integer_work(value) if type(value) is int else work
         return test(value)
     for value in values_at(document, path):
+        if value is DEAD_END:
+            yield _IDLE_WORK
+            continue
         yield work + _integer_work(value) if type(value) is int else work
         if value is not SKIPPED and test(value):
             return True
@@ -153,12 +205,18 @@ def _any_value(path: Path, test: ValueTest, work: int, document: Any) -> Sliced[
 def _any_folded(path: Path, test: ValueTest, work: int, document: Any) -> Sliced[bool]:
     """As `_any_value`. Unlike other conversions, folding can take a thousand times as long for one text as another."""
     for value in values_at(document, path):
-        is_slow = type(value) is str and not value.isascii()
-        folding = _CHARACTER_WORK * min(len(value), CASELESS_CHARACTERS_MAX) if is_slow else 0
-        yield work + (_integer_work(value) if type(value) is int else folding)
+        if value is DEAD_END:
+            yield _IDLE_WORK
+            continue
+        yield work + (_integer_work(value) if type(value) is int else _folding_work(value))
         if value is not SKIPPED and test(value):
             return True
     return False
+
+
+def _folding_work(value: Any) -> int:
+    is_slow = type(value) is str and not value.isascii()
+    return _CHARACTER_WORK * min(len(value), CASELESS_CHARACTERS_MAX) if is_slow else 0
 
 
 def _integer_work(value: int) -> int:
@@ -167,7 +225,7 @@ def _integer_work(value: int) -> int:
 
 def _any_element(path: Path, test: Test, document: Any) -> Sliced[bool]:
     for array in values_at(document, path, with_elements=False):
-        yield COMPARISON_WORK
+        yield _IDLE_WORK if array is DEAD_END else COMPARISON_WORK
         for element in array if type(array) is list else ():
             yield COMPARISON_WORK
             if (yield from test(element)):
