@@ -1,10 +1,12 @@
 """The heaviest legal records, and each operation on as many of them as one request may name. See stalls.py."""
 
 import json
+import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request
 
@@ -36,13 +38,16 @@ class Shape:
     """Records that are heavy in one way. `records` is how many of them one caller stores.
 
     `value` and `explicit` take the number of a write, and give other index entries for each. `declared` has the fields
-    of each declared index. `per_request` limits a batch or a transaction, if its size does not.
+    of each declared index. `per_request` limits a batch or a transaction, if its size does not. All records
+    match `filter`. With `is_partial`, the indexes have it, so that writes, builds, scrubs and restores test it too.
     """
 
     records: int
     value: Callable[[int], str] = lambda _: "{}"
     explicit: Callable[[int], Mapping[str, list[str]]] = lambda _: {}
     declared: Sequence[Sequence[str]] = ()
+    filter: Mapping[str, object] = field(default_factory=lambda: {"t": {"$ne": -1}, "a.b.c.rest": {"$ne": 1}})
+    is_partial: bool = False
     is_unique: bool = False
     key_bytes: int = 0
     per_request: int = LIMITS.batch_operations_max
@@ -70,6 +75,21 @@ def nested(write: int) -> str:
     }
     return compact({"a": {"b": {"c": {**leaves, "rest": []}}}}).replace("[]", f"[{ZEROS}]")
 
+
+def slow_to_test(elements: Sequence[object], wanted: Mapping[str, object], *, is_partial: bool = True) -> Shape:
+    """One record whose list `u` keeps a filter busy for several times as long as a node may stall."""
+    return Shape(
+        records=1,
+        value=lambda write: compact({"t": write, "u": elements}),
+        declared=[["t"]],
+        filter=wanted,
+        is_partial=is_partial,
+    )
+
+
+SAME_HASH = [sys.hash_info.modulus * number for number in range(1, 1_000)]
+LONG_INTEGER = sys.hash_info.modulus * 10**3_900
+DAY_IN_BERLIN = {"$date": "2020-01-01", "$zone": "CET-1CEST,M3.5.0,M10.5.0/3"}
 
 SHAPES: Mapping[str, Shape] = {
     "values of 1 MiB": Shape(records=16, value=many_members, declared=[["t"]]),
@@ -125,6 +145,18 @@ SHAPES: Mapping[str, Shape] = {
         is_unique=True,
         per_request=1,
     ),
+    "filter of 60 pairs": slow_to_test([[1, 2]] * 4_000, {"u": {"$nin": [[100, number] for number in range(60)]}}),
+    "filter of repeated nulls": slow_to_test([0] * 200_000, {"u": {"$nin": [None] * 180}}),
+    "filter through empty lists": slow_to_test([{"b": []}] * 100_000, {"u.b.c": {"$ne": 1}, "u.b.d": {"$ne": 1}}),
+    "filter of days in a zone": slow_to_test(["2021-03-03T10:00"] * 8_000, {"u": {"$ne": DAY_IN_BERLIN}}),
+    "filter of long texts as numbers": slow_to_test(
+        ["1" * 1_020 + "x"] * 1_000, {"u": {"$ne": {"$numberDecimal": "1"}}}
+    ),
+    # These are too long for the definition of an index.
+    "filter of numbers with one hash": slow_to_test([LONG_INTEGER] * 50, {"u": {"$nin": SAME_HASH}}, is_partial=False),
+    "filter of 999 lists": slow_to_test(
+        [[LONG_INTEGER]], {"u": {"$nin": [[each] for each in SAME_HASH]}}, is_partial=False
+    ),
 }
 
 
@@ -151,6 +183,10 @@ class Caller:
     def keys(self) -> list[str]:
         return [f"{self.prefix}{each:04}".ljust(self.shape.key_bytes, "k") for each in range(self.shape.records)]
 
+    @property
+    def criteria(self) -> Mapping[str, Any]:
+        return {"filter": self.shape.filter, "prefix": self.prefix, "allow_scan": True}
+
     def operations(self) -> Mapping[str, Callable[[], object]]:
         """In this order, each finds the records that it needs."""
         return {
@@ -162,6 +198,11 @@ class Caller:
             "batch of Patches": lambda: self.batch(Patch(key, {"p": 1}) for key in self.keys),
             "batch of Patches with sums": lambda: self.batch(Patch(key, add=SUMS) for key in self.keys[:SUMMING_MAX]),
             "queries and counts": self.query,
+            "reads by filter": self.read_by_filter,
+            "aggregate by filter": lambda: self.count(
+                lambda: self.client.aggregate(measures={"n": {"$count": "t"}}, **self.criteria)
+            ),
+            "patch by filter": lambda: self.count(lambda: self.client.patch_matches(merge={"p": 3}, **self.criteria)),
             "scan": lambda: self.count(lambda: list(self.client.scan(prefix=self.prefix, page_size=1_000))),
             "transaction that compares": lambda: self.transact(lambda key: CompareField(key, "t", "!=", None)),
             "transaction of Touches": lambda: self.transact(lambda key: Touch(key, 3_600)),
@@ -178,6 +219,9 @@ class Caller:
             "batch of Deletes": lambda: self.batch(map(Delete, self.keys)),
             "delete by query": lambda: self.count(
                 lambda: client.delete_matches("i0", whole_index=True, hash_tag=self.tag)
+            ),
+            "delete by filter": lambda: self.count(
+                lambda: client.delete_matches("i0", whole_index=True, hash_tag=self.tag, filter=self.shape.filter)
             ),
             "expiry": self.expire,
             "range delete": lambda: self.count(lambda: client.delete_range(prefix=self.prefix)),
@@ -245,6 +289,13 @@ class Caller:
         self.count(lambda: list(client.find("i0", hash_tag=tag, limit=100, where=where, with_records=False)))
         self.count(lambda: client.count_matches("i0", hash_tag=tag))
         self.count(lambda: client.count_by_value("i0", hash_tag=tag))
+
+    def read_by_filter(self) -> None:
+        client, wanted = self.client, self.shape.filter
+        self.count(lambda: list(client.query(limit=100, **self.criteria)))
+        self.count(lambda: list(client.scan(prefix=self.prefix, filter=wanted)))
+        self.count(lambda: list(client.find("i0", hash_tag=self.tag, limit=100, filter=wanted)))
+        self.count(lambda: client.count(prefix=self.prefix, filter=wanted))
 
     def expire(self) -> None:
         self.batch(Touch(key, 1) for key in self.keys)

@@ -122,8 +122,9 @@ class ShapeRun:
 
     def _create_index(self, number: int, *, wait: bool = True) -> None:
         fields, unique = self._shape.declared[number], self._shape.is_unique
+        wanted = self._shape.filter if self._shape.is_partial else None
         self._client.create_index(
-            f"i{number}", prefix=PREFIX, fields=fields, unique=unique, wait=wait, timeout=BUILD_S_MAX
+            f"i{number}", prefix=PREFIX, fields=fields, unique=unique, filter=wanted, wait=wait, timeout=BUILD_S_MAX
         )
 
     def _back_up_and_restore(self, place: str) -> None:
