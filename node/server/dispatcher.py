@@ -238,6 +238,12 @@ class Dispatcher:
 
         return release
 
+    def hold_unfinished(self, size: int, caller: Caller) -> Release:
+        """Count the memory of an answer that takes several calls to build. Raises Overloaded."""
+        unread = self.counters.unread_answers
+        unread.check(caller.name)
+        return self.hold(min(size, unread.unfinished_bytes_max), caller)
+
     def hold_body(self, size: int, caller: Caller) -> Release:
         """Count a request that is still arriving like one whose response is not read. Raises Overloaded."""
         self.counters.unread_answers.check(name := caller.name)

@@ -30,6 +30,7 @@ from .values import (
     Unusable,
     key_text,
     limited,
+    packed,
     read_value,
     value_text,
 )
@@ -209,7 +210,7 @@ class Extremes(Counts):
         yield 2 * CELL_WORK * len(slots)
 
     def _read(self, text: bytes, field: Field) -> Ranked:
-        value = read_value(text, field)
+        value = packed(read_value(text, field))
         self.width = max(self.width, len(limited(value_text(value)).encode()))
         return value
 

@@ -19,6 +19,11 @@ AVERAGES = Context(prec=34, rounding=ROUND_HALF_EVEN, traps=[])
 
 VALUE_WORK = 1_024
 
+HELD_GROUP_BYTES = 1_024
+HELD_VALUE_BYTES = 256
+HELD_TEXT_FACTOR = 8
+"""The memory of a group until the result is written, and what each of its values and each byte of their JSON adds."""
+
 
 class Totals:
     """The measures of one group. A value is None while its count is 0; else a sum is a number, the others Ranked."""
@@ -74,6 +79,15 @@ class Merged:
         self._groups_max = groups_max
         self._frame_bytes = frame_bytes
         self._groups: dict[tuple[str, ...], tuple[tuple[Ranked, ...], Totals]] = {}
+
+    def held_bytes(self, parts: Sequence[AggregatePart] = ()) -> int:
+        """An estimate of its memory once it has added these parts, if all of their groups are new."""
+        groups = min(len(self._groups) + sum(len(part.groups) for part in parts), self._groups_max)
+        text_bytes = self.size - len(self._groups) * self._frame_bytes + sum(part.ByteSize() for part in parts)
+        values = len(self.aggregation.group_by) + len(self.aggregation.measures)
+        return (
+            groups * (HELD_GROUP_BYTES + values * HELD_VALUE_BYTES + self._frame_bytes) + text_bytes * HELD_TEXT_FACTOR
+        )
 
     def add(self, parts: Iterable[AggregatePart]) -> Sliced[None]:
         """Raises InvalidRequest (TOO_MANY_GROUPS), and Incomplete for a part that no node would send."""

@@ -1,5 +1,6 @@
 """The result of an aggregate, as programs get it, and as the JSON of REST and the command line."""
 
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
@@ -8,7 +9,7 @@ from msgspec import Raw
 
 from ...errors import InvalidRequest, Reason
 from ..indexes.conversions import Conversion
-from ..slicing import Sliced, finished
+from ..slicing import Result, Sliced, finished
 from .aggregations import Field
 from .merging import VALUE_WORK, Merged, Totals
 from .notation import AVERAGE, NamedAggregation, Output
@@ -74,6 +75,12 @@ class Report:
 
     def groups(self, *fields: str) -> Sliced[list[AggregateGroup]]:
         """Raises InvalidRequest for a field that is not in `group_by`."""
+        return self.converted_groups(fields, lambda group: group)
+
+    def converted_groups(
+        self, fields: tuple[str, ...], convert: Callable[[AggregateGroup], Result]
+    ) -> Sliced[list[Result]]:
+        """As `groups`, but only one at a time is decoded."""
         places = list(map(self._place_of, fields))
         loads = [self.named.group_by[place].load for place in places]
         outputs = self.named.outputs
@@ -83,7 +90,9 @@ class Report:
             key = [None if each is None else load(each) for load, each in stored]
             values = {each.name: _value_of(each, totals) for each in outputs}
             counts = {each.name: totals.count if each.place is None else totals.counts[each.place] for each in outputs}
-            groups.append(AggregateGroup(key[0] if len(key) == 1 else tuple(key), totals.count, values, counts))
+            groups.append(
+                convert(AggregateGroup(key[0] if len(key) == 1 else tuple(key), totals.count, values, counts))
+            )
             yield VALUE_WORK + VALUE_WORK * len(outputs)
         return groups
 

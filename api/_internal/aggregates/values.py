@@ -3,7 +3,7 @@
 import json
 from datetime import UTC, date, datetime, timedelta
 from decimal import Context, Decimal, Inexact, InvalidOperation
-from typing import Any, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 from uuid import UUID
 
 from ...errors import InvalidRequest
@@ -33,6 +33,16 @@ NULL, NUMBER, TEXT, OBJECT, ARRAY, BOOL, CONVERTED = range(7)
 TYPE_NAMES = {NUMBER: "a number", TEXT: "a text", OBJECT: "an object", ARRAY: "an array", BOOL: "a boolean"}
 TOO_LARGE = f"has more than {VALUE_BYTES_MAX} bytes"
 UTC_ZONE = TimeZone("UTC")
+
+_FROM_ONE = bytes.maketrans(bytes(range(10)), bytes(range(1, 11)))
+_INVERTED = bytes(reversed(range(256)))
+
+
+class Packed(NamedTuple):
+    """An array or an object that is kept for long. Taken apart, a list of fractions has 40 times its size (P12)."""
+
+    order: bytes
+    text: str
 
 
 class Unusable(Exception):
@@ -118,13 +128,40 @@ def _check_number(number: Decimal) -> None:
         raise Unusable(f"has more than {DIGITS_MAX} digits before or after the point")
 
 
-def unranked(value: Ranked) -> Any:
+def packed(value: Ranked) -> Ranked:
+    """A compact form, which compares with other packed values as the values do."""
+    rank = value[0]
+    return (rank, Packed(_order_of(value), key_text(value))) if rank in (ARRAY, OBJECT) else value
+
+
+def _order_of(value: Ranked) -> bytes:
+    """Bytes in the order of JSON values. None begins with another, or with the zero that ends an array or an object."""
     rank, content = value
-    if rank == ARRAY:
-        return list(map(unranked, content))
-    if rank == OBJECT:
-        return {name: unranked(member) for name, member in content}
-    return content
+    if rank == NUMBER:
+        body = _number_order(Decimal(content))
+    elif rank == TEXT:
+        body = content.encode(errors="surrogatepass").replace(b"\0", b"\0\1") + b"\0\0"
+    elif rank == ARRAY:
+        body = b"".join(map(_order_of, content)) + b"\0"
+    elif rank == OBJECT:
+        body = b"".join(_order_of((TEXT, name)) + _order_of(member) for name, member in content) + b"\0"
+    else:
+        body = b"1" if content else b"0"
+    return b"%d%b" % (rank, body)
+
+
+def _number_order(number: Decimal) -> bytes:
+    if not number:
+        return b"="
+    digits = bytes(number.as_tuple().digits).rstrip(b"\0").translate(_FROM_ONE)
+    magnitude = b"%03d%b\0" % (number.adjusted() + DIGITS_MAX, digits)
+    return b">" + magnitude if number > 0 else b"<" + magnitude.translate(_INVERTED)
+
+
+def unranked(value: Ranked) -> Any:
+    """For a packed value."""
+    rank, content = value
+    return json.loads(content.text, parse_float=Decimal) if rank in (ARRAY, OBJECT) else content
 
 
 def value_text(value: Ranked) -> str:
@@ -146,6 +183,8 @@ def key_text(value: Ranked) -> str:
         return format(EXACT.normalize(content), "f") if content else "0"
     if rank == TEXT:
         return _quoted(content)
+    if type(content) is Packed:
+        return content.text
     if rank == ARRAY:
         return f"[{','.join(map(key_text, content))}]"
     if rank == OBJECT:
@@ -168,13 +207,13 @@ def limited(text: str) -> str:
 
 
 def parse_result(text: str, field: Field) -> Ranked:
-    """The inverse of `value_text` and `key_text`. Raises ValueError."""
+    """The inverse of `value_text` and `key_text`, packed. Raises ValueError."""
     if len(text) > VALUE_BYTES_MAX:
         raise ValueError("a value is too large")
     try:
         value = json.loads(text, parse_float=Decimal, parse_constant=Decimal)
         if value is None or field.conversion is None or field.stored.is_caseless:
-            return ranked(value)
+            return packed(ranked(value))
         if field.conversion is Conversion.NUMBER:
             return ranked(Decimal(text))
         return ranked(convert_text(value, field.conversion))

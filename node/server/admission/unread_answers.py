@@ -25,6 +25,8 @@ class UnreadAnswers:
         self._bytes_max = bytes_max
         self._by_caller: dict[str, int] = {}
         self.bytes = 0
+        self.unfinished_bytes_max = bytes_max // 3
+        """An answer that is being built counts as at most so much. With half, its own next call would be refused."""
 
     def check(self, caller: str) -> None:
         """Raises Overloaded if there is no room for answers to this caller."""

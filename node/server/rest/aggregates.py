@@ -1,9 +1,9 @@
 """The route that computes an aggregate. It merges the pages, so that its caller needs no exact arithmetic."""
 
 import asyncio
-from typing import Annotated, Any, Final
+from typing import Annotated, Any, Final, cast
 
-from msgspec import UNSET, Meta, Raw, UnsetType, field
+from msgspec import UNSET, Meta, Raw, UnsetType, field, json
 
 from ....api._internal.aggregates.aggregations import GROUP_FIELDS_MAX, MEASURES_MAX
 from ....api._internal.aggregates.merging import GROUPS_MAX
@@ -87,11 +87,12 @@ async def aggregate(call: RestCall, _given: Parameters) -> AggregateJson:
 
     async def groups_by(*fields: str) -> list[AggregateGroupJson]:
         def convert(group: AggregateGroup) -> AggregateGroupJson:
-            return AggregateGroupJson(**report.group_json(group, *fields))
+            # As its JSON, a group takes a fraction of the memory, and the whole answer is only copied together.
+            return cast("AggregateGroupJson", Raw(json.encode(AggregateGroupJson(**report.group_json(group, *fields)))))
 
-        return await models.in_slices(convert, await with_pauses(report.groups(*fields)))
+        return await with_pauses(report.converted_groups(fields, convert))
 
-    with call.holding(report.merged.size):
+    with call.holding(report.merged.held_bytes()):
         (total,) = await groups_by()
         return AggregateJson(
             total=total,
@@ -108,8 +109,9 @@ async def merge_pages(call: RestCall, request: AggregateRequest, report: Report)
     timeout_s = call.timeout_s
     deadline = now() + timeout_s
     while True:
-        with call.holding(report.merged.size):
+        with call.holding(report.merged.held_bytes()):
             page = await call.run(request)
+        with call.holding(report.merged.held_bytes(page.parts)):
             await with_pauses(report.merged.add(page.parts))
         report.examined += page.examined
         if report.merged.size > (limit := call.limits.page_bytes_max):

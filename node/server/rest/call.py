@@ -122,8 +122,8 @@ class RestCall:
 
     @contextmanager
     def holding(self, size: int) -> Iterator[None]:
-        """Count what a handler keeps across its calls like an answer that is not read."""
-        release = self._dispatcher.hold(size, self.caller) if size > SMALL_ANSWER_BYTES_MAX else None
+        """Count what a handler keeps across its calls like an answer that is not read. Raises Overloaded."""
+        release = self._dispatcher.hold_unfinished(size, self.caller) if size > SMALL_ANSWER_BYTES_MAX else None
         try:
             yield
         finally:

@@ -14,6 +14,7 @@ from ringhold import Grant, Incomplete, InvalidRequest, Right, Role, Token, Unsu
 from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest
+from ringhold.node.server.admission.unread_answers import UnreadAnswers
 
 SALES = {f"a/{each}": {"city": "xy"[each % 2], "n": each % 3, "total": "0.10"} for each in range(60)}
 BODY = {"prefix": "a/", "allow_scan": True, "measures": {"sum": {"$sum": "total:number"}, "mean": {"$avg": "n"}}}
@@ -112,3 +113,16 @@ async def test_a_token_belongs_to_its_aggregate_and_earlier_levels_have_none():
         cluster.topology = replace(cluster.topology, feature_level=2)
         with pytest.raises(Unsupported, match="feature level 3"):
             await aggregate(counting(), cluster.deadline)
+
+
+async def test_groups_count_against_the_memory_of_their_caller_but_one_aggregate_always_fits():
+    """The JSON of these groups alone would be too small to count."""
+    async with rest_node(limits=SMALL_PAGES) as node:
+        await fill(node.cluster)
+        unread = node.calls.counters.unread_answers = UnreadAnswers(9_000)
+        body = BODY | {"group_by": ["city", "n"]}
+        assert len((await node.ask("POST /v1/aggregate", body)).json["groups"]) == 6
+        release = unread.add("another caller", 4_000)
+        assert (await node.ask("POST /v1/aggregate", body)).problem[1] == "OVERLOADED"
+        release()
+        assert node.is_idle
