@@ -228,7 +228,15 @@ def _values_in(group: int, payloads: Sequence[bytes]) -> list[bytes]:
 def _matching(wanted: Filter, values: Sequence[bytes], chosen: Sequence[bool]) -> Sliced[list[bool]]:
     matching = []
     for value, is_chosen in zip(values, chosen, strict=True):
-        matching.append(is_chosen and (yield from wanted.matches_sliced(value)))
+        document = wanted.reader.read_at_once(value) if is_chosen else None
+        is_match, work = (None, 0) if document is None else wanted.test_flat(document)
+        if document is None:
+            is_match = is_chosen and (yield from wanted.matches_sliced(value))
+        else:  # the same with fewer generators
+            yield len(value) + work
+            if is_match is None:
+                is_match = yield from wanted.test(document)
+        matching.append(is_match)
     return matching
 
 

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from ...api._internal.aggregates.aggregations import Aggregation
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
-from ...api._internal.slicing import WORK_PER_SLICE, Sliced
+from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_SLICE, WORK_PER_STEP, Sliced
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ...ring.hashing import hashed_part
 from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum
@@ -57,6 +57,7 @@ PAIRS_PER_SLICE = 512
 
 COUNTED_PAIR_WORK = 32
 """A count that must look into each pair does four times as much."""
+
 PROJECTED_ROW_WORK = 128
 
 PAIRS_PER_SEEK = 16
@@ -279,9 +280,20 @@ def query_in_slices(
 def projected(matches: Sequence[Match], fields: Sequence[str]) -> Sliced[list[Match]]:
     chosen = chosen_by(fields)
     cut: list[Match] = []
+    work = 0
     for pair, row in matches:
-        cut.append((pair, (yield from project_row(row, chosen))))
-        yield PROJECTED_ROW_WORK
+        steps = project_row(row, chosen)
+        work += PROJECTED_ROW_WORK
+        try:
+            while True:  # as `Cost.counting`, but a further generator would cost each row
+                work += (step := next(steps))
+                if step is NEEDS_MEMORY:
+                    yield NEEDS_MEMORY
+                elif work >= 2 * WORK_PER_STEP:
+                    yield work // 2  # a row is counted when it is checked, and again when it is parsed
+                    work = 0
+        except StopIteration as end:
+            cut.append((pair, end.value))
     return cut
 
 
@@ -294,7 +306,7 @@ def _read_ahead(view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec) 
     for key, group in wanted:
         by_group.setdefault(group, []).append(key)
     rows: dict[bytes, bytes] = {}
-    size = 0
+    size = yielded = 0
     for group, keys in by_group.items():
         keys.sort()
         for first in range(0, len(keys), ROWS_PER_SLICE):
@@ -302,11 +314,13 @@ def _read_ahead(view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec) 
             last = row_key(group, some[-1])
             read = view.scan(row_key(group, some[0]), last + b"\x00", limit=len(some), bytes_max=BYTES_PER_SCAN)
             stored = [row for _, row in read]
-            size += (added := sum(map(len, stored)))
+            size += sum(map(len, stored))
             if size > spec.bytes_max or len(read) < len(some) or read[-1][0] != last:
                 return {}
             rows.update(zip(some, stored, strict=True))
-            yield added // READS_PER_PARSE
+            if (work := (size - yielded) // READS_PER_PARSE) >= WORK_PER_STEP:
+                yielded = size
+                yield work
     return rows
 
 

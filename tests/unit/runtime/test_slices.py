@@ -30,6 +30,7 @@ MAY_FINISH = {
     "api/_internal/documents/merge_patch.py: charged": "passes the work on",
     "node/statemachine/cost.py: counting": "passes the work on",
     "node/statemachine/filtered_queries.py: test": "passes the work on",
+    "node/statemachine/queries.py: projected": "passes the work on",
     "node/runtime/eager_task.py: ": "runs coroutines",
     "node/upgrade/": "runs while the node is stopped",
 }
