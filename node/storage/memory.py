@@ -7,6 +7,7 @@ deterministic: the same calls with the same `rng` have the same result, so that 
 from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from math import inf
 from pathlib import Path
 from random import Random
 from typing import TypeAlias
@@ -102,7 +103,8 @@ class MemoryEngine:
     `before_sync` is awaited by every sync, so that a simulation can make it take virtual time. If `fail_next_read`,
     `fail_next_write` or `fail_next_sync` is set, the next such call raises that failure, and so does every later call.
     Reads of views count as reads. `backlog` is what `compaction_backlog` returns. `ends_sync_within` decides what
-    `try_sync` returns; without it, no sync is that fast.
+    `try_sync` returns; without it, no sync is that fast. A view is closed when more than `view_bytes_max` have been
+    written since it was opened, as SQLite's is when its WAL has grown.
     """
 
     deletes_ranges_at_once = False
@@ -112,12 +114,15 @@ class MemoryEngine:
         self.fail_next_write: EngineFailed | None = None
         self.fail_next_sync: EngineFailed | None = None
         self.backlog = 0.0
+        self.view_bytes_max = inf
         self.ends_sync_within: Callable[[float], bool] | None = None
         self.checkpoints: dict[Path, MemoryEngine] = {}
         self._before_sync = before_sync
         self._rows = rows or Rows({}, [])
         self._failure = StickyFailure()
         self._written = 0
+        self._written_bytes = 0
+        self._views: deque[tuple[float, MemoryView]] = deque()  # each with the written bytes at which it is closed
         self._synced = 0
         self._undo: deque[UndoBatch] = deque()  # one entry per unsynced batch, oldest first
         self._undo_synced: deque[UndoBatch] = deque(maxlen=SYNCED_UNDO_MAX)
@@ -139,6 +144,8 @@ class MemoryEngine:
         if not batch:
             return
         self._fail_if(self.fail_next_write)
+        if self._views:
+            self._close_old_views(batch)
         rows = self._rows_to_change()
         gone = [key for start, end in batch.range_deletes for key in rows.keys(start, end)]
         changes: list[tuple[bytes, bytes | None]] = [
@@ -167,7 +174,16 @@ class MemoryEngine:
 
     def snapshot(self) -> MemoryView:
         self._failure.check()
-        return MemoryView(self._rows, self._check_read)
+        view = MemoryView(self._rows, self._check_read)
+        if self.view_bytes_max < inf:
+            self._views.append((self._written_bytes + self.view_bytes_max, view))
+        return view
+
+    def _close_old_views(self, batch: WriteBatch) -> None:
+        self._written_bytes += sum(len(key) + len(value or b"") for key, value in batch.changes.items())
+        while self._views and self._views[0][0] < self._written_bytes:
+            _, view = self._views.popleft()
+            view.close()
 
     async def checkpoint(self, path: Path) -> None:
         """Stores a copy of the engine in `checkpoints` instead of writing files."""

@@ -9,6 +9,7 @@ from ringhold.node.storage.keyspace import Kind
 
 from . import seams
 from .patches import patched
+from .storage_bugs import snapshots_without
 
 
 @contextmanager
@@ -46,7 +47,7 @@ def restored_record_joins_instant() -> Iterator[None]:
 @contextmanager
 def snapshot_without_preserved_rows() -> Iterator[None]:
     """A replica that is made from a snapshot has the instants, but not their rows."""
-    with patched(seams.CHUNKS_SNAPSHOT_KINDS, lambda kinds: [kind for kind in kinds if kind != Kind.PRESERVED]):
+    with snapshots_without(Kind.PRESERVED):
         yield
 
 

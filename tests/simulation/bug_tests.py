@@ -28,6 +28,12 @@ RAFT_SCENARIOS = {
 }
 """By planted bug: a file in tests/unit/raft/scenarios that detects it, and what is printed there only with the bug."""
 
+COPY_VIOLATIONS = {
+    "copy_needs_one_view": "begins again: view closed",
+    "log_cut_under_a_copy": "begins again: the leader no longer had the log",
+}
+"""By planted bug: a pattern of the first violation in a seed with a slow copy."""
+
 FOUND_BY_FEW_SEEDS = frozenset(
     [
         "dedupe_table_ignored",

@@ -17,6 +17,7 @@ from ringhold.node.storage.keyspace import Kind, row_key
 
 from . import seams
 from .patches import patched
+from .storage_bugs import snapshots_without
 
 
 @contextmanager
@@ -98,11 +99,7 @@ def drop_leaves_entries() -> Iterator[None]:
 @contextmanager
 def snapshot_without_catalog() -> Iterator[None]:
     """A replica that is made from a snapshot has no catalog."""
-
-    def make(original: Any) -> Any:
-        return lambda self: [row for row in original(self) if row[0][0] != Kind.CATALOG]
-
-    with patched(seams.SNAPSHOT_ROWS_NEXT_ROWS, make):
+    with snapshots_without(Kind.CATALOG):
         yield
 
 

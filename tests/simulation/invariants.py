@@ -33,6 +33,7 @@ from ringhold.node.statemachine.transactions import Transactions
 from ringhold.ring.topology import Topology
 
 from . import seams
+from .copy_checker import checking_copies
 from .loop import CURRENT_PROCESS, Process
 from .patches import patched
 from .safety import (
@@ -343,6 +344,7 @@ def checking_invariants() -> Iterator[InvariantChecker]:
     with ExitStack() as stack:
         for seam, make in places:
             stack.enter_context(patched(seam, make(checker)))
+        stack.enter_context(checking_copies(checker._report))
         yield checker
 
 

@@ -5,6 +5,7 @@ import os
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from math import inf
 from typing import Literal
 
 from support.crash_loss import CrashLoss
@@ -62,6 +63,9 @@ LOG = LogBounds(entries_max=24, bytes_max=8 * 1024, share_of_replica=0.05, recen
 
 SNAPSHOT_BYTES_PER_S_MAX = 8 * 1024
 """Low, so that a snapshot takes long enough to be interrupted."""
+
+VIEW_BYTES_MAX = inf
+"""After so many written bytes the engine closes a view. Some seeds shrink it."""
 
 SCRUB_BYTES_PER_S = 128 * 1024
 """High enough for a few complete scrubs in a run."""
@@ -293,6 +297,9 @@ class Machine:
         self.engine.ends_sync_within, self.rest_of_sync_s = self._block_for_sync, 0.0
         engine = SequencedEngine(self.engine, self.mark)
         rng = random.Random(self.rng.getrandbits(64))
+        settings = self._settings()
+        is_earlier_release = settings.feature_level_max < FEATURE_LEVEL
+        self.engine.view_bytes_max = inf if is_earlier_release else VIEW_BYTES_MAX  # its copies might never end
 
         def transport(
             cluster_id: Callable[[], str], incarnations: Incarnations, supervisor: Supervisor, dial_log: DialLog
@@ -306,6 +313,7 @@ class Machine:
                 cluster_id,
                 incarnations,
                 supervisor,
+                is_earlier_release=is_earlier_release,
             )
 
         parts = NodeParts(
@@ -325,7 +333,7 @@ class Machine:
             on_failure=lambda name, error: environment.on_failure(self, name, error),
             on_request_error=lambda name, error: environment.on_failure(self, name, error),
         )
-        node: RunningNode = RunningNode(self._settings(), parts)
+        node: RunningNode = RunningNode(settings, parts)
         apply_small_limits(node)
         environment.gossip_network.servers[self.http_address] = Server(
             process, self.name, node.membership.handle_exchange

@@ -18,6 +18,7 @@ from .activities import ACTIVITIES, Ledgers, MixedCluster
 from .impatience import LateSteps
 from .patches import patched
 from .simulator import NODES, RunResult, Simulator, run_scenario
+from .slow_copies import SlowCopy
 from .swarm import Draw
 from .upgrades import run_upgrade
 from .workload import WorkloadSettings
@@ -59,6 +60,7 @@ class MixedRun(MixedCluster):
     def __init__(self, simulator: Simulator, draw: Draw, ledgers: Ledgers, late_steps: LateSteps) -> None:
         super().__init__(simulator, draw, ledgers)
         simulator.changes_membership = draw.has("moves")
+        simulator.has_steady_writes = draw.has("steady_writes")
         for machine in simulator.machines:
             limits = replace(machine.environment.limits, **draw.settings())
             machine.environment = replace(machine.environment, limits=limits)
@@ -70,6 +72,8 @@ class MixedRun(MixedCluster):
         await self.start()
         if self._needs_healthy_start:
             await self.work_before_faults()
+        if self.draw.has("slow_copies"):
+            await self.work_during_a_copy()
         if self.draw.faults_s:
             await self.work_under_faults()
             await self.work_after_faults()
@@ -78,7 +82,9 @@ class MixedRun(MixedCluster):
     @property
     def _needs_healthy_start(self) -> bool:
         """Otherwise the faults begin while the cluster forms."""
-        return not self.draw.faults_s or any(each.needs_healthy_start for each in self.activities.values())
+        if not self.draw.faults_s or self.draw.has("slow_copies"):
+            return True
+        return any(each.needs_healthy_start for each in self.activities.values())
 
     async def start(self) -> None:
         simulator = self.simulator
@@ -97,6 +103,9 @@ class MixedRun(MixedCluster):
             await asyncio.sleep(LOCK_CHECK_INTERVAL_S)
             self.report(self.ledgers.attempts.abandoned_parts())
         working.result()
+
+    async def work_during_a_copy(self) -> None:
+        await self.simulator.run_workload_during(BEFORE_FAULTS, SlowCopy(self.simulator).run())
 
     async def work_under_faults(self) -> None:
         simulator = self.simulator

@@ -37,6 +37,8 @@ class NetworkConditions:
     delay_s_max: float = 0.004
     slow_chance: float = 0.0
     slow_s_max: float = 0.5
+    chunk_s: float = 0.0
+    """How long each chunk of a snapshot occupies its connection."""
     frame_loss: float = 0.0
     """A lost frame also closes its session."""
     heartbeat_loss: float = 0.0

@@ -21,6 +21,7 @@ from ringhold.node.storage.memory import MemoryEngine
 
 from . import seams
 from .backup_bugs import BACKUP_BUGS
+from .copy_bugs import COPY_BUGS
 from .index_bugs import INDEX_BUGS
 from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
 from .patches import patched
@@ -226,6 +227,7 @@ BUGS: dict[str, PlantedBug] = {
         shares_merged_without_a_partition,
         *RAFT_BUGS,
         *STORAGE_BUGS,
+        *COPY_BUGS,
         *REBALANCE_BUGS,
         *RESOLVE_BUGS,
         *INDEX_BUGS,

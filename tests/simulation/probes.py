@@ -89,6 +89,13 @@ RARE_PATHS = (
     "snapshot offered",
     "snapshot resumed",
     "snapshot restarted",
+    "changed row sent again",
+    "changed keys compressed",
+    "lost chunks sent again",
+    "writers waited for a copy",
+    "copy of a view sent",
+    "copy ended by a follower",
+    "slow copy ended under writes",
     "tombstone reported",
 )
 """Every one of these must occur in `SEEDS_TO_MEET_ALL` seeds (report.py), or in its script (script_tables.py)."""

@@ -5,8 +5,6 @@ from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from typing import Any
 
-from support.stored_keys import kind_of
-
 from ringhold.gossip.core.member import MemberState
 from ringhold.node.gateway.routing.leader_cache import LeaderCache
 from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
@@ -18,14 +16,13 @@ from ringhold.node.rebalance.rebalancer import Rebalancer
 from ringhold.node.replication.events import ConfigurationApplied
 from ringhold.node.replication.membership_change import LedGroup, MembershipChanges
 from ringhold.node.replication.write_loop import WriteLoop
-from ringhold.node.snapshots.chunks import SnapshotRows
-from ringhold.node.storage.engine import Row
 from ringhold.node.storage.keyspace import Kind
 from ringhold.ring.changes import TopologyChangeRefused, remove
 from ringhold.ring.topology import NodeState, Topology
 
 from . import seams
 from .patches import patched
+from .storage_bugs import snapshots_without
 
 
 @contextmanager
@@ -87,15 +84,7 @@ def two_voter_changes_at_once() -> Iterator[None]:
 @contextmanager
 def snapshot_without_index_entries() -> Iterator[None]:
     """A snapshot lacks the index entries."""
-
-    def make(original: Any) -> Any:
-        def next_rows(self: SnapshotRows) -> list[Row]:
-            rows: list[Row] = original(self)
-            return [row for row in rows if kind_of(row[0]) is not Kind.INDEX]
-
-        return next_rows
-
-    with patched(seams.SNAPSHOT_ROWS_NEXT_ROWS, make):
+    with snapshots_without(Kind.INDEX):
         yield
 
 

@@ -28,7 +28,7 @@ BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
     ),
     "changes_forgotten_at_resumption": (
         storage_scripts.snapshot_is_resumed_after_a_write,
-        r"group \d+: .* differ under",
+        "differs from its source in .*ROW",
     ),
     "dead_nodes_removed_automatically": (rebalance_scripts.node_is_dead_for_a_while, "is removed without a command"),
     "former_replicas_not_asked": (rebalance_scripts.new_node_serves_before_it_has_replicas, "fails: NO_QUORUM"),

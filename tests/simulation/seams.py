@@ -68,8 +68,11 @@ from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.write_loop import WriteLoop
 from ringhold.node.scrub import checks, scrubber
 from ringhold.node.snapshots import chunks
+from ringhold.node.snapshots.brake import Brake
+from ringhold.node.snapshots.changed_keys import ChangedKeys
 from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
+from ringhold.node.snapshots.live_copy import LiveCopy
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.statemachine import branches, history, instants, journals, operations, patches, queries, records
 from ringhold.node.statemachine.assumed_indexes import check_assumed
@@ -131,11 +134,13 @@ ATTEMPTS_HANDLE_FAILURE = method(Attempts.handle_failure)
 ATTEMPTS_UNIQUE_CHANGES = used_by(attempts, attempts.unique_changes)
 BACKUP_LEADER_HOLD = method(BackupLeader.hold)
 BACKUP_LEADER_RELEASE = method(BackupLeader.release)
+BRAKE_TIME_OUT = method(Brake._time_out)
 BRANCHES_READ = method(Branches._read)
 BRANCHES_REFUSED = constant(branches, "REFUSED")
 BRANCHES_TRANSACT = method(Branches.transact)
 BUILDER_NEXT_STEP = used_by(builder, builder.next_step)
 BUILDER_STEP_RECORDS_MAX = constant(builder, "STEP_RECORDS_MAX")
+CHANGED_KEYS_TAKE = method(ChangedKeys.take)
 CHECKS_DERIVATION_PROBLEM = used_by(checks, checks.derivation_problem)
 CHUNKS_CHUNK_BYTES_MAX = constant(chunks, "CHUNK_BYTES_MAX")
 CHUNKS_CHUNK_ROWS_MAX = constant(chunks, "CHUNK_ROWS_MAX")
@@ -178,6 +183,7 @@ KEYSPACE_BOUNDS_AFTER = used_by(keyspace, keyspace.bounds_after)
 LEADER_CACHE_UPDATE_TOPOLOGY = method(LeaderCache.update_topology)
 LEADER_TRANSFERS_START_DUE_TRANSFERS = method(LeaderTransfers.start_due_transfers)
 LINKS_HOLD_DOWN_S_MAX = constant(links, "HOLD_DOWN_S_MAX")
+LIVE_COPY_REWIND = method(LiveCopy.rewind)
 LOCAL_CLAIMS_CLAIM_NAME = used_by(local_claims, local_claims.ClaimName)
 LOCAL_CLAIMS_READ_CLAIM = method(LocalClaims._read_claim)
 LOCAL_CLAIMS_READ_RECORDS = method(LocalClaims._read_records)
@@ -190,6 +196,8 @@ LOG_COMPACT = method(Log.compact)
 LOG_ENTRIES_IN_MEMORY_MAX = constant(log, "ENTRIES_IN_MEMORY_MAX")
 MEMBERSHIP_CHANGES_LED_GROUPS = method(MembershipChanges.led_groups)
 MEMBERSHIP_CHANGES_REMOVE_MEMBER = method(MembershipChanges.remove_member)
+MEMORY_ENGINE_CLOSE_OLD_VIEWS = method(MemoryEngine._close_old_views)
+MEMORY_ENGINE_CORRUPT = method(MemoryEngine.corrupt)
 MEMORY_ENGINE_SYNC = method(MemoryEngine.sync)
 MEMORY_ENGINE_TRY_SYNC = method(MemoryEngine.try_sync)
 MEMORY_ENGINE_WRITE = method(MemoryEngine.write)
@@ -264,6 +272,7 @@ REPLICA_PERSISTED = method(Replica.persisted)
 REPLICA_PROBE_MEMBER = method(Replica.probe_member)
 REPLICA_PROMOTE = method(Replica._promote)
 REPLICA_READ_INDEX = method(Replica.read_index)
+REPLICA_RECORD_SNAPSHOT_PROGRESS = method(Replica.record_snapshot_progress)
 REPLICA_REJECTS_CANDIDATE = method(Replica._rejects_candidate)
 REPLICA_REPLY = method(Replica._reply)
 REPLICA_SET_BEGIN_INSTALL = method(ReplicaSet.begin_install)
@@ -290,9 +299,11 @@ ROUTING_SETTLED_PARTITION = method(Routing.settled_partition)
 SCRUBBER_FIRST_PASS_DELAY_S = constant(scrubber, "FIRST_PASS_DELAY_S")
 SCRUBBER_PASS_INTERVAL_S = constant(scrubber, "PASS_INTERVAL_S")
 SEQUENCED_ENGINE_SYNC = method(SequencedEngine.sync)
+SNAPSHOT_INSTALLER_FINISH = method(SnapshotInstaller._finish)
 SNAPSHOT_INSTALLER_RECEIVE_STREAM = method(SnapshotInstaller._receive_stream)
 SNAPSHOT_INSTALLER_WRITE = method(SnapshotInstaller._write)
 SNAPSHOT_ROWS_NEXT_ROWS = method(SnapshotRows.next_rows)
+SNAPSHOT_SOURCE_NEXT_CHUNK = method(SnapshotSource._next_chunk)
 SNAPSHOT_SOURCE_RESUME = method(SnapshotSource._resume)
 STEPS_NEXT_STEP = used_by(steps, steps.next_step)
 SUPPORT_FOR_WITHDRAW = method(SupportFor.withdraw)

@@ -4,6 +4,7 @@ from typing import NamedTuple
 
 from .backup_bugs import BACKUP_BUGS
 from .backup_scripts import backup_outlasts_a_restore, draw_for_backups
+from .copy_bugs import COPY_BUGS
 from .index_bugs import INDEX_BUGS
 from .index_scripts import draw_for_indexes, index_is_built_twice
 from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
@@ -28,7 +29,13 @@ def draw_for_journals(seed: int) -> Draw:
     return Draw.only(seed, "documents", "transactions", "ttls", "continuous_backup", "freezes", faults_s=0)
 
 
+def draw_for_copies(seed: int) -> Draw:
+    return Draw.only(seed, "registers", "slow_copies", limits=["views", "copies"], faults_s=0)
+
+
 def search_for(bug: PlantedBug) -> Search:
+    if bug in COPY_BUGS:
+        return Search(draw_for_copies)
     if bug in INDEX_BUGS:
         return Search(draw_for_indexes, index_is_built_twice)
     if bug in BACKUP_BUGS:

@@ -129,6 +129,8 @@ class Simulator:
         environment = self._environment()
         self.machines = [self._machine(f"n{number}", environment, founders) for number in range(1, founders + 1)]
         self.changes_membership = rng.random() < MEMBERSHIP_CHANGES_CHANCE
+        self.has_steady_writes = False
+        """Whether the clients go on until the cluster has healed, and until its moves have ended."""
         self._crashes_during_bootstrap = rng.random() < CRASHES_DURING_BOOTSTRAP_CHANCE
         client_clocks = [self._new_clock() for _ in range(CLIENTS)]
         endpoints = tuple(machine.grpc_address for machine in self.machines)
@@ -186,14 +188,21 @@ class Simulator:
             self.update_endpoints(leaving)
             change = self.membership.decommission(leaving) if leaving else self.membership.join()
             changing = self._loop.create_task(change)
-        await self.run_workload(WorkloadSettings(0.12, 10.0, may_fail=False), seconds)
+        settings = WorkloadSettings(0.12, 10.0, may_fail=False)
+        await self.run_workload(settings, seconds)
         if changing is not None:
+            if self.has_steady_writes:
+                await self.run_workload_during(settings, self._wait_until_moved(changing))
             await changing
             self.trace.count("membership changed without faults")
             # A decommission that was waiting for another node may have ended when it joined.
             self.membership.retire_removed_machines()
             await self.wait_until_healthy()
             self.update_endpoints()
+
+    async def _wait_until_moved(self, changing: "asyncio.Task[Any]") -> None:
+        await changing
+        await self._wait_until_none(self._topology_problem, HEALING_S_MAX, "after a change under writes")
 
     def update_endpoints(self, leaving: Machine | None = None) -> None:
         """Update the addresses for requests without retries. They must not go to a node that is about to leave."""
@@ -227,10 +236,18 @@ class Simulator:
         await raging
         await self._nemesis.heal()  # some clients repeat a request until it has an answer
         await working
+        if self.has_steady_writes:
+            await self.run_workload_during(settings, self.wait_until_healthy())
 
     async def run_workload(self, settings: WorkloadSettings, seconds: float) -> None:
         end = self._loop.time() + seconds
         await asyncio.gather(*(program.run(settings, lambda: self._loop.time() >= end) for program in self.clients))
+
+    async def run_workload_during(self, settings: WorkloadSettings, work: Coroutine[Any, Any, None]) -> None:
+        """The clients go on until `work` has ended, so it can't rely on a quiet cluster."""
+        task = self._loop.create_task(work)
+        await asyncio.gather(*(program.run(settings, task.done) for program in self.clients))
+        await task
 
     async def _scrub(self, *, may_delete_rows: bool = True) -> None:
         """Scrub all nodes, so that damage is repaired before clients read it."""

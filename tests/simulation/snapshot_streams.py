@@ -120,7 +120,7 @@ class SnapshotStream:
             if network.chance(network.conditions.frame_loss):
                 network.trace.count("snapshot cut off")
                 self.sever(NOTICE_S)
-        self._arrival = max(self._arrival, network.now + network.delay_s())
+        self._arrival = max(self._arrival, network.now + network.delay_s()) + network.conditions.chunk_s
         network.at(self._arrival, self._arrive, parcel)
 
     def _arrive(self, parcel: StreamItem) -> None:

@@ -4,8 +4,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
-from support.stored_keys import kind_of
-
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, ReplicaRecord
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.raft.messages import LEADER_KINDS
@@ -16,12 +14,11 @@ from ringhold.node.replication.pending import ReadAnswer
 from ringhold.node.replication.proposals import Proposals
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.snapshots.changed_keys import ChangedKeys
-from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.storage.checksums import HEADER_BYTES
-from ringhold.node.storage.engine import Row, WriteBatch
+from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind, kind_range, row_key
 from ringhold.node.storage.replica_records import GONE, INSTALLING, put_new_replica
 from ringhold.node.storage.sequenced import SequencedEngine
@@ -32,25 +29,15 @@ from .patches import patched
 LOG_ROWS_MAX = 1_000_000
 
 
+def snapshots_without(kind: Kind) -> AbstractContextManager[None]:
+    """Neither the walk nor the changed rows have this kind."""
+    return patched(seams.CHUNKS_SNAPSHOT_KINDS, lambda kinds: [each for each in kinds if each is not kind])
+
+
 @contextmanager
 def snapshot_without_dedupe_table() -> Iterator[None]:
     """A snapshot lacks the dedupe table."""
-
-    def make(original: Any) -> Any:
-        def next_rows(self: SnapshotRows) -> list[Row]:
-            rows: list[Row] = original(self)
-            return [row for row in rows if kind_of(row[0]) is not Kind.DEDUPE]
-
-        return next_rows
-
-    def finish(original: Any) -> Any:
-        def finish_install(self: ReplicaSet, group: int, state: Any) -> None:
-            state.dedupe_records = 0
-            original(self, group, state)
-
-        return finish_install
-
-    with patched(seams.SNAPSHOT_ROWS_NEXT_ROWS, make), patched(seams.REPLICA_SET_FINISH_INSTALL, finish):
+    with snapshots_without(Kind.DEDUPE):
         yield
 
 

@@ -6,7 +6,11 @@ from typing import Any
 from ringhold.node.raft.configuration import Configuration
 from ringhold.node.raft.replica import Replica
 from ringhold.node.replication.replicas import ReplicaSet
+from ringhold.node.snapshots.brake import Brake
+from ringhold.node.snapshots.changed_keys import ChangedKeys
 from ringhold.node.snapshots.installer import SnapshotInstaller
+from ringhold.node.snapshots.live_copy import LiveCopy
+from ringhold.node.snapshots.source import ServedCopy, SnapshotSource
 
 from . import seams
 from .patches import CountPath, Probe, Replace
@@ -72,6 +76,60 @@ def count_resumed_snapshots(note: CountPath) -> Replace:
     return make
 
 
+def count_kinds_of_copies(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def next_chunk(self: SnapshotSource, served: ServedCopy) -> Any:
+            chunk = original(self, served)
+            if served.brake.has_priority:
+                note("writers waited for a copy")
+            if chunk.is_last and not isinstance(served.copy, LiveCopy):
+                note("copy of a view sent")
+            if chunk.is_last and self._replica_set.replicas[served.group].leader_state is None:
+                note("copy ended by a follower")
+            if chunk.is_last and served.state_machine.state.HasField("unfinished"):
+                note("copy ended within an entry")
+            return chunk
+
+        return next_chunk
+
+    return make
+
+
+def count_changed_rows(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def take(self: ChangedKeys) -> Any:
+            note("changed keys compressed" if self.packed_bytes else "changed row sent again")
+            return original(self)
+
+        return take
+
+    return make
+
+
+def count_lost_chunks(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def rewind(self: LiveCopy, request: Any) -> Any:
+            is_kept = original(self, request)
+            if is_kept and self._lost:
+                note("lost chunks sent again")
+            return is_kept
+
+        return rewind
+
+    return make
+
+
+def count_long_waits(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def time_out(self: Brake) -> None:
+            note("writers waited for the longest time")
+            original(self)
+
+        return time_out
+
+    return make
+
+
 def count_restarted_installs(note: CountPath) -> Replace:
     """An installation is started again for the same replica."""
     begun: set[tuple[str, int, int]] = set()
@@ -119,6 +177,10 @@ def count_configuration_changes(note: CountPath) -> Replace:
 STORAGE_PROBES: Sequence[Probe] = (
     (seams.REPLICA_OFFER_SNAPSHOT, count_snapshot_offers),
     (seams.SNAPSHOT_INSTALLER_RECEIVE_STREAM, count_resumed_snapshots),
+    (seams.SNAPSHOT_SOURCE_NEXT_CHUNK, count_kinds_of_copies),
+    (seams.CHANGED_KEYS_TAKE, count_changed_rows),
+    (seams.LIVE_COPY_REWIND, count_lost_chunks),
+    (seams.BRAKE_TIME_OUT, count_long_waits),
     (seams.REPLICA_SET_BEGIN_INSTALL, count_restarted_installs),
     (seams.REPLICA_SET_SEND_GONE, count_tombstones),
     (seams.REPLICA_APPEND_CONFIGURATION, count_configuration_changes),

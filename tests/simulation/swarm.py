@@ -22,9 +22,10 @@ from ringhold.node.peers import links
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.runtime import slices
+from ringhold.node.snapshots import brake, changed_keys, installer, live_copy
 from ringhold.node.statemachine import aggregates, filtered_queries, journals, parts, rehearsal
 
-from . import seams
+from . import machines, seams
 from .patches import Replace, patched
 from .simulator import FAULTS_S
 
@@ -74,6 +75,9 @@ FEATURES: Mapping[str, Feature] = {
     "continuous_backup": Feature(0.33, excludes=("previous_level",)),
     # The checkers of these two know no range delete that is refused in only some partitions.
     "freezes": Feature(0.7, needs=("continuous_backup",), excludes=("record_model", "applications")),
+    # The copies of an earlier release need not end under writes.
+    "slow_copies": Feature(0.25, excludes=("previous_level",)),
+    "steady_writes": Feature(0.25, excludes=("previous_level",)),
     # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
     "first_level": Feature(0.08),
 }
@@ -189,6 +193,16 @@ LIMITS: Mapping[str, Limit] = {
             *constants("WORK_PER_STEP", 1, filtered_queries),
             *constants("WORK_PER_SLICE", 1, slices),
             *constants("FILTER_WORK_MAX", 0, rehearsal),
+        ],
+    ),
+    "views": Limit(0.5, constants("VIEW_BYTES_MAX", 32 * 1024, machines)),
+    "copies": Limit(
+        0.6,
+        [
+            *constants("RECENT_BYTES_MAX", 100, changed_keys),
+            *constants("KEPT_BYTES_MIN", 1, live_copy),
+            *constants("LEAD_CHUNKS_MAX", 2, brake),
+            *constants("UNSYNCED_BYTES_MAX", 2_000, installer),
         ],
     ),
     "intervals": Limit(0.3, constants("INTERVALS_MAX", 3, journals)),

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from simulation import seams
-from simulation.bug_tests import FOUND_BY_FEW_SEEDS, LONG_TESTS_ONLY, RAFT_SCENARIOS, assert_found
+from simulation.bug_tests import COPY_VIOLATIONS, FOUND_BY_FEW_SEEDS, LONG_TESTS_ONLY, RAFT_SCENARIOS, assert_found
 from simulation.patches import patched
 from simulation.planted_bugs import ALL_BUGS
 from simulation.script_tables import BUG_SCRIPTS, TRANSACTION_SCRIPTS
@@ -34,4 +34,11 @@ def test_every_planted_bug_has_a_test() -> None:
         if isinstance(node, ast.FunctionDef) and "contextmanager" in map(ast.unparse, node.decorator_list)
     }
     assert defined == set(ALL_BUGS)
-    assert defined == {*FOUND_BY_FEW_SEEDS, *LONG_TESTS_ONLY, *BUG_SCRIPTS, *TRANSACTION_SCRIPTS, *RAFT_SCENARIOS}
+    assert defined == {
+        *FOUND_BY_FEW_SEEDS,
+        *LONG_TESTS_ONLY,
+        *BUG_SCRIPTS,
+        *TRANSACTION_SCRIPTS,
+        *RAFT_SCENARIOS,
+        *COPY_VIOLATIONS,
+    }

@@ -252,7 +252,10 @@ class SimulatedTransport:
         cluster_id: Callable[[], str],
         incarnations: Incarnations,
         supervisor: Supervisor,
+        *,
+        is_earlier_release: bool = False,
     ) -> None:
+        self.is_earlier_release = is_earlier_release
         self.process = process
         self.supervisor = supervisor
         self.machine = machine
@@ -320,6 +323,7 @@ class SimulatedTransport:
             raise SessionEnded("the peer can't be reached")
         if not source.accepts(self._hello(peer_id)):
             raise SessionEnded("the peer rejects this node")
+        request.accepts_changes &= self.gets_live_copies_from(source)
         stream = self._peer_network.open_stream(self, source, request)
         stream.begin()
         try:
@@ -328,6 +332,10 @@ class SimulatedTransport:
         finally:
             self._peer_network.streams.pop(stream.number, None)
             stream.sever((0.0, NOTICE_S_MAX))
+
+    def gets_live_copies_from(self, source: "SimulatedTransport") -> bool:
+        """An earlier release does not ask for them, and ignores the request."""
+        return not (self.is_earlier_release or source.is_earlier_release)
 
     def unreachable(self) -> dict[str, Unreachable]:
         """Always empty: only reports use it."""
