@@ -13,21 +13,25 @@ RECENT_BYTES_MAX = 128 * 1024
 """So many bytes of keys are compressed together. Raising it: popular keys are sent less often, and the step takes
 longer."""
 
+PACKS_WAITING_MAX = 4
+"""With more, the keys are due whatever was noted of their rows, which may have grown since. They alone fill a chunk."""
+
 
 class ChangedKeys:
     """A key is taken at least once after each `add`.
 
     >>> keys = ChangedKeys()
     >>> [keys.add(key, 0.5) for key in (b"b", b"a", b"b")], keys.is_due
-    ([True, True, False], True)
+    ([0.5, 0.5, 0.0], True)
     >>> keys.take(), keys.take(), bool(keys)
     (b'a', b'b', False)
     """
 
     def __init__(self) -> None:
-        self._recent: set[bytes] = set()
+        self._recent: dict[bytes, float] = {}
+        """With the part of a chunk that was counted for each."""
         self._recent_bytes = 0
-        self._recent_chunks = 0.0
+        self._owed_chunks = 0.0
         self._packed: deque[bytes] = deque()
         self.packed_bytes = 0
         self._next: list[bytes] = []
@@ -38,20 +42,26 @@ class ChangedKeys:
 
     @property
     def is_due(self) -> bool:
-        """Whether the keys fill a chunk, or did not fit into the last one."""
-        return bool(self._next or self._packed) or self._recent_chunks >= 1
+        """Whether the rows fill a chunk. A rest waits, or it would take what the brake leaves to the walk."""
+        return self._owed_chunks >= 1 or len(self._packed) > PACKS_WAITING_MAX
 
-    def add(self, key: bytes, chunks: float) -> bool:
-        """Note a key whose row fills this part of a chunk. Returns whether there is more to send than before."""
-        if key in self._recent:
-            return False
-        self._recent.add(key)
-        self._recent_bytes += len(key)
-        self._recent_chunks += chunks
+    def count_chunk(self) -> None:
+        """The keys of one chunk were taken."""
+        self._owed_chunks = max(0.0, self._owed_chunks - 1) if self else 0.0
+
+    def add(self, key: bytes, chunks: float) -> float:
+        """Note a key whose row fills this part of a chunk. Returns how much more there is to send than before."""
+        counted = self._recent.get(key, 0.0)
+        if chunks <= counted:
+            return 0.0
+        self._recent[key] = chunks
+        self._owed_chunks += chunks - counted
+        if not counted:
+            self._recent_bytes += len(key)
         if self._recent_bytes >= RECENT_BYTES_MAX:
             self._packed.append(zlib.compress(msgpack.encode(self._take_recent()), 1))
             self.packed_bytes += len(self._packed[-1])
-        return True
+        return chunks - counted
 
     def take(self) -> bytes:
         if not self._next and self._packed:
@@ -63,7 +73,6 @@ class ChangedKeys:
 
     def _take_recent(self) -> list[bytes]:
         keys = sorted(self._recent, reverse=True)
-        self._recent = set()
+        self._recent = {}
         self._recent_bytes = 0
-        self._recent_chunks = 0.0
         return keys

@@ -66,10 +66,15 @@ class Installation:
     view: int = 0
     is_live: bool = False
     after_key: bytes = b""
+    highest_key: bytes = b""
     after_checksum: int = 0
     is_complete: bool = False
     rows: int = 0
     bytes: int = 0
+    walked_bytes: int = 0
+    """Without the chunks that only replace rows, which in a long copy can be many times the replica."""
+    receiving_s: float = 0.0
+    """How long the chunks have taken, without interruptions."""
     disk_bytes: int = 0
     remaining_bytes: int = 0
     """Both are estimates. A source that sends a view gives none, so they then lack the index rows."""
@@ -103,7 +108,11 @@ class Installation:
         if chunk.rows:
             self.after_key = chunk.rows[-1].key
         self.rows += len(batch.changes)
-        self.bytes += chunk.ByteSize()
+        size, last_key = chunk.ByteSize(), next(reversed(batch.changes), b"")
+        self.bytes += size
+        if last_key > self.highest_key:
+            self.highest_key = last_key
+            self.walked_bytes += size
         self.disk_bytes = chunk.disk_bytes if self.is_live else self.state.bytes
         self.remaining_bytes = chunk.remaining_bytes if self.is_live else max(0, self.state.bytes - self.bytes)
         return batch
@@ -132,11 +141,18 @@ class SnapshotNeed:
     last_failure: str = ""
     """Why the last of them has not helped."""
     disk_bytes_min: int = 0
-    """What an installation has needed when it ran out of room, whatever the source estimates."""
+    estimated_bytes: int = 0
+    """What an installation has needed when it ran out of room, and what its source had estimated."""
     retry_at: float = -inf
     began_at: float = 0.0
     is_met: bool = False
     """An installation has completed, and no snapshot was offered since."""
+
+    def expected_bytes(self, estimate: int) -> int:
+        """The room for the next installation. Clients may have deleted records, so that the replica fits."""
+        if estimate < self.estimated_bytes:
+            return max(estimate, self.disk_bytes_min * estimate // self.estimated_bytes)
+        return max(estimate, self.disk_bytes_min)
 
     def begin(self, now: float) -> None:
         self.attempts += 1

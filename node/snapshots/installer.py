@@ -40,6 +40,9 @@ BACKLOG_COPIED_MAX = 0.8 * BACKLOG_ADMITTED_MAX
 CHUNK_TIMEOUT_S = 10.0
 """A stream that delivers no chunk within this time is broken."""
 
+CHUNK_S_MAX = 2.0
+"""A longer time between two chunks counts as an interruption, which a copy from another source would not repeat."""
+
 PROGRESS_TIMEOUT_S = 30.0
 """A broken stream is resumed for at least this time, unless another leader offers a snapshot."""
 
@@ -153,6 +156,8 @@ class SnapshotInstaller:
                 continue
             group = next(iter(self._queue))
             del self._queue[group]
+            if self._clock.now() - self._needs[group].offered_at >= NEED_KEEP_S:
+                continue  # the replica may have caught up, and under writes any snapshot would still seem newer
             if (replica_id := self._replica_set.replica_id(group)) is not None:
                 self.counts.running[group] = Installation(group, self._needs[group].source, replica_id)
                 try:
@@ -233,8 +238,7 @@ class SnapshotInstaller:
 
     def _patience_s(self, installation: Installation) -> float:
         """A source may be gone for good. It is waited for as long as it would take to get as far with another."""
-        need = self._needs[installation.group]
-        invested_s = min(need.progress_at - need.began_at, COPY_KEEP_S) if installation.is_live else 0.0
+        invested_s = min(installation.receiving_s, COPY_KEEP_S) if installation.is_live else 0.0
         has_other_source = self._replica_set.leader(installation.group) not in {installation.source, None}
         return invested_s if has_other_source else max(invested_s, PROGRESS_TIMEOUT_S)
 
@@ -274,7 +278,7 @@ class SnapshotInstaller:
         index = self._check_newer(installation)
         if replica_set.records[group].status == DAMAGED:
             replica_set.begin_install(group)  # without room, the abort deletes its rows, and the next attempt has more
-        expected_bytes = max(installation.disk_bytes, need.disk_bytes_min)
+        expected_bytes = need.expected_bytes(installation.disk_bytes)
         replaced_bytes = self._replaced_bytes(installation)
         self._reservations[group] = self._disk_reserve.reserve_copy(expected_bytes, replaced_bytes=replaced_bytes)
         figures = {"source": installation.source, "index": index}
@@ -306,6 +310,7 @@ class SnapshotInstaller:
             self._synced = self._replica_set.request_sync()
         self._check_replica(installation)
         began = self._clock.now()
+        installation.receiving_s += min(began - need.progress_at, CHUNK_S_MAX)
         self._engine.write(batch)
         self._unsynced_bytes += size
         need.advance(self._clock.now())
@@ -319,8 +324,9 @@ class SnapshotInstaller:
                 return self._reservations[installation.group].use(size)
             except NoRoom:
                 if self._clock.now() >= give_up_at:
-                    needed_bytes = installation.bytes + installation.remaining_bytes
-                    self._needs[installation.group].disk_bytes_min = int(needed_bytes * FILL_FACTOR)
+                    need = self._needs[installation.group]
+                    need.disk_bytes_min = int((installation.walked_bytes + installation.remaining_bytes) * FILL_FACTOR)
+                    need.estimated_bytes = installation.disk_bytes
                     raise
             await self._clock.sleep(BACKLOG_CHECK_S)
 

@@ -57,9 +57,7 @@ class LiveCopy:
                 continue
             share = min(1.0, (len(key) + len(value or b"")) / bytes_max)
             if key < position:
-                share = max(share, CHANGED_ROW_COST / rows_max)
-                if self.changed.add(key, share):
-                    behind += share
+                behind += self.changed.add(key, max(share, CHANGED_ROW_COST / rows_max))
             elif value is not None:
                 ahead += max(share, 1 / rows_max)
         self._chunks_ahead += ahead
@@ -90,6 +88,7 @@ class LiveCopy:
     def close(self) -> None:
         """Free the memory, even if a stream that hangs still refers to the copy."""
         self._sent.clear()
+        self._lost.clear()
         self.changed = ChangedKeys()
 
     def _cut(self) -> SnapshotChunk:
@@ -107,6 +106,7 @@ class LiveCopy:
                 self._chunks_ahead -= 1
         else:
             self._read_changed(changes)
+            self.changed.count_chunk()
         chunk = SnapshotChunk(view=self._id, changes=changes.SerializeToString(), is_urgent=is_urgent)
         chunk.is_last = self.walk.is_at_end and not self.changed
         if chunk.is_last or not self._has_begun:

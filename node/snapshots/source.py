@@ -145,7 +145,7 @@ class SnapshotSource:
             raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, served.closed_because) from error
         except Damaged as error:
             self._close(served, f"a row of a snapshot is damaged: {error}")
-            self._replica_set.mark_damaged(group, served.closed_because)
+            self._replica_set.rebuild_from_peers(group, served.closed_because)
             raise SnapshotRefused(SnapshotRefusal.DAMAGED, served.closed_because) from error
         if isinstance(copy, ViewCopy):
             self._replica_set.report_snapshot_progress(group, served.peer_id, copy.applied_index)

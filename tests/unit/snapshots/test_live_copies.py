@@ -15,7 +15,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ringhold.node.datadir.disk_space import DiskSpace
-from ringhold.node.peers.transport import SessionEnded
+from ringhold.node.peers.transport import SessionEnded, SnapshotRefused
 from ringhold.node.replication.pending import NotLeader
 from ringhold.node.snapshots import brake, changed_keys, chunks
 from ringhold.node.snapshots.chunks import snapshot_ranges
@@ -240,3 +240,88 @@ async def test_a_source_that_knows_no_live_copies_sends_a_view():
         scene.is_broken = True
         await pass_time(2)
         scene.is_broken = False
+
+
+@pytest.mark.parametrize("sizes", [[400], [0, 400]], ids=["large", "small, then large"])
+def test_the_walk_gets_the_half_of_the_stream_that_writers_leave(sizes, monkeypatch):
+    """Each write changes a row that fills a chunk, and a small one. That rest must not take a chunk of its own."""
+    monkeypatch.setattr(chunks, "CHUNK_ROWS_MAX", 1024)
+    monkeypatch.setattr(changed_keys, "RECENT_BYTES_MAX", 150)
+    keys, engine = [keyspace.row_key(1, b"%03d" % number) for number in range(100)], MemoryEngine()
+    engine.write(WriteBatch(dict.fromkeys(keys, add_checksum(bytes(400)))))
+    copy, lead = LiveCopy(copy_id=1, group=1, reader=engine), 0.0
+    for _ in range(220):
+        if copy.next_chunk().is_last:
+            return
+        lead -= brake.WRITERS_SHARE
+        for size in sizes if lead < 0 else ():
+            batch = WriteBatch({keys[0]: add_checksum(bytes(size)), keys[1]: None})
+            engine.write(batch)
+            lead += copy.note(batch)
+    pytest.fail(f"the walk is only at {copy.walk.position}")
+
+
+@virtual_time
+async def test_a_copy_that_has_met_a_full_disk_needs_no_room_for_rows_that_came_twice():
+    """Otherwise a long copy under writes would be refused for ever, although the replica fits."""
+    async with copying(aborted=1) as scene:
+        source, reserve = scene.nodes["n1"].replication, scene.nodes["n3"].installer._disk_reserve
+        await scene.begin()
+        for number in count():
+            await propose(source, 1, set_of(b"0", bytes(20_000), []), request_id=b"again %d" % number)
+            await eventually(
+                lambda: not any(each.copy.changed.is_due for each in scene.nodes["n1"].source._copies.values())
+            )
+            if scene.counts.running[1].bytes > 6 * source.replica_set.disk_bytes(1):
+                break
+        reserve.update(DiskSpace(0, 10**9), 0)
+        await eventually(lambda: not scene.counts.running)
+        reserve.update(DiskSpace(10**9, 10**9), 0)
+        await eventually(lambda: reserve.reserved_bytes)
+        assert reserve.reserved_bytes < 2 * source.replica_set.disk_bytes(1)
+        assert scene.nodes["n3"].installer._needs[1].expected_bytes(100) < 200, "it forgets that records are deleted"
+
+
+@virtual_time
+async def test_a_lost_source_is_waited_for_only_as_long_as_chunks_have_arrived():
+    """The group accepts no write meanwhile. An earlier interruption is no work that another source would repeat."""
+    async with groups_cluster(1) as nodes:
+        scene = Scene(nodes)
+        for _ in range(60):
+            await scene.write()
+        scene.chunk_s = 0.1
+        await scene.begin()
+        scene.is_broken = True
+        await pass_time(25)
+        scene.is_broken = False
+        await pass_time(1)
+        scene.is_broken = True
+        for node in nodes.nodes.values():
+            node.replication.transfers.preferred_leaders = {1: "n2"}
+        await eventually(lambda: scene.counts.aborted, 10)
+
+
+@virtual_time
+async def test_an_offer_that_is_no_longer_repeated_replaces_no_rows():
+    """It may wait for hours behind other copies, while the replica catches up from the log of another leader."""
+    async with groups_cluster(1, 2) as nodes:
+        scene, target = Scene(nodes), nodes["n3"]
+        scene.chunk_s = 8.0
+        await propose(nodes["n1"].replication, 2, set_of(b"k", bytes(400), []), request_id=b"r")
+        target.replication.replica_set.mark_damaged(2, "for the test")
+        await eventually(lambda: scene.counts.running)
+        target.installer.handle_offer(1, "n1")
+        await eventually(lambda: not target.installer.queued, 60)
+        assert 1 not in scene.counts.running
+
+
+@virtual_time
+async def test_an_only_voter_keeps_its_rows_when_a_copy_finds_one_damaged():
+    """No replica could replace them, so a join would otherwise cost the whole partition."""
+    async with groups_cluster(1, node_ids=["n1"]) as nodes:
+        node = nodes["n1"]
+        await propose(node.replication, 1, set_of(b"k", b"v", []), request_id=b"r")
+        node.engine.corrupt(keyspace.row_key(1, b"k"), b"not what was written")
+        with pytest.raises(SnapshotRefused, match="damaged"):
+            await anext(node.source.serve_snapshot("n2", Installation(1, "n1", 0).request))
+        assert node.replication.replica_set.is_healthy(1)
