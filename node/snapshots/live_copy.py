@@ -17,9 +17,9 @@ from .changed_keys import ChangedKeys
 from .chunks import SnapshotRows, checksum_of, key_of, snapshot_ranges, value_of
 
 KEPT_CHUNKS_MIN = 4
-KEPT_BYTES_MIN = 2 * 1024 * 1024
+KEPT_BYTES_MIN = 4 * 1024 * 1024
 """A broken stream loses what is in transit: its window, and a chunk or two at each end. So the last chunks are kept,
-and this much of those before them."""
+and this much of those before them. gRPC has been seen to lose nine full chunks, or five of 1 MiB."""
 
 CHANGED_ROW_COST = 2
 """A changed row counts as this many rows of a chunk, because it has no neighbours in the engine."""

@@ -1,0 +1,109 @@
+"""Real nodes copy replicas from and to release 0.3.0 (P14), and over a connection that breaks (P22)."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from itertools import count
+from threading import Event
+
+import pytest
+from support.nodes import metrics_of, node_processes, running_nodes, wait_until
+from support.relay import relay_to
+from support.releases import FORMAT_4
+
+from ringhold import Client
+from ringhold.api.limits import KIB, MIB
+
+pytestmark = pytest.mark.long
+
+
+def source_and_target(folder):
+    """The second node joins the first, and gets a replica of its only partition."""
+    source, target = node_processes(folder, 2)
+    source.arguments = ["--partitions", "1"]
+    target.arguments = ["--seeds", source.http]
+    return source, target
+
+
+def snapshot_metric(node, name):
+    lines = metrics_of(node).splitlines()
+    return next(float(line.split()[1]) for line in lines if line.startswith(f"ringhold_{name} "))
+
+
+@contextmanager
+def writing(node, large_records):
+    """Yields the records that the cluster has after the block. Small ones change meanwhile, and no write may fail."""
+    records, stopped = {}, Event()
+
+    def write(key, value):
+        client.set(key, value, {"start": value[:8]})
+        records[key] = value
+
+    def keep_writing():
+        numbers = count()
+        while not stopped.wait(0.02):
+            number = next(numbers)
+            write(b"changing-%d" % (number % 200), b"%08d" % number)
+
+    with Client([node.grpc], timeout=60) as client, ThreadPoolExecutor(1) as pool:
+        for number in range(large_records):
+            write(b"large-%d" % number, bytes([number]) * (100 * KIB if number % 2 else MIB))
+        writer = pool.submit(keep_writing)
+        try:
+            yield records
+        finally:
+            stopped.set()
+        writer.result()
+
+
+def wait_for_copies(target):
+    """Those of the system group and of the partition."""
+    wait_until(lambda: snapshot_metric(target, "snapshots_installed_total") >= 2, "the copies have ended")
+
+
+def check_copy(source, target, records):
+    """The target answers alone, from its first copy."""
+    expected = {key: (value[:8], value) for key, value in records.items()}
+    with Client([target.grpc], timeout=60) as client:
+
+        def has_all():
+            matches = client.find("start", consistency="stale")
+            return {match.key: (match.index_value, match.record.value) for match in matches} == expected
+
+        wait_until(has_all, "the target has applied the last write")
+        source.kill()
+        assert has_all()
+    assert target.output.count("snapshot_started") == 2, target.output
+
+
+@pytest.mark.parametrize("releases", [(FORMAT_4, None), (None, FORMAT_4)], ids=["from", "to"])
+def test_a_replica_is_copied_between_this_release_and_the_last(tmp_path, releases):
+    """While a client writes."""
+    source, target = source_and_target(tmp_path)
+    source.release, target.release = releases
+    with running_nodes([source]), ExitStack() as stack:
+        with writing(source, large_records=4) as records:
+            stack.enter_context(running_nodes([target]))
+            wait_for_copies(target)
+        check_copy(source, target, records)
+
+
+async def test_a_copy_is_resumed_after_its_connection_has_broken(tmp_path):
+    """It does not begin again, and has what was written meanwhile."""
+    source, target = source_and_target(tmp_path)
+    target.environment = {"RINGHOLD_SNAPSHOT_BYTES_PER_S_MAX": str(2 * MIB)}  # so the windows are full
+    loop = asyncio.get_running_loop()
+
+    def run():
+        with running_nodes([source]), ExitStack() as stack:
+            with writing(source, large_records=16) as records:
+                stack.enter_context(running_nodes([target]))
+                wait_until(lambda: snapshot_metric(target, "snapshot_received_bytes_total") > MIB, "rows arrive")
+                asyncio.run_coroutine_threadsafe(relay.end(), loop).result()
+                assert snapshot_metric(target, "snapshot_received_bytes_total") < 6 * MIB, "the break came too late"
+                wait_for_copies(target)
+            check_copy(source, target, records)
+
+    async with relay_to(int(source.grpc.rpartition(":")[2])) as relay:
+        source.arguments += ["--advertise-grpc", f"127.0.0.1:{relay.port}"]
+        await asyncio.to_thread(run)
