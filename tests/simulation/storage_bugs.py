@@ -14,6 +14,7 @@ from ringhold.node.replication.pending import ReadAnswer
 from ringhold.node.replication.proposals import Proposals
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.snapshots.changed_keys import ChangedKeys
+from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.source import SnapshotSource
 from ringhold.node.statemachine.dedupe import DedupeTable
 from ringhold.node.statemachine.operations import ParsedCommand
@@ -30,8 +31,16 @@ LOG_ROWS_MAX = 1_000_000
 
 
 def snapshots_without(kind: Kind) -> AbstractContextManager[None]:
-    """Neither the walk nor the changed rows have this kind."""
-    return patched(seams.CHUNKS_SNAPSHOT_KINDS, lambda kinds: [each for each in kinds if each is not kind])
+    """The walk skips this kind. Dropping its rows afterwards would leave empty chunks, which targets refuse."""
+
+    def make(original: Any) -> Any:
+        def begin(self: SnapshotRows, **arguments: Any) -> None:
+            original(self, **arguments)
+            self._ranges = [(start, end) for start, end in self._ranges if start[0] != kind]
+
+        return begin
+
+    return patched(seams.SNAPSHOT_ROWS_INIT, make)
 
 
 @contextmanager
