@@ -144,7 +144,6 @@ class SnapshotNeed:
     estimated_bytes: int = 0
     """What an installation has needed when it ran out of room, and what its source had estimated."""
     retry_at: float = -inf
-    began_at: float = 0.0
     is_met: bool = False
     """An installation has completed, and no snapshot was offered since."""
 
@@ -156,7 +155,6 @@ class SnapshotNeed:
 
     def begin(self, now: float) -> None:
         self.attempts += 1
-        self.began_at = now
         self.advance(now)
 
     def advance(self, now: float) -> None:

@@ -56,9 +56,8 @@ def writing(node, large_records):
         writer.result()
 
 
-def wait_for_copies(target):
-    """Those of the system group and of the partition."""
-    wait_until(lambda: snapshot_metric(target, "snapshots_installed_total") >= 2, "the copies have ended")
+def wait_for_copy(target):
+    wait_until(lambda: snapshot_metric(target, "snapshots_installed_total"), "the copy has ended")
 
 
 def check_copy(source, target, records):
@@ -73,7 +72,7 @@ def check_copy(source, target, records):
         wait_until(has_all, "the target has applied the last write")
         source.kill()
         assert has_all()
-    assert target.output.count("snapshot_started") == 2, target.output
+    assert target.output.count("snapshot_started") == 1, target.output
 
 
 @pytest.mark.parametrize("releases", [(FORMAT_4, None), (None, FORMAT_4)], ids=["from", "to"])
@@ -84,7 +83,7 @@ def test_a_replica_is_copied_between_this_release_and_the_last(tmp_path, release
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=4) as records:
             stack.enter_context(running_nodes([target]))
-            wait_for_copies(target)
+            wait_for_copy(target)
         check_copy(source, target, records)
 
 
@@ -101,7 +100,7 @@ async def test_a_copy_is_resumed_after_its_connection_has_broken(tmp_path):
                 wait_until(lambda: snapshot_metric(target, "snapshot_received_bytes_total") > MIB, "rows arrive")
                 asyncio.run_coroutine_threadsafe(relay.end(), loop).result()
                 assert snapshot_metric(target, "snapshot_received_bytes_total") < 6 * MIB, "the break came too late"
-                wait_for_copies(target)
+                wait_for_copy(target)
             check_copy(source, target, records)
 
     async with relay_to(int(source.grpc.rpartition(":")[2])) as relay:
