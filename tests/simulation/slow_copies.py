@@ -26,8 +26,9 @@ COPY_S_MAX = 5 * COPY_S
 SLOW_LINK_CHANCE = 0.5
 """Otherwise the rate limit is low."""
 
-CHUNK_S_MAX = 0.15
-"""Writers wait only for a link that carries a chunk within the brake's `WAIT_S_MAX`."""
+CHUNK_S_MAX = 0.03
+"""The link must carry the rows of one write cycle within the brake's `WAIT_S_MAX`, and they fill many small chunks.
+Over a slower one, requests time out and writers still outrun the copy (docs/internals/consensus.md)."""
 
 BREAK_CHANCE = 0.5
 
