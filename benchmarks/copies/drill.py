@@ -34,11 +34,10 @@ from .ledger import Ledger
 from .logs import Copies, copies_of
 from .records import Dataset
 from .replicas import LocalReplicas
-from .traffic import Traffic
+from .traffic import FAILURES_KEPT, Traffic
 
 SAMPLE_S = 0.5
 READS_PER_WRITE = 0.2
-FAILURES_KEPT = 10
 PAGES = {"page_size": 1_000, "timeout": 60.0}
 
 

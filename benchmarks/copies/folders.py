@@ -19,6 +19,8 @@ from .records import PREFIX, Dataset, key_of
 
 MEMORY_BYTES = 512 * MIB
 PROGRESS_S = 30.0
+QUIET_S = 40.0
+"""Longer than the time after which an idle RocksDB engine begins to compact."""
 IMMUTABLE_SUFFIXES = (".sst", ".blob")
 """RocksDB never changes these files, so copies of a folder can share them."""
 
@@ -50,6 +52,8 @@ def loaded_folder(parent: Path, dataset: Dataset, progress: Progress, source: Pa
         with cluster_in(folder, dataset, source) as cluster:
             cluster.wait_until_ready()
             asyncio.run(load(cluster, dataset, progress))
+            if dataset.engine == "rocksdb":
+                wait_for_compactions(cluster, progress)
 
     return made_once(parent / dataset.name, fill)
 
@@ -85,6 +89,16 @@ async def load(cluster: Cluster, dataset: Dataset, progress: Progress) -> None:
             await client.create_index(name, prefix=PREFIX, fields=[name])
         await asyncio.gather(*(write(client) for _ in range(LOADERS)))
     progress(f"loaded {dataset.name} in {time.monotonic() - began:.0f} s")
+
+
+def wait_for_compactions(cluster: Cluster, progress: Progress) -> None:
+    """After a load the engine rewrites all its tables. Otherwise each run would pay for that again."""
+    while True:
+        progress("waiting for compactions")
+        before = sum(server.written_bytes() for server in cluster.servers)
+        time.sleep(QUIET_S)
+        if sum(server.written_bytes() for server in cluster.servers) - before < MIB:
+            return
 
 
 def copy_folder(loaded: Path, target: Path) -> None:

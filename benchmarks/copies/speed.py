@@ -14,6 +14,7 @@ import signal
 import subprocess
 import sys
 import time
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager, nullcontext
 from dataclasses import asdict, dataclass, field
@@ -36,6 +37,7 @@ from .folders import add_folder_option, copy_folder, delete_data, loaded_folder,
 from .joins import Joinable, loaded_mongodb_folder, mongodb_in, ringhold_in
 from .logs import Copies
 from .records import SMALL_BYTES, Dataset
+from .traffic import FAILURES_KEPT
 
 RELEASE = "0.3.0"
 RELEASE_COMMIT = "28b76f57"
@@ -64,6 +66,7 @@ class Run:
 
     calls_per_s: float = 0.0
     failed: int = 0
+    failures: dict[str, int] = field(default_factory=dict)
     p99_before_ms: float | None = None
     p99_during_ms: float | None = None
 
@@ -95,7 +98,9 @@ async def measure(system: Joinable, run: Run, options: argparse.Namespace) -> No
             await asyncio.sleep(BEFORE_S)
             load.latencies = otherwise
         await join(system, run, during, options)
-    run.failed = sum(len(each.failures) for each in (before, during, otherwise))
+    failures = Counter(before.failures + during.failures + otherwise.failures)
+    run.failed = failures.total()
+    run.failures = dict(failures.most_common(FAILURES_KEPT))
     if during.seconds:
         run.p99_before_ms = before.percentiles.p99_ms
         run.p99_during_ms = during.percentiles.p99_ms
@@ -134,7 +139,7 @@ async def join(system: Joinable, run: Run, during: Latencies, options: argparse.
 @contextmanager
 def profiled(servers: Servers) -> Iterator[None]:
     """Write the sampled stacks of each node beside its log, in the folded format that speedscope reads."""
-    command = ["py-spy", "record", "--format=raw", "--threads", "--nonblocking"]
+    command = ["py-spy", "record", "--format=raw", "--threads", "--nonblocking", "--rate=50"]
     profilers = [
         subprocess.Popen([*command, f"--pid={server.process.pid}", f"--output={servers.folder / name_of(at)}.stacks"])
         for at, server in enumerate(servers.servers)
