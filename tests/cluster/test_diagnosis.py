@@ -190,6 +190,7 @@ def test_doctor_finds_a_node_that_stopped_while_its_collector_hung(nodes, receiv
     levels = {(each["check"], each["node"]): each["level"] for each in reversed(findings)}
     assert ended.code in (1, 2)
     assert (levels["ports", "node-2"], levels["certificate", "node-2"]) == ("ok", "ok")
+    assert levels["engine", "node-2"] == "ok"
     assert (levels["ports", "node-3"], levels["versions", ""], levels["activity", "node-1"]) == ("warning",) * 3
     assert {("sync", "node-2"), ("descriptors", "node-2"), ("health", "")} <= levels.keys()
     # That healing is off is no warning, but comes with advice.

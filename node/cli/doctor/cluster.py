@@ -4,11 +4,15 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from ....api.cli.errors import error_message
 from ....api.cli.options import ClientOptions
+from ....api.cli.output import size_text
 from ....api.client import Client, ClusterStatus, NodeActivity, NodeStatus
 from ....api.client._core.declared_indexes import outdated_text
 from ....api.errors import AccessDenied, InvalidRequest, RingholdError, Unsupported, format_key
 from .findings import Finding, connection_problems, judge_certificate, judge_descriptors, judge_sync
 from .usage import check_usage
+
+SQLITE_BYTES_WARNING = 2 * 1024**3
+"""About twice the largest node of the drill on sqlite. See docs/operate/sizing.md."""
 
 HEALTH_ADVICE = {
     "NO_LEADER": "Start the missing nodes. If they are gone, see `ringhold recover`.",
@@ -156,3 +160,13 @@ def check_node(
         yield judge_descriptors(activity.descriptors, activity.descriptors_max)
     if activity.sync_s:
         yield judge_sync(activity.sync_s)
+    yield judge_engine(status.engine, activity.disk_bytes)
+
+
+def judge_engine(engine: str, disk_bytes: int) -> Finding:
+    message = f"{engine} has {size_text(disk_bytes)} on disk"
+    if engine != "sqlite" or disk_bytes < SQLITE_BYTES_WARNING:
+        return Finding("ok", "engine", message)
+    advice = "Change to rocksdb, which writes far less for each Set, or add nodes. See docs/operate/sizing.md."
+    limit = size_text(SQLITE_BYTES_WARNING)
+    return Finding("warning", "engine", f"{message}; from {limit} on, a node has outgrown it", advice)

@@ -9,6 +9,7 @@ from support.command_line import RunCommand, runner_for
 from support.node_certificates import CLUSTER, certificates
 from support.ports import free_ports
 
+from ringhold.node.cli.doctor.cluster import judge_engine
 from ringhold.node.cli.doctor.findings import DAY_S, judge_certificate, judge_descriptors, judge_sync
 from ringhold.node.datadir.folder import DataFolder
 
@@ -96,3 +97,10 @@ def test_thresholds() -> None:
         "failure",
         "warning",
     ]
+
+
+def test_a_node_outgrows_only_sqlite() -> None:
+    """From 2 GiB on, and the advice names the other engine."""
+    nodes = (("sqlite", 2**31 - 1), ("sqlite", 2**31), ("rocksdb", 2**40))
+    assert [judge_engine(*each).level for each in nodes] == ["ok", "warning", "ok"]
+    assert "rocksdb" in judge_engine("sqlite", 2**31).advice
