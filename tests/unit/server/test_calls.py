@@ -235,7 +235,7 @@ async def test_readiness_returns_status_and_reason(
     """The status is for orchestrators, the reason for operators."""
     bootstrap = SimpleNamespace(waiting_for=waiting_for)
     membership = SimpleNamespace(bootstrap=bootstrap)
-    node = cast("RunningNode", SimpleNamespace(_is_serving=ready, is_draining=draining, membership=membership))
+    node = SimpleNamespace(_is_serving=ready, _is_left_behind=False, is_draining=draining, membership=membership)
     request = cast("web.Request", None)
     answer = await health_check("ready", lambda: RunningNode.reason_not_ready(node))(request)
     assert isinstance(answer, web.Response)
