@@ -328,6 +328,11 @@ class Replica(Generic[Pending]):
 
     # Storage
 
+    @property
+    def has_unwritten_vote(self) -> bool:
+        """Whether the term or the vote has changed since the last `write`."""
+        return self._hard_state_changed
+
     def write(self, now: float, weight_max: int, bytes_max: int) -> Ready[Pending] | None:
         """Returns what to store now, in `writes`. A leader first appends an entry with the queued commands.
 

@@ -250,7 +250,7 @@ class WriteLoop:
             to_store = self._replicas_of(groups)
             if self._suspended:
                 waiting = self._suspended.keys() - self._storing_once
-                to_store = [replica for replica in to_store if replica.group not in waiting]
+                to_store = [each for each in to_store if each.group not in waiting or each.has_unwritten_vote]
                 self._storing_once.clear()
         if last_slice or to_store or self._next_sync_callbacks:
             self._write(last_slice, to_store)
@@ -477,7 +477,7 @@ class WriteLoop:
         self._wake.set()
 
     def suspend(self, group: int) -> None:
-        """Store nothing for the group until `resume`. To its replica and its writers, that is a slow disk."""
+        """Until `resume`, the group stores only when it votes. To its replica and its writers, that is a slow disk."""
         self._suspended[group] += 1
 
     def store_once(self, group: int) -> None:

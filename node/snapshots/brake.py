@@ -17,8 +17,8 @@ LEAD_CHUNKS_MAX = 16
 """By how much writers may exceed their share before they wait. Lowering it: short bursts wait, too."""
 
 WAIT_S_MAX = 0.5
-"""After this time the group gets one write cycle, which a vote may need. If no chunk was sent meanwhile, the brake is
-released, so that a target that hangs fails no request."""
+"""After this time the group gets an extra write cycle, so that small writes pass while a burst is made up for. If no
+chunk was sent meanwhile, the brake is released, so that a target that hangs fails no request."""
 
 PRIORITY_S = 1.0
 """For this time after writers have waited, all chunks are urgent."""
@@ -32,6 +32,8 @@ class Brake:
         self._write_loop = write_loop
         self._clock = clock
         self._lead = 0.0
+        self._lead_at_extra_cycle = inf
+        """The next extra cycle waits until the stream has made up for the last, or they alone might outrun it."""
         self._is_hurrying = False
         """Whether the last chunk was urgent. Writers never wait for a copy that waits for its rate limit."""
         self._has_sent = False
@@ -73,7 +75,9 @@ class Brake:
 
     def _time_out(self) -> None:
         if self._has_sent:
-            self._write_loop.store_once(self._group)
+            if self._lead <= self._lead_at_extra_cycle:
+                self._lead_at_extra_cycle = self._lead
+                self._write_loop.store_once(self._group)
             self._start_timer()
         else:  # the stream stands still, and what is written meanwhile is no fault of the writers
             self._is_hurrying = False
@@ -83,5 +87,6 @@ class Brake:
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
+            self._lead_at_extra_cycle = inf
             self._released_at = self._clock.now()
             self._write_loop.resume(self._group)

@@ -27,8 +27,8 @@ SLOW_LINK_CHANCE = 0.5
 """Otherwise the rate limit is low."""
 
 CHUNK_S_MAX = 0.03
-"""The link must carry the rows of one write cycle within the brake's `WAIT_S_MAX`, and they fill many small chunks.
-Over a slower one, requests time out and writers still outrun the copy (docs/internals/consensus.md)."""
+"""No request may fail here, so half of the link must carry the rows of all waiting requests within their timeout.
+test_live_copies.py shows that a copy also ends over a slower one."""
 
 BREAK_CHANCE = 0.5
 

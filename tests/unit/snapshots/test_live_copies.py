@@ -177,6 +177,31 @@ async def test_writes_that_outrun_the_link_are_slowed_down(leader):
 
 
 @virtual_time
+async def test_a_copy_ends_even_if_each_write_cycle_takes_the_link_seconds():
+    """The cycles that a suspended group still gets must not outrun it."""
+    async with copying() as scene:
+        scene.chunk_s = 0.1
+        await scene.begin()
+        writers = [asyncio.ensure_future(scene.keep_writing()) for _ in range(15)]
+        await pass_time(60)
+        assert scene.counts.completed
+        for writer in writers:
+            assert writer.cancel()
+
+
+@virtual_time
+async def test_a_suspended_group_still_votes():
+    """Otherwise a copy could keep its group without a leader."""
+    async with groups_cluster(1) as nodes:
+        await Scene(nodes).write()
+        for name in ("n1", "n3"):
+            nodes[name].source._write_loop.suspend(1)
+        for node in nodes.nodes.values():
+            node.replication.transfers.preferred_leaders = {1: "n2"}
+        await eventually(lambda: nodes["n2"].replication.replica_set.leader(1) == "n2")
+
+
+@virtual_time
 async def test_a_target_that_hangs_holds_the_writers_only_once():
     """They go on at their full rate."""
     async with copying() as scene:
