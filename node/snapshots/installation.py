@@ -110,6 +110,7 @@ class Installation:
         self.rows += len(batch.changes)
         size, last_key = chunk.ByteSize(), next(reversed(batch.changes), b"")
         self.bytes += size
+        batch.is_dense = min(batch.changes, default=b"") > self.highest_key
         if last_key > self.highest_key:
             self.highest_key = last_key
             self.walked_bytes += size

@@ -45,6 +45,8 @@ class WriteBatch:
 
     changes: dict[bytes, bytes | None] = field(default_factory=dict)
     range_deletes: list[KeyRange] = field(default_factory=list)
+    is_dense: bool = False
+    """A hint that the rows are new, and that almost all are neighbours in the engine, so that they share pages."""
 
     def put(self, key: bytes, value: bytes) -> None:
         self.changes[key] = value

@@ -134,9 +134,14 @@ def changed_pages(batch: WriteBatch) -> int:
 
     >>> changed_pages(WriteBatch({b"a": b"", b"b": bytes(10_000), b"c": None}, range_deletes=[(b"d", b"e")]))
     37
+    >>> changed_pages(WriteBatch({b"%040d" % number: b"" for number in range(1_000)}, is_dense=True))
+    51
     """
-    rows = len(batch.changes) + 32 * len(batch.range_deletes)
-    return rows + sum(len(value) for value in batch.changes.values() if value) // PAGE_BYTES
+    value_bytes = sum(map(len, filter(None, batch.changes.values())))
+    pages = len(batch.changes) + value_bytes // PAGE_BYTES
+    if batch.is_dense:  # pages that are half full, and those above them in the tree
+        pages = min(pages, 2 * (sum(map(len, batch.changes)) + value_bytes) // PAGE_BYTES + 32)
+    return pages + 32 * len(batch.range_deletes)
 
 
 @cache
