@@ -18,12 +18,8 @@ SLOWDOWN_MAX = 2.0
 GOOD_P99_S = 0.005
 """A p99 below this is always acceptable."""
 
-FACTOR_MIN = 1 / 16
+FACTOR_MIN = 1 / 8
 """The lowest rate. Transfers must finish, because a replica that waits for a snapshot can't replace a failed one."""
-
-INITIAL_FACTOR = 1 / 8
-"""The rate at the start of a transfer while there are commands. Raising it risks delays before the first
-measurement."""
 
 GROWTH = 1 / 32
 """The increase with each adjustment. Raising it makes the rate exceed the right value for more of the time."""
@@ -48,7 +44,7 @@ class SnapshotPacer:
         """Note that a chunk was sent or received. Returns the factor for the next one."""
         factor = self.rate_factor(now)
         if self._command_latency.is_baseline(now) and self._command_latency.p99_s(now) is not None:
-            factor = self._factor = min(factor, INITIAL_FACTOR)
+            factor = self._factor = FACTOR_MIN
         self._command_latency.observe_snapshot_chunk(now)
         return factor
 

@@ -8,8 +8,14 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold.node.replication.command_latency import SAMPLES_MIN, SNAPSHOT_EFFECT_S, CommandLatency
 from ringhold.node.runtime.clock import LoopClock
-from ringhold.node.snapshots.pace import FACTOR_MIN, GOOD_P99_S, GROWTH, INITIAL_FACTOR, SnapshotPacer
-from ringhold.node.snapshots.throttle import BYTES_PER_S_MIN, CHUNK_WORK_S_MAX, LOOP_SHARE_MAX, SnapshotThrottle
+from ringhold.node.snapshots.pace import FACTOR_MIN, GOOD_P99_S, GROWTH, SnapshotPacer
+from ringhold.node.snapshots.throttle import (
+    BURST_S,
+    BYTES_PER_S_MIN,
+    CHUNK_WORK_S_MAX,
+    LOOP_SHARE_MAX,
+    SnapshotThrottle,
+)
 
 BASELINE_MS = 10.0
 PER_S = 200
@@ -100,7 +106,7 @@ def test_the_rate_is_halved_while_commands_are_slow_and_then_recovers() -> None:
     assert load.pass_seconds(20, BASELINE_MS) == [1.0] * 20
     assert load.pass_seconds(40, BASELINE_MS, is_transferring=True)[-1] == 1.0
     falling = load.pass_seconds(8, 5 * BASELINE_MS, is_transferring=True)
-    assert falling == [1 / 2, 1 / 4, 1 / 8, *[FACTOR_MIN] * 5]
+    assert falling == [1 / 2, 1 / 4, *[FACTOR_MIN] * 6]
     growing = load.pass_seconds(40, BASELINE_MS, is_transferring=True)
     assert growing == sorted(growing)
     assert growing[-1] == 1.0
@@ -112,7 +118,7 @@ def test_transfers_start_slowly_if_there_are_commands() -> None:
     load = Load()
     load.pass_seconds(20, BASELINE_MS)
     factors = load.pass_seconds(10, BASELINE_MS, is_transferring=True)
-    assert factors[0] <= INITIAL_FACTOR + GROWTH
+    assert factors[0] <= FACTOR_MIN + GROWTH
     assert factors == sorted(factors)
     load.pass_seconds(2 * int(SNAPSHOT_EFFECT_S), 1.0, 0)
     assert load.pass_seconds(10, 1.0, 0, is_transferring=True) == [1.0] * 10
@@ -179,7 +185,7 @@ async def test_transfers_finish_even_if_commands_stay_slow() -> None:
     clock = LoopClock()
     for bytes_per_s_max, worked_s, expected_s in (
         (0, 0.002, 100 * 0.002 / LOOP_SHARE_MAX / FACTOR_MIN),  # unlimited: a share of the event loop
-        (64_000_000, 0.0, 100 * 64_000 / (64_000_000 * FACTOR_MIN)),
+        (64_000_000, 0.0, 100 * 64_000 / (64_000_000 * FACTOR_MIN) - BURST_S),
         (2 * BYTES_PER_S_MIN, 0.0, 6.4e6 / BYTES_PER_S_MIN),  # the pacer keeps to the minimum
         (500_000, 0.0, 6.4e6 / 500_000),  # a limit below the minimum is not lowered
         (0, 5.0, 100 * CHUNK_WORK_S_MAX / LOOP_SHARE_MAX / FACTOR_MIN),  # the machine was suspended
