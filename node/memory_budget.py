@@ -23,7 +23,7 @@ MACHINE_RATIO = 0.25
 
 @dataclass(frozen=True, slots=True)
 class MemoryBudget:
-    """What each part may hold. Caches only shrink with the budget, because larger ones gain little."""
+    """What each part may hold. Most caches only shrink with the budget, because larger ones gain little."""
 
     total_bytes: int = 2_048 * MIB
 
@@ -34,8 +34,18 @@ class MemoryBudget:
 
     @property
     def block_cache_bytes(self) -> int:
-        """RocksDB's filters, indexes and rows. Every lookup needs the first two; the system caches the files."""
+        """RocksDB's filters, indexes and rows while it has few. Every lookup needs the first two."""
         return min(32 * MIB, self.total_bytes // 32)
+
+    @property
+    def block_cache_bytes_max(self) -> int:
+        """The block cache grows with the tables up to this. The smallest budget has no room for that."""
+        return self.block_cache_bytes + max(0, self.total_bytes - BUDGET_BYTES_MIN) // 8
+
+    @property
+    def open_tables(self) -> int:
+        """RocksDB's open files. They count as `connections` when descriptors are short, and must leave half of them."""
+        return self.connections // 2
 
     @property
     def log_cache_bytes(self) -> int:

@@ -92,7 +92,7 @@ async def load(cluster: Cluster, dataset: Dataset, progress: Progress) -> None:
 
 
 def wait_for_compactions(cluster: Cluster, progress: Progress) -> None:
-    """After a load the engine rewrites all its tables. Otherwise each run would pay for that again."""
+    """After a load the engine compacts its tables. Otherwise each run would pay for that again."""
     while True:
         progress("waiting for compactions")
         before = sum(server.written_bytes() for server in cluster.servers)

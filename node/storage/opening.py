@@ -1,5 +1,6 @@
 """Opens engines by name. Only the module of the chosen engine is imported."""
 
+import resource
 from pathlib import Path
 
 from ..memory_budget import MemoryBudget
@@ -7,6 +8,10 @@ from .engine import Engine
 
 ENGINES = ("rocksdb", "sqlite")
 """The names that `open_engine` accepts."""
+
+OPEN_TABLES_MIN = 256
+DESCRIPTORS_PER_TABLE = 4
+"""Tables get a quarter of the descriptors, because runtime/descriptors.py may close connections down to half."""
 
 
 class EngineUnavailable(ValueError):
@@ -39,6 +44,11 @@ def open_engine(kind: str, path: Path, memory: MemoryBudget | None = None) -> En
         raise EngineUnavailable(
             "the engine 'rocksdb' needs the package rocksdict: run pip install 'ringhold[rocksdb]'"
         ) from error
-    return RocksdbEngine(
-        path, RocksdbConfig(block_cache_bytes=memory.block_cache_bytes, write_buffer_bytes=cache_bytes)
+    descriptors, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    config = RocksdbConfig(
+        block_cache_bytes=memory.block_cache_bytes,
+        block_cache_bytes_max=memory.block_cache_bytes_max,
+        write_buffer_bytes=cache_bytes,
+        open_files_max=max(OPEN_TABLES_MIN, min(memory.open_tables, descriptors // DESCRIPTORS_PER_TABLE)),
     )
+    return RocksdbEngine(path, config)

@@ -20,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
-from rocksdict import Checkpoint
+from rocksdict import Cache, Checkpoint
 from rocksdict import WriteBatch as NativeBatch
 
 from ....api._internal.host.durability import make_folder, sync_file, sync_folder
@@ -65,8 +65,10 @@ class RocksdbEngine:
                 last_opening = newest_options_number(path / FILES)
                 # Compactions would start at once, before the room for them is checked.
                 is_suspended = shutil.disk_usage(path).free < 2 * self.stats().disk_bytes
-                self._database = open_database(path / FILES, self._config, is_suspended=is_suspended)
+                self._cache = Cache(self._config.block_cache_bytes)
+                self._database = open_database(path / FILES, self._config, self._cache, is_suspended=is_suspended)
                 opened.callback(self._close_database)
+                self._resize_cache()
                 self._garbage = GarbageEstimate(
                     database=self._database, path=path / GARBAGE_FILE, last_opening=last_opening
                 )
@@ -159,6 +161,7 @@ class RocksdbEngine:
     async def maintain(self) -> bool:
         with self._guard:
             self._garbage.renew_samples()
+            self._resize_cache()
             if self._room.needs_switch():
                 with self._write_lock:
                     self._check_room()
@@ -217,6 +220,9 @@ class RocksdbEngine:
         if self._room.needs_switch():
             self._room.switch()
             self._garbage.note_options()
+
+    def _resize_cache(self) -> None:
+        self._cache.set_capacity(self._config.block_cache_bytes_for(number_of(self._database, "live-sst-files-size")))
 
     def _memtable_bytes(self) -> int:
         size = self._database.property_int_value("rocksdb.cur-size-active-mem-table")

@@ -17,6 +17,7 @@ from rocksdict import Rdict
 
 from ....api._internal.host.system import sync
 from ..engine import WriteBatch
+from ..keyspace import Bounds, Kind
 from .options import MIB
 from .views import scan_forward
 
@@ -31,6 +32,12 @@ EXACT_RANGES = 4
 RANGE_ROWS_MAX = 1024
 RANGE_BYTES_MAX = 4 * MIB
 """A deleted range is measured up to these limits. A larger one counts with all tables that it touches."""
+
+SHORT_LIVED = (Bounds(Kind.NODE.bounds.start, Kind.LOG.bounds.end), Kind.DEDUPE.bounds, Kind.HISTORY.bounds)
+"""Every write passes through these ranges and leaves garbage there. That is no reason to rewrite the records."""
+
+WITHOUT_VALUES = (Kind.INDEX.bounds.start, Kind.EXPIRY.bounds.start)
+"""The size of these rows is known without a lookup, which could wait for the disk."""
 
 
 class Sampler(Generic[Change]):
@@ -64,6 +71,8 @@ class Sampler(Generic[Change]):
 class GarbageEstimate:
     """`bytes` is the estimate. Methods that change it require the engine's write lock. They raise OSError.
 
+    `short_lived_bytes` counts the garbage in SHORT_LIVED apart. It is not saved, because writes soon raise it again.
+
     `last_opening` is `newest_options_number` before the database was opened. If the file does not name it, a program
     that keeps no estimate and may write no Bloom filters has used the database. Then all its tables count as garbage.
     """
@@ -73,6 +82,7 @@ class GarbageEstimate:
         stored = path.read_bytes() if path.exists() else b""
         opening, estimate = RECORD.unpack(stored) if len(stored) == RECORD.size else (None, 0)
         self.bytes: int = estimate if opening == last_opening else self._table_bytes(b"", None)
+        self.short_lived_bytes = 0
         self.renew_samples()
         self._file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
         try:
@@ -95,15 +105,24 @@ class GarbageEstimate:
     def count(self, batch: WriteBatch) -> None:
         """Add the rows that a batch will replace. Call it before the batch is written."""
         for key, weight in self._keys.pick(batch.changes, len(batch.changes)):
-            if (value := self._database.get(key)) is not None:
-                self.bytes += weight * (len(key) + len(value))
+            if key.startswith(WITHOUT_VALUES):
+                self.bytes += weight * len(key) if batch.changes[key] is None else 0
+            elif (value := self._database.get(key)) is not None:
+                self._add(key, key, weight * (len(key) + len(value)))
         if batch.range_deletes:
             for (start, end), weight in self._ranges.pick(batch.range_deletes, len(batch.range_deletes)):
-                self.bytes += weight * self._range_bytes(start, end)
+                self._add(start, end, weight * self._range_bytes(start, end))
         if self.bytes - self._saved_bytes > UNSAVED_BYTES_MAX:
             self._save()
 
-    def subtract(self, removed_bytes: int) -> None:
+    def _add(self, start: bytes, end: bytes, size: int) -> None:
+        if any(low <= start and end <= high for low, high in SHORT_LIVED):
+            self.short_lived_bytes += size
+        else:
+            self.bytes += size
+
+    def subtract(self, removed_bytes: int, short_lived_bytes: int) -> None:
+        self.short_lived_bytes -= short_lived_bytes
         self.bytes -= removed_bytes
         self._save()
 

@@ -5,12 +5,15 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import rocksdict
-from rocksdict import DBRecoveryMode, Options, Rdict
+from rocksdict import Cache, DBRecoveryMode, Options, Rdict
 
 MIB = 1024 * 1024
 
 MEMTABLE_FILTER_RATIO = 0.005
 """The size of a memtable's Bloom filter, in relation to RocksDB's limit: 160 KiB, about 13 bits for each small row."""
+
+TABLE_BYTES_PER_CACHED_BYTE = 16
+"""The filters and indexes of small rows take a few percent of their tables."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,6 +22,8 @@ class RocksdbConfig:
 
     A larger cache makes reads of rarely used rows faster. Larger write buffers create fewer files and make recovery
     slower.
+
+    block_cache_bytes_max: the cache grows with the tables, from `block_cache_bytes` up to this.
 
     write_buffer_bytes: the memtable is flushed at this size, or at twice this size if no sync is called.
 
@@ -38,6 +43,7 @@ class RocksdbConfig:
     """
 
     block_cache_bytes: int = 8 * MIB
+    block_cache_bytes_max: int = 0
     write_buffer_bytes: int = 8 * MIB
     write_buffers_max: int = 3
     unsorted_files_max: int = 128
@@ -54,13 +60,16 @@ class RocksdbConfig:
     def compaction_bytes(self) -> int:
         return 4 * self.table_bytes
 
+    def block_cache_bytes_for(self, stored_bytes: int) -> int:
+        return max(self.block_cache_bytes, min(self.block_cache_bytes_max, stored_bytes // TABLE_BYTES_PER_CACHED_BYTE))
 
-def open_database(folder: Path, config: RocksdbConfig, *, is_suspended: bool) -> Rdict:
+
+def open_database(folder: Path, config: RocksdbConfig, cache: Cache, *, is_suspended: bool) -> Rdict:
     """Open or create the database in `folder`. Raises the errors of rocksdict, and OSError.
 
     If `is_suspended`, RocksDB starts no compactions.
     """
-    options = _options_of(config)
+    options = _options_of(config, cache)
     options.set_disable_auto_compactions(is_suspended)
     # A new WAL file reserves space on the device, by default 35 MB, which a flush on a small device may then lack. With
     # one column family, this option limits that reservation and does nothing else.
@@ -70,10 +79,10 @@ def open_database(folder: Path, config: RocksdbConfig, *, is_suspended: bool) ->
     return Rdict(str(folder), options, column_families={"default": options})
 
 
-def _options_of(config: RocksdbConfig) -> Options:
+def _options_of(config: RocksdbConfig, cache: Cache) -> Options:
     """The options of RocksDB. In raw mode keys and values are bytes; otherwise rocksdict would pickle them."""
     blocks = rocksdict.BlockBasedOptions()
-    blocks.set_block_cache(rocksdict.Cache(config.block_cache_bytes))
+    blocks.set_block_cache(cache)
     blocks.set_cache_index_and_filter_blocks(True)
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(True)
     blocks.set_bloom_filter(config.bloom_bits_per_key, False)

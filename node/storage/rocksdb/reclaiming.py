@@ -2,7 +2,8 @@
 
 RocksDB compacts only when writes fill a level, so without writes it keeps deleted rows forever. A *pass* rewrites the
 store from its first key to its last, a few tables in each step. It begins when a tenth of the store is garbage, so it
-writes at most about ten bytes for each deleted one. See docs/internals/storage.md.
+writes at most about ten bytes for each deleted one. If that garbage is in the logs and outcomes, the pass covers only
+their ranges. See docs/internals/storage.md.
 """
 
 import threading
@@ -14,7 +15,7 @@ from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict
 from rocksdict import WriteBatch as NativeBatch
 
 from ...runtime.clock import Clock
-from .garbage import GarbageEstimate
+from .garbage import SHORT_LIVED, GarbageEstimate
 from .options import MIB, RocksdbConfig
 from .room import CompactionRoom, number_of
 
@@ -31,11 +32,12 @@ FLUSH_POLL_S = 0.0002
 
 @dataclass(slots=True)
 class Pass:
-    """`garbage_bytes` is the estimate at its beginning, `old_tables` names the tables then, `start` is the next key."""
+    """The estimates that it removes, the tables at its beginning, and the ranges that are left. None is an open end."""
 
     garbage_bytes: int
+    short_lived_bytes: int
     old_tables: frozenset[str]
-    start: bytes = b""
+    ranges: list[tuple[bytes, bytes | None]]
 
 
 class Reclaimer:
@@ -74,10 +76,17 @@ class Reclaimer:
             self.written_bytes, self._counting_since = 0, now
         if now - self._waiting_since < self._config.idle_s:
             return False
-        worthwhile = max(
-            self._config.garbage_bytes_min, GARBAGE_SHARE_MIN * number_of(self._database, "live-sst-files-size")
-        )
-        return self._pass is not None or self._garbage.bytes >= worthwhile
+        return self._pass is not None or self._is_worthwhile(max(self._garbage.bytes, self._garbage.short_lived_bytes))
+
+    def _is_worthwhile(self, garbage_bytes: int) -> bool:
+        stored_bytes = number_of(self._database, "live-sst-files-size")
+        return garbage_bytes >= max(self._config.garbage_bytes_min, GARBAGE_SHARE_MIN * stored_bytes)
+
+    def _new_pass(self, old_tables: frozenset[str]) -> Pass:
+        garbage = self._garbage
+        if self._is_worthwhile(garbage.bytes):
+            return Pass(garbage.bytes, garbage.short_lived_bytes, old_tables, [(b"", None)])
+        return Pass(0, garbage.short_lived_bytes, old_tables, list(SHORT_LIVED))
 
     def step(self) -> bool:
         """Compact the next tables of the pass. Blocks for seconds. Returns whether the next step can follow at once."""
@@ -86,9 +95,11 @@ class Reclaimer:
             self._waiting_since = self._clock.now()
             return False
         if self._pass is None:
-            self._pass = Pass(self._garbage.bytes, frozenset(table["name"] for table in tables))
+            self._pass = self._new_pass(frozenset(table["name"] for table in tables))
         this = self._pass
-        ahead = [table for table in tables if table["level"] == LAST_LEVEL and table["end_key"] >= this.start]
+        start, end = this.ranges[0]
+        ahead = [table for table in tables if table["level"] == LAST_LEVEL and table["end_key"] >= start]
+        ahead = [table for table in ahead if end is None or table["start_key"] < end]
         ahead.sort(key=lambda table: table["end_key"])
         # An earlier step rewrites tables beyond its range if a table of a higher level spans them. Once is enough.
         is_old = not ahead or ahead[0]["name"] in this.old_tables
@@ -103,14 +114,17 @@ class Reclaimer:
         options.set_bottommost_level_compaction(
             BottommostLevelCompaction.force_optimized() if is_old else BottommostLevelCompaction.skip()
         )
-        if not self._compact(this.start, last, options):
+        if not self._compact(start, end if last is None else last, options):
             self._waiting_since = self._clock.now()
             return False
         if last is not None:
-            this.start = last + b"\x00"
+            this.ranges[0] = last + b"\x00", end
+            return True
+        del this.ranges[0]
+        if this.ranges:
             return True
         with self._write_lock:
-            self._garbage.subtract(this.garbage_bytes)
+            self._garbage.subtract(this.garbage_bytes, this.short_lived_bytes)
         self._pass = None
         return False
 

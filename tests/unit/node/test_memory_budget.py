@@ -56,8 +56,8 @@ def test_a_large_budget_keeps_them():
     assert (config.row_cache_bytes, config.limits) == (8 * MIB, Limits())
 
 
-def test_the_block_cache_has_a_limit():
-    """Otherwise the memory of a node on a large machine would grow with its records for a long time."""
+def test_the_block_cache_begins_small():
+    """Otherwise the memory of a node on a large machine would grow as fast as its records."""
     assert [MemoryBudget(total).block_cache_bytes for total in (256 * MIB, 16 * GIB)] == [8 * MIB, 32 * MIB]
 
 

@@ -3,6 +3,7 @@
 import errno
 import os
 import re
+import resource
 from contextlib import closing
 from pathlib import Path
 
@@ -11,8 +12,10 @@ import rocksdict
 from support.nodes import wait_until
 from support.releases import FORMAT_2
 
+from ringhold.node.memory_budget import MemoryBudget
 from ringhold.node.storage.engine import EngineDamaged, EngineFailed, EngineFull, ViewClosed, WriteBatch
 from ringhold.node.storage.failure import StickyFailure
+from ringhold.node.storage.opening import open_engine
 from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
 from ringhold.node.storage.rocksdb.errors import EngineCallGuard
 from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
@@ -206,6 +209,32 @@ def test_reopened_engine_has_the_options_of_a_new_one(tmp_path):
         assert filter_bytes(engine) >= 10_000 * changed.bloom_bits_per_key // 8
         assert engine._database.property_int_value("rocksdb.block-cache-capacity") == 3 * MIB
     assert stated_options(tmp_path / "old") == stated_options(tmp_path / "new")
+
+
+async def test_the_block_cache_grows_with_the_tables(tmp_path):
+    """Up to its limit, which it has at once after a restart."""
+    config = RocksdbConfig(block_cache_bytes=10_000, block_cache_bytes_max=100_000)
+    sizes = []
+    with closing(RocksdbEngine(tmp_path, config)) as engine:
+        for size in (1, 800_000, 2_000_000):
+            engine.write(WriteBatch({b"%d" % size: os.urandom(size)}))
+            engine._database.flush()
+            await engine.maintain()
+            sizes.append(engine._database.property_int_value("rocksdb.block-cache-capacity"))
+    assert sizes == [10_000, pytest.approx(50_000, rel=0.1), 100_000]
+    with closing(RocksdbEngine(tmp_path, config)) as engine:
+        assert engine._database.property_int_value("rocksdb.block-cache-capacity") == 100_000
+
+
+@pytest.mark.parametrize(
+    ("budget_mib", "descriptors", "files", "cache_mib"),
+    [(256, 10**6, 512, 8), (2_048, 10**6, 4_096, 256), (2_048, 4_000, 1_000, 256), (512, 896, 256, 48)],
+)
+def test_limits_follow_the_budget(tmp_path, monkeypatch, budget_mib, descriptors, files, cache_mib):
+    """Open tables also leave most descriptors to connections."""
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (descriptors, descriptors))
+    with closing(open_engine("rocksdb", tmp_path, MemoryBudget(budget_mib * MIB))) as engine:
+        assert (engine._config.open_files_max, engine._config.block_cache_bytes_max) == (files, cache_mib * MIB)
 
 
 OF_THE_RELEASE = """

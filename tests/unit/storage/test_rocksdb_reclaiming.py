@@ -11,6 +11,7 @@ from support.nodes import wait_until
 
 from ringhold.node.runtime.clock import BootClock
 from ringhold.node.storage.engine import EngineDamaged, WriteBatch
+from ringhold.node.storage.keyspace import Kind, prefix
 from ringhold.node.storage.rocksdb.engine import FILES, RocksdbEngine
 from ringhold.node.storage.rocksdb.garbage import Sampler
 from ringhold.node.storage.rocksdb.options import MIB, RocksdbConfig
@@ -109,6 +110,22 @@ async def test_a_few_deletes_rewrite_nothing(tmp_path):
         engine.write(WriteBatch(dict.fromkeys(KEYS[::20])))
         await maintain(engine)
         assert tables_of(engine) == tables
+
+
+@pytest.mark.parametrize("kind", [Kind.LOG, Kind.DEDUPE, Kind.HISTORY])
+@pytest.mark.parametrize("as_range", [False, True])
+async def test_a_cut_log_rewrites_no_records(tmp_path, kind, as_range):
+    """Its space returns, and the tables of the other rows stay."""
+    with closing(filled(tmp_path)) as engine:
+        tables, rng = tables_of(engine), Random(1)
+        rows = {prefix(kind, 1) + key: rng.randbytes(KIB) for key in KEYS}
+        engine.write(WriteBatch(rows))
+        engine._database.compact_range(*kind.bounds)
+        engine.write(WriteBatch(range_deletes=[kind.bounds]) if as_range else WriteBatch(dict.fromkeys(rows)))
+        await maintain(engine)
+        assert tables_of(engine).items() >= tables.items()
+        assert sum(tables_of(engine).values()) < sum(tables.values()) + 16 * KIB
+        assert not engine._reclaimer.is_due()
 
 
 async def test_a_busy_engine_is_left_alone(tmp_path, monkeypatch):

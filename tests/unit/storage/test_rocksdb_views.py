@@ -21,8 +21,8 @@ def engine(request, tmp_path, monkeypatch):
     """An engine with statistics, whose only rows are OWN. Many rows before and behind them are deleted."""
     plain = rocksdb_options._options_of
 
-    def with_statistics(config):
-        options = plain(config)
+    def with_statistics(config, cache):
+        options = plain(config, cache)
         options.enable_statistics()
         return options
 
