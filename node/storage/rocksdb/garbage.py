@@ -71,7 +71,8 @@ class Sampler(Generic[Change]):
 class GarbageEstimate:
     """`bytes` is the estimate. Methods that change it require the engine's write lock. They raise OSError.
 
-    `short_lived_bytes` counts the garbage in SHORT_LIVED apart. It is not saved, because writes soon raise it again.
+    `short_lived_bytes` counts the garbage in SHORT_LIVED apart. It has a second file, because earlier releases
+    accept only one record in the first.
 
     `last_opening` is `newest_options_number` before the database was opened. If the file does not name it, a program
     that keeps no estimate and may write no Bloom filters has used the database. Then all its tables count as garbage.
@@ -79,17 +80,19 @@ class GarbageEstimate:
 
     def __init__(self, *, database: Rdict, path: Path, last_opening: int) -> None:
         self._database = database
-        stored = path.read_bytes() if path.exists() else b""
-        opening, estimate = RECORD.unpack(stored) if len(stored) == RECORD.size else (None, 0)
-        self.bytes: int = estimate if opening == last_opening else self._table_bytes(b"", None)
-        self.short_lived_bytes = 0
+        short_lived_path = path.with_suffix(".short-lived")
+        estimate = saved_estimate(path, last_opening)
+        self.bytes = self._table_bytes(b"", None) if estimate is None else estimate
+        self.short_lived_bytes = saved_estimate(short_lived_path, last_opening) or 0
         self.renew_samples()
-        self._file = os.open(path, os.O_WRONLY | os.O_CREAT, 0o644)
+        self._files: list[int] = []
         try:
+            for each in (path, short_lived_path):
+                self._files.append(os.open(each, os.O_WRONLY | os.O_CREAT, 0o644))
             self.note_options()
-            sync(self._file)
+            sync(self._files[0])  # without it, the next start would count all tables
         except OSError:
-            os.close(self._file)
+            self.close()
             raise
 
     def note_options(self) -> None:
@@ -112,7 +115,7 @@ class GarbageEstimate:
         if batch.range_deletes:
             for (start, end), weight in self._ranges.pick(batch.range_deletes, len(batch.range_deletes)):
                 self._add(start, end, weight * self._range_bytes(start, end))
-        if self.bytes - self._saved_bytes > UNSAVED_BYTES_MAX:
+        if self.bytes + self.short_lived_bytes - self._saved_bytes > UNSAVED_BYTES_MAX:
             self._save()
 
     def _add(self, start: bytes, end: bytes, size: int) -> None:
@@ -127,12 +130,14 @@ class GarbageEstimate:
         self._save()
 
     def close(self) -> None:
-        os.close(self._file)
+        for file in self._files:
+            os.close(file)
 
     def _save(self) -> None:
         """In place, which needs no free space, and without a sync: a wrong estimate does no harm to the rows."""
-        os.pwrite(self._file, RECORD.pack(self._opening, min(self.bytes, 2**62)), 0)
-        self._saved_bytes = self.bytes
+        for file, estimate in zip(self._files, (self.bytes, self.short_lived_bytes), strict=True):
+            os.pwrite(file, RECORD.pack(self._opening, min(estimate, 2**62)), 0)
+        self._saved_bytes = self.bytes + self.short_lived_bytes
 
     def _range_bytes(self, start: bytes, end: bytes) -> int:
         count = size = 0
@@ -152,6 +157,13 @@ class GarbageEstimate:
         return sum(
             table["size"] for table in tables if start <= table["end_key"] and (end is None or table["start_key"] < end)
         )
+
+
+def saved_estimate(path: Path, last_opening: int) -> int | None:
+    """None unless the last opening of the database has saved it."""
+    stored = path.read_bytes() if path.exists() else b""
+    opening, estimate = RECORD.unpack(stored) if len(stored) == RECORD.size else (None, 0)
+    return estimate if opening == last_opening else None
 
 
 def newest_options_number(folder: Path) -> int:

@@ -162,7 +162,7 @@ def test_missing_pointer_to_the_manifest(tmp_path: Path) -> None:
     assert list(tmp_path.rglob("*.sst"))
 
 
-@pytest.mark.parametrize("name", ["rocksdict-config.json", "garbage-estimate"])
+@pytest.mark.parametrize("name", ["rocksdict-config.json", "garbage-estimate", "garbage-estimate.short-lived"])
 @pytest.mark.parametrize("content", [b"", b"\xff" * 16, b'{"raw_mode":false,"prefix_extractors":{}}'])
 def test_unsynced_files_may_contain_anything(tmp_path, name, content):
     """The rows stay readable, and are never unpickled."""
