@@ -723,6 +723,7 @@ class Replica(Generic[Pending]):
                 message = self._make_message(node, STEPPED_DOWN)
                 message.target_replica = progress.replica_id  # the newest configuration may not contain the member
                 self._ready.messages.append(Outbound(node, message))
+                self.support.catch_up_windows[node].forget(self.group)
             self._log_clock.stop(now)
             self._ready.rejected_reads += state.reads.take_all()
             self.leader_state = None
@@ -1106,7 +1107,7 @@ class Replica(Generic[Pending]):
         for node, progress in state.progress.items():
             while progress.next <= last and progress.may_send() and not self._lacks_entries_for(progress):
                 if progress.next <= self.applied_index and self.log.is_evicted(progress.next):
-                    self._send_stored(node, progress, now)
+                    self._replicate_to(node, progress, now)
                     break
                 key = (progress.next, progress.replica_id)
                 append = shared.get(key)
@@ -1119,20 +1120,39 @@ class Replica(Generic[Pending]):
 
     def _send_stored(self, node: str, progress: Progress, now: float) -> None:
         """Puts one more message in flight for a member that is far behind. Reading many would block the caller (P8)."""
-        in_flight = 0 if progress.is_probing else progress.next - 1 - progress.match
-        if in_flight < STORED_ENTRIES_IN_FLIGHT_MAX * self.support.timeout_factor:
-            self._replicate_to(node, progress, now)
+        window, in_flight = self.support.catch_up_windows[node], progress.next - 1 - progress.match
+        if in_flight >= STORED_ENTRIES_IN_FLIGHT_MAX * self.support.timeout_factor:
+            return
+        if not window.take_turn(self.group, now):
+            return
+        append = self._make_append(progress, now)
+        if append is None:
+            self._offer_snapshot(node, progress, now)
+            return
+        _, last_index, size = append
+        window.record(self.group, progress, last_index, size, now)
+        self._send_append(node, progress, append, now)
+
+    def _ask_for_response(self, node: str, progress: Progress, now: float) -> None:
+        """Sends an APPEND without entries. It needs no turn, and reads nothing for a member that may be away."""
+        message = self._make_empty_append(progress, now)
+        message.last_index = message.index
+        self._send_append(node, progress, (message, message.index, 0), now)
 
     def _replicate_to(self, node: str, progress: Progress, now: float) -> None:
         """Sends a member the entries that it lacks, or a probe, or the offer of a snapshot."""
         if self._lacks_entries_for(progress):
             self._offer_snapshot(node, progress, now)
-        elif progress.may_send():
+        elif not progress.may_send():
+            return
+        elif not self.log.is_evicted(progress.next):
             append = self._make_append(progress, now)
-            if append is None:
-                self._offer_snapshot(node, progress, now)
-            else:
-                self._send_append(node, progress, append, now)
+            assert append is not None, "entries in memory can't be read"
+            self._send_append(node, progress, append, now)
+        elif progress.is_probing:
+            self._ask_for_response(node, progress, now)
+        else:
+            self._send_stored(node, progress, now)
 
     def _lacks_entries_for(self, progress: Progress) -> bool:
         """Whether the member gets no entries of this log, so that it needs a snapshot (chapter 5)."""
@@ -1203,8 +1223,10 @@ class Replica(Generic[Pending]):
         elif self._supported_until(state, node) <= now and self.support.is_alive(node, now):
             if idle_s >= self._retry_s:
                 self._replicate_to(node, progress, now)
+                if progress.sent_at < now and progress.may_send() and not self._lacks_entries_for(progress):
+                    self._ask_for_response(node, progress, now)  # the lease must not wait for the group's turn
         elif self.log.is_evicted(progress.next) and progress.sent_commit >= progress.next - 1:
-            self._send_stored(node, progress, now)  # in an idle group, each response only replaces its message
+            self._replicate_to(node, progress, now)  # in an idle group, each response only replaces its message
         elif (
             progress.sent_commit < min(self.commit_index, progress.next - 1)
             # The member still keeps entries that this leader has compacted.

@@ -17,6 +17,7 @@ F renews no support over a broken link, as if the heartbeats were lost. And F ma
 by its `timeout_factor`. L never relies on that, so leases are safe whatever the factors of the nodes are or were.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum
@@ -24,6 +25,7 @@ from math import ceil, inf
 from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
+from .catch_up import CatchUpWindow
 from .patience import Patience
 
 HEARTBEAT_INTERVAL_S = 0.15
@@ -118,6 +120,8 @@ class Support:
         self._stoppable_clocks: set[str] = set()
         """The peers whose newest heartbeats say that their clocks may stop."""
         self.patience = Patience()
+        self.catch_up_windows: defaultdict[str, CatchUpWindow] = defaultdict(CatchUpWindow)
+        """By peer. All replicas of this node share them."""
         self.is_disk_full = False
         """Whether the disk of this node has less free space than its reserve."""
         self.full_disks: set[str] = set()

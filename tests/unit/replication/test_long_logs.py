@@ -10,6 +10,7 @@ from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api.limits import KIB, MIB
 from ringhold.node.datadir.disk_space import DiskSpace
+from ringhold.node.memory_budget import BUDGET_BYTES_MIN, MemoryBudget
 from ringhold.node.raft.log import ENTRIES_IN_MEMORY_MAX, Log
 from ringhold.node.raft.progress import STORED_ENTRIES_IN_FLIGHT_MAX
 from ringhold.node.raft.states import LogBounds, ReplicaConfig
@@ -72,6 +73,29 @@ async def test_a_member_catches_up_from_a_log_far_beyond_the_bounds() -> None:
 @virtual_time
 async def test_ten_minutes_at_500_sets_a_second_need_no_snapshot() -> None:
     await be_away(GroupsConfig(), seconds=600, per_s=500)
+
+
+@virtual_time
+async def test_many_groups_take_turns_within_the_queue_of_a_session() -> None:
+    """More would end each session at its beginning. The last group lacks little, and does not wait for the others."""
+    *large, small = groups = range(1, 42)
+    async with groups_cluster(*groups) as nodes:
+        nodes.crash("n3")
+        for number in range(4):
+            command, leader = set_of(b"%d" % number, bytes(250_000)), nodes["n1"].replication
+            written = large if number else groups
+            await asyncio.gather(*(propose(leader, each, command, request_id=b"%d" % number) for each in written))
+        nodes.restart("n3")
+        machines = nodes["n3"].replication.replica_set.state_machines
+        while not machines[small].state.keys:
+            nodes.network.sent.clear()
+            nodes.network.hold("n1", "n3")
+            await pass_time(0.3)
+            queued = sum(message.ByteSize() for _, target, message in nodes.network.sent if target == "n3")
+            assert queued <= MemoryBudget(BUDGET_BYTES_MIN).unsent_raft_bytes // 3
+            nodes.network.release("n1", "n3")
+        assert sum(machines[each].state.keys for each in large) < 3 * len(large)
+        assert await snapshots_until_settled(nodes) == 0
 
 
 @virtual_time

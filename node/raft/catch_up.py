@@ -1,0 +1,71 @@
+"""Flow control for the entries that all groups of a node read from storage for one peer.
+
+A node that returns is behind in all its groups at once. With only a limit for each group, their messages overflow the
+queue of the session, which ends it before any arrives. See docs/internals/consensus.md, "Long logs".
+"""
+
+from itertools import islice
+from typing import NamedTuple
+
+from .progress import BYTES_PER_MESSAGE_MAX, ENTRIES_PER_MESSAGE_MAX, Progress
+
+WINDOW_MESSAGES = 16
+"""Full messages in flight, which are a quarter of the smallest queue of a session. More cost the peer memory."""
+
+MESSAGE_SHARE_MIN = 1 / 8
+"""What a small message counts, so that there are few to look through."""
+
+UNANSWERED_S_MAX = 10.0
+"""A message counts no longer, because a replica that was lost or removed never answers."""
+
+PLACE_KEPT_S = 1.0
+"""A group that has not asked for this long loses its place in the line. One that waits asks at each tick."""
+
+
+class SentMessage(NamedTuple):
+    """`share` is its size relative to a full message."""
+
+    group: int
+    progress: Progress
+    last_index: int
+    share: float
+    sent_at: float
+
+    def is_in_flight(self, now: float) -> bool:
+        is_awaited = self.progress.match < self.last_index and not self.progress.is_probing
+        return is_awaited and now - self.sent_at < UNANSWERED_S_MAX
+
+
+class CatchUpWindow:
+    """The groups take turns, so that one which lacks little does not wait until a long log is sent."""
+
+    def __init__(self) -> None:
+        self._sent: list[SentMessage] = []
+        self._line: dict[int, float] = {}
+        """The groups that wait, in their order, and when each has last asked."""
+
+    def take_turn(self, group: int, now: float) -> bool:
+        """Whether the group may send a message, which leaves room for all ahead of it. If not, it is in the line."""
+        line = self._line
+        line[group] = now
+        while now - line[first := next(iter(line))] >= PLACE_KEPT_S:
+            del line[first]
+        front = list(islice(line, WINDOW_MESSAGES))
+        if group not in front:
+            return False
+        self._sent = [each for each in self._sent if each.is_in_flight(now)]
+        if sum(each.share for each in self._sent) + front.index(group) >= WINDOW_MESSAGES:
+            return False
+        del line[group]
+        return True
+
+    def record(self, group: int, progress: Progress, last_index: int, size: int, now: float) -> None:
+        """Counts the message with the entries from `progress.next` on, until it is acknowledged."""
+        entries = last_index + 1 - progress.next
+        share = max(size / BYTES_PER_MESSAGE_MAX, entries / ENTRIES_PER_MESSAGE_MAX, MESSAGE_SHARE_MIN)
+        self._sent.append(SentMessage(group, progress, last_index, share, now))
+
+    def forget(self, group: int) -> None:
+        """The group has another leader now, so no acknowledgement will be noted."""
+        self._line.pop(group, None)
+        self._sent = [each for each in self._sent if each.group != group]
