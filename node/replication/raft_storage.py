@@ -20,6 +20,10 @@ ENTRIES_PER_RANGE_MIN = 64
 """Consecutive log entries that are deleted as a range instead of one by one. With a range for every 8 entries, reads in
 RocksDB took three times as long. With one for every 64 they were not slower than before."""
 
+APPLIED_ENTRIES_READ_MAX = 50_000
+"""At a start without a usable summary. Earlier ones count as compacted, which may cost a member a snapshot. Reading
+millions would outlast the probes of an orchestrator, at each start again."""
+
 
 class RaftStateLost(Exception):
     """The log or the vote of a replica is missing or damaged, so its earlier promises are unknown."""
@@ -153,7 +157,7 @@ def load_log(engine: Engine, group: int, state: GroupState) -> Log:
     summary = load_summary(engine, group, applied)
     summarized_index = 0 if summary is None else summary.last_index
     run = EntryRun.after(0, 0)
-    for index, entry in scan_entries(engine, group, summarized_index):
+    for index, entry in scan_entries(engine, group, max(summarized_index, applied - APPLIED_ENTRIES_READ_MAX)):
         if index > max(run.last, applied) + 1:
             raise RaftStateLost(f"its log has a gap before {index}")
         if entry is None:

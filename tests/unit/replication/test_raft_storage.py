@@ -217,6 +217,16 @@ def test_the_entries_are_read_if_the_summary_is_damaged() -> None:
         assert summary(load_log(engine, GROUP, LONG_STATE)) == (0, 3_000, [0, *LONG.values()])
 
 
+def test_a_start_without_a_recent_summary_gives_up_the_oldest_entries(monkeypatch: pytest.MonkeyPatch) -> None:
+    old, recent = summarized(index=500), summarized()
+    monkeypatch.setattr("ringhold.node.replication.raft_storage.APPLIED_ENTRIES_READ_MAX", 100)
+    first = LONG_STATE.applied_index - 100
+    for engine in (engine_with(LONG), old):
+        log = load_log(engine, GROUP, LONG_STATE)
+        assert (log.first_index, log.last_index, log.compacted) == (first, 3_000, range(1, first))
+    assert load_log(recent, GROUP, LONG_STATE).first_index == 0
+
+
 def test_a_summary_hides_no_loss_of_an_entry_that_is_not_applied() -> None:
     """Also if the position of the rows is before the end of the summary, because their state is lost."""
     for missing, state in ((2_995, LONG_STATE), (500, GroupState())):
