@@ -300,8 +300,8 @@ class NodeConfig(BaseModel):
     scrub_bytes_per_s: Annotated[int, Field(ge=0, le=TIB), Help(STORAGE)] = 1 * MIB
     """Rate of the [background scrub](../operate/troubleshoot.md#damaged-data). 0 disables it.
 
-    At 1 MiB/s it reads 590 GiB in a week; each record counts as 1 KiB more than its size. A higher rate finds damage
-    earlier and slows down requests."""
+    A pass doubles it after three, four and five days, so 1 MiB/s reads 2 TiB in a week. Each record and index entry
+    counts as 1 KiB more than its size. A higher rate finds damage earlier and slows down requests."""
 
     on_sigterm: Annotated[Literal["restart", "leave", "kubernetes"], Help(PROCESS, "ACTION")] = "restart"
     """On SIGTERM, `restart`: stop; `leave`: leave the cluster first; `kubernetes`: decide by the StatefulSet.

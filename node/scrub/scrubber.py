@@ -41,6 +41,11 @@ FIRST_PASS_DELAY_S = 60.0
 PASS_INTERVAL_S = 3_600.0
 """The pause between two scrubs in the background."""
 
+DAY_S = 86_400.0
+HASTE_BY_DAY = (1, 1, 1, 2, 4, 8)
+"""The factor for the rate on each day of a pass in the background. The last one stays. At the default rate alone,
+100 GB of small indexed records take longer than the week after which a scrub is overdue."""
+
 SAVE_INTERVAL_S = 10.0
 """How much of a scrub in the background a crash undoes. Each save costs a sync."""
 
@@ -93,13 +98,14 @@ class ScrubThrottle:
         self._bytes_per_s = bytes_per_s
         self._due = clock.now()
 
-    async def spend(self, step: ScrubStep) -> None:
-        """Wait until the next slice may be read."""
+    async def spend(self, step: ScrubStep, haste: int) -> None:
+        """Wait until the next slice may be read, at `haste` times the rate."""
         if not self._bytes_per_s:
             await asyncio.sleep(0)
             return
         now = self._clock.now()
-        self._due = max(self._due, now) + (step.bytes + step.records * RECORD_OVERHEAD_BYTES) / self._bytes_per_s
+        size = step.bytes + step.records * RECORD_OVERHEAD_BYTES
+        self._due = max(self._due, now) + size / (haste * self._bytes_per_s)
         await self._clock.sleep(self._due - now)
 
 
@@ -254,11 +260,17 @@ class Scrubber:
                     scrub_pass.seconds = self._clock.now() - started_at
                     self.bytes_read += step.bytes
                     yield
-                    await throttle.spend(step)
+                    await throttle.spend(step, self._haste_of(scrub_pass))
             scrub_pass.groups_done += group is not None
         scrub_pass.seconds = self._clock.now() - started_at
         await self._end(scrub_pass)
         yield
+
+    def _haste_of(self, scrub_pass: ScrubPass) -> int:
+        if scrub_pass is not self._background:
+            return 1
+        days = max(0, int(scrub_pass.seconds / DAY_S))
+        return HASTE_BY_DAY[min(days, len(HASTE_BY_DAY) - 1)]
 
     async def _checks_of(self, scrub_pass: ScrubPass, group: int | None) -> AsyncGenerator[ScrubStep, None]:
         """The slices of one group: first its own rows, and then its unique entries against their claims."""

@@ -412,6 +412,26 @@ async def test_the_read_rate_is_limited() -> None:
 
 
 @virtual_time
+async def test_a_background_scrub_of_three_weeks_ends_within_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A requested one keeps to its rate."""
+    monkeypatch.setattr("ringhold.node.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
+    monkeypatch.setattr(checks, "ROWS_PER_SLICE_MAX", 2)
+    engine = MemoryEngine()
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 50)
+        day_s = (await scrubbed(engine, replication, bytes_per_s=100_000)).seconds / 21
+        monkeypatch.setattr("ringhold.node.scrub.scrubber.DAY_S", day_s)
+        assert (await scrubbed(engine, replication, bytes_per_s=100_000)).seconds > 20 * day_s
+        scrubs = scrubber(engine, replication, bytes_per_s=100_000)
+        running = asyncio.ensure_future(scrubs.run())
+        await pass_time(6 * day_s)
+        assert scrubs.logged == []  # type: ignore[attr-defined]
+        await pass_time(day_s)
+        assert scrubs.logged == ["scrub_completed"]  # type: ignore[attr-defined]
+        running.cancel()
+
+
+@virtual_time
 async def test_the_background_scrub_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
     """It starts some time after the node and pauses between two scrubs."""
     engine = MemoryEngine()
