@@ -90,6 +90,10 @@ def slow_to_test(elements: Sequence[object], wanted: Mapping[str, object], *, is
 SAME_HASH = [sys.hash_info.modulus * number for number in range(1, 1_000)]
 LONG_INTEGER = sys.hash_info.modulus * 10**3_900
 DAY_IN_BERLIN = {"$date": "2020-01-01", "$zone": "CET-1CEST,M3.5.0,M10.5.0/3"}
+DAYS_IN_ZONES = [
+    {"$date": "2020-01-01", "$zone": f"AAA-{each // 100}:{each % 50:02}BBB,M{3 + each // 50 % 2}.5.0,M9.5.0"}
+    for each in range(1_000)
+]
 
 SHAPES: Mapping[str, Shape] = {
     "values of 1 MiB": Shape(records=16, value=many_members, declared=[["t"]]),
@@ -157,6 +161,10 @@ SHAPES: Mapping[str, Shape] = {
     "filter of 999 lists": slow_to_test(
         [[LONG_INTEGER]], {"u": {"$nin": [[each] for each in SAME_HASH]}}, is_partial=False
     ),
+    "filter of one long list": slow_to_test(
+        [["2020-01-01T10:00"] * 999 + [0]] * 5, {"u": {"$ne": [DAY_IN_BERLIN] * 1_000}}, is_partial=False
+    ),
+    "filter of 1,000 zones": slow_to_test(["2021-03-03T10:00"] * 5, {"u": {"$nin": DAYS_IN_ZONES}}, is_partial=False),
 }
 
 

@@ -59,11 +59,16 @@ def equality_test(operands: Iterable[Operand]) -> ValueTest:
         elif isinstance(operand.value, frozenset):
             tests.append(partial(_is_same_object, {name: equality_test([each]) for name, each in operand.value}))
         else:
-            by_type.setdefault((type(operand.value), operand.conversion, operand.zone), []).append(operand)
+            by_type.setdefault(kind_of(operand), []).append(operand)
     if has_null:
         tests.append(_is_null)
     tests += [_membership_test(each) for each in by_type.values()]
     return tests[0] if len(tests) == 1 else lambda value: any(test(value) for test in tests)
+
+
+def kind_of(operand: Operand) -> object:
+    """A value is read once for all operands of one kind, unless they are composite."""
+    return type(operand.value), operand.conversion, operand.zone
 
 
 def _membership_test(operands: list[Operand]) -> ValueTest:

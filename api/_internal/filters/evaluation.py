@@ -3,14 +3,15 @@
 A partial index stores what these functions have decided (P15), so their results for a valid filter must never change.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
+from operator import itemgetter
 from typing import Any, TypeAlias, assert_never
 
 from ..indexes.caseless import FOLDING_WORK_FACTOR
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion
 from ..slicing import Sliced, Surcharge
-from .comparisons import ValueTest, equality_test, order_test, prefix_test
+from .comparisons import ValueTest, equality_test, kind_of, order_test, prefix_test, reading_of
 from .conditions import (
     And,
     Compare,
@@ -42,9 +43,9 @@ _FLAT_WORK_MAX = 4_096
 """A `FlatTest` can't pause, so it must be a small part of a slice."""
 _IDLE_WORK = Surcharge(2 * COMPARISON_WORK)
 """Of a step that compares nothing: it meets an empty array, or a condition without parts."""
-_COMPOSITES_PER_STEP = 16
-_COMPOSITES_WORK = Surcharge(_COMPOSITES_PER_STEP * 4 * COMPARISON_WORK)
-"""Each array or object among the operands of `$in` converts the elements of a value again."""
+_READINGS_PER_STEP = 32
+"""Each kind of operand, and each value within an array or an object, reads and may convert a value of the record."""
+_READING_WORK = 2 * COMPARISON_WORK
 
 
 def compiled(condition: Condition) -> Test:
@@ -55,8 +56,10 @@ def compiled(condition: Condition) -> Test:
             return partial(_any_holds, [_compiled_part(part) for part in parts])
         case Not(part):
             return partial(_fails, _compiled_part(part))
-        case OneOf(path, listed) if _has_many_composites(listed):
+        case OneOf(path, listed) if _needs_steps(listed):
             return _compiled_in_steps(path, listed)
+        case Compare(path, Operator.EQUAL, operand) if _needs_steps([operand]):
+            return _compiled_in_steps(path, [operand])
         case Compare() | OneOf() | Prefix():
             test, operands = _comparison(condition)
             return partial(_any_folded if _folds(operands) else _any_value, condition.path, test, _work_of(operands))
@@ -75,11 +78,9 @@ def _compiled_part(part: Condition) -> Test:
 
 
 def _compiled_in_steps(path: Path, operands: Sequence[Operand]) -> Test:
-    """An `$in` that can pause between the arrays and objects with which it compares one value."""
-    composites = [each for each in operands if each.is_composite]
-    starts = range(0, len(composites), _COMPOSITES_PER_STEP)
-    composite_tests = [equality_test(composites[start : start + _COMPOSITES_PER_STEP]) for start in starts]
-    plain_test = equality_test(each for each in operands if not each.is_composite)
+    """A test for equality that can pause while it compares one value."""
+    plain_tests = _tests_in_steps(_by_kind(operands))
+    composite_tests = _tests_in_steps([each] for each in operands if each.is_composite)
     work = _work_of(operands)
     folds = _folds(operands)
 
@@ -90,15 +91,51 @@ def _compiled_in_steps(path: Path, operands: Sequence[Operand]) -> Test:
                 continue
             folding = _folding_work(value) if folds else 0
             yield work + (_integer_work(value) if type(value) is int else folding)
-            if value is not SKIPPED and plain_test(value):
+            tests = composite_tests if type(value) in (list, dict) else plain_tests
+            if tests and value is not SKIPPED and (yield from _any_holds(tests, value)):
                 return True
-            for test in composite_tests if type(value) in (list, dict) else ():
-                if test(value):
-                    return True
-                yield _COMPOSITES_WORK
         return False
 
     return any_value
+
+
+def _tests_in_steps(alternatives: Iterable[list[Operand]]) -> list[Test]:
+    """Each alternative is one composite operand, or all of one kind. Small ones share a step."""
+    tests: list[Test] = []
+    joined: list[Operand] = []
+    total = 0
+    for operands in alternatives:
+        if (readings := _readings(operands[0])) > _READINGS_PER_STEP:
+            tests.append(partial(_equals, operands[0]))
+            continue
+        if total + readings > _READINGS_PER_STEP:
+            tests.append(partial(_in_one_step, equality_test(joined), total))
+            joined = []
+            total = 0
+        joined += operands
+        total += readings
+    return [*tests, partial(_in_one_step, equality_test(joined), total)] if joined else tests
+
+
+def _in_one_step(test: ValueTest, readings: int, value: Any) -> Sliced[bool]:
+    yield Surcharge(readings * _READING_WORK)
+    return test(value)
+
+
+def _equals(operand: Operand, value: Any) -> Sliced[bool]:
+    """As `equality_test`, with a step for each member. Nothing is compiled ahead, because parsing can't pause."""
+    yield _IDLE_WORK
+    if not operand.is_composite:
+        return bool(value is None if operand.value is None else reading_of(operand)(value) == operand.value)
+    is_array = isinstance(operand.value, tuple)
+    if type(value) is not (list if is_array else dict) or len(value) != len(operand.value):
+        return False
+    # The order of a set differs between processes, and the work must not.
+    members: Iterable[Any] = enumerate(operand.value) if is_array else sorted(operand.value, key=itemgetter(0))
+    for place, member in members:
+        if not (is_array or place in value) or not (yield from _equals(member, value[place])):
+            return False
+    return True
 
 
 def compiled_flat(condition: Condition) -> FlatTest:
@@ -108,7 +145,7 @@ def compiled_flat(condition: Condition) -> FlatTest:
         if not isinstance(part, Compare | OneOf | Prefix) or len(part.path) != 1:
             return undecided
         test, operands = _comparison(part)
-        if _folds(operands) or _has_many_composites(operands):
+        if _folds(operands) or _needs_steps(operands):
             return undecided
         comparisons.append((part.path[0], test, _work_of(operands)))
     if sum(work for _, _, work in comparisons) > _FLAT_WORK_MAX:
@@ -150,8 +187,26 @@ def _folds(operands: Sequence[Operand]) -> bool:
     return any(each.conversion is Conversion.CASELESS for each in operands)
 
 
-def _has_many_composites(operands: Sequence[Operand]) -> bool:
-    return sum(each.is_composite for each in operands) > _COMPOSITES_PER_STEP
+def _needs_steps(operands: Sequence[Operand]) -> bool:
+    within = sum(_readings(each) for each in operands if each.is_composite)
+    return within + len(_by_kind(operands)) > _READINGS_PER_STEP
+
+
+def _by_kind(operands: Sequence[Operand]) -> list[list[Operand]]:
+    """Those that are not composite."""
+    kinds: dict[object, list[Operand]] = {}
+    for operand in operands:
+        if not operand.is_composite:
+            kinds.setdefault(kind_of(operand), []).append(operand)
+    return list(kinds.values())
+
+
+def _readings(operand: Operand) -> int:
+    if isinstance(operand.value, tuple):
+        return 1 + sum(map(_readings, operand.value))
+    if isinstance(operand.value, frozenset):
+        return 1 + sum(_readings(each) for _, each in operand.value)
+    return 1
 
 
 def _work_of(operands: Sequence[Operand]) -> int:
