@@ -236,6 +236,12 @@ class Reservation:
 
     def use(self, row_bytes: int) -> None:
         """Count keys and values of this size, before they are written. Raises NoRoom, and then counts nothing."""
+        self.use_again(row_bytes)
+        self._replaceable_bytes -= row_bytes
+        self._hold(max(0, self._left_bytes - ceil(row_bytes * FILL_FACTOR)))
+
+    def use_again(self, row_bytes: int) -> None:
+        """As `use`, for rows that have changed behind the walk. The rows ahead of it still need all that is left."""
         reserve = self._reserve
         size = ceil(row_bytes * FILL_FACTOR)
         if self._may_use_reserve:
@@ -246,8 +252,6 @@ class Reservation:
             self._check_growing(size)
         else:  # the estimate was too low, which the other copies must not pay for
             self._check_growing(size - self._left_bytes + reserve.reserved_bytes)
-        self._replaceable_bytes -= row_bytes
-        self._hold(max(0, self._left_bytes - size))
         reserve.charge(row_bytes)
         if reserve.unchecked_bytes * CHECKS_PER_COPIED_RESERVE > reserve.bytes:
             reserve.is_check_due.set()

@@ -30,6 +30,7 @@ from ..storage.checksums import Damaged, add_checksum
 from ..storage.engine import Engine, WriteBatch
 from ..storage.range_deletion import delete_ranges
 from ..storage.replica_records import (
+    DAMAGED,
     GONE,
     HEALTHY,
     INSTALLING,
@@ -202,6 +203,10 @@ class ReplicaSet:
             self.records[group] = unusable_replica_record(record, position_of(replica), reason, installing=False)
             self._write_loop.carry_out(replica, replica.invalidate_rows())
             self._report("replica_stopped", group=group, reason=reason)
+
+    def has_damaged_rows(self, group: int) -> bool:
+        """Whether the rows are of no use to anyone. After `stop_serving` they are good, and still have their state."""
+        return self.records[group].status == DAMAGED and self._engine.get(keyspace.state_key(group)) is None
 
     def stored_bytes(self, group: int) -> int:
         """The size of the records of the local replica; 0 if its rows can't be used."""

@@ -73,6 +73,8 @@ class Installation:
     bytes: int = 0
     walked_bytes: int = 0
     """Without the chunks that only replace rows, which in a long copy can be many times the replica."""
+    is_behind_walk: bool = False
+    """Whether the last chunk was such a one."""
     receiving_s: float = 0.0
     """How long the chunks have taken, without interruptions."""
     disk_bytes: int = 0
@@ -111,7 +113,8 @@ class Installation:
         size, last_key = chunk.ByteSize(), next(reversed(batch.changes), b"")
         self.bytes += size
         batch.is_dense = min(batch.changes, default=b"") > self.highest_key
-        if last_key > self.highest_key:
+        self.is_behind_walk = last_key <= self.highest_key
+        if not self.is_behind_walk:
             self.highest_key = last_key
             self.walked_bytes += size
         self.disk_bytes = chunk.disk_bytes if self.is_live else self.state.bytes

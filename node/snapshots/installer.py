@@ -19,7 +19,7 @@ from ..runtime.events import EventLog
 from ..storage.checksums import Damaged
 from ..storage.engine import Engine, WriteBatch
 from ..storage.range_deletion import delete_ranges
-from ..storage.replica_records import DAMAGED, INSTALLING
+from ..storage.replica_records import INSTALLING
 from ..storage.space import FILL_FACTOR
 from .chunks import InvalidChunk, snapshot_ranges
 from .installation import HoldReason, Installation, InstallCounts, Obstacle, SnapshotNeed
@@ -276,7 +276,7 @@ class SnapshotInstaller:
         """Delete the old rows, now that the first chunk is here. Raises InstallAborted and NoRoom."""
         group, need, replica_set = installation.group, self._needs[installation.group], self._replica_set
         index = self._check_newer(installation)
-        if replica_set.records[group].status == DAMAGED:
+        if replica_set.has_damaged_rows(group):
             replica_set.begin_install(group)  # without room, the abort deletes its rows, and the next attempt has more
         expected_bytes = need.expected_bytes(installation.disk_bytes)
         replaced_bytes = self._replaced_bytes(installation)
@@ -319,9 +319,11 @@ class SnapshotInstaller:
     async def _take_room(self, installation: Installation, size: int) -> None:
         """Raises NoRoom."""
         give_up_at = self._clock.now() + ROOM_WAIT_S
+        reservation = self._reservations[installation.group]
+        use = reservation.use_again if installation.is_behind_walk else reservation.use
         while True:
             try:
-                return self._reservations[installation.group].use(size)
+                return use(size)
             except NoRoom:
                 if self._clock.now() >= give_up_at:
                     need = self._needs[installation.group]

@@ -12,6 +12,7 @@ from support.virtual_time import pass_time
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.datadir.disk_space import DiskSpace, FakeDevice
+from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
 from ringhold.ring.topology import NodeState
 
 RECORDS, KEY_BYTES, ENTRIES = 160, 900, 32
@@ -147,5 +148,20 @@ def test_a_damaged_replica_is_rebuilt_in_its_own_space() -> None:
         machine.process.run(replica_set.mark_damaged, 1, "a test")
         await cluster.wait_until(lambda: replica_set.is_healthy(1))
         assert device.free_bytes_min > DISK_RESERVE_BYTES
+
+    run_without_faults(scenario)
+
+
+def test_a_stopped_replica_keeps_its_good_rows_if_the_copy_does_not_fit() -> None:
+    """A newer version, or `ringhold recover`, can still use them."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await cluster.write_records(20)
+        machine, node = cluster.machine("n3"), cluster.node("n3")
+        machine.device.free_bytes = DISK_RESERVE_BYTES * 6 // 5
+        await pass_time(1.5)
+        machine.process.run(node.replication.replica_set.stop_serving, 1, "a test")
+        await cluster.wait_until(lambda: any(each.reason == "NO_ROOM" for each in node.snapshots.installer.copies()))
+        assert load_replica_record(machine.engine, 1).status == HEALTHY
 
     run_without_faults(scenario)

@@ -299,6 +299,7 @@ async def test_a_copy_that_has_met_a_full_disk_needs_no_room_for_rows_that_came_
             )
             if scene.counts.running[1].bytes > 6 * source.replica_set.disk_bytes(1):
                 break
+        assert reserve.reserved_bytes, "other copies could take the room for the rest of the walk"
         reserve.update(DiskSpace(0, 10**9), 0)
         await eventually(lambda: not scene.counts.running)
         reserve.update(DiskSpace(10**9, 10**9), 0)
