@@ -534,6 +534,7 @@ class RunningNode:
         self.replication.inbox.cluster_groups = topology.groups
         self.replication.transfers.preferred_leaders = topology.preferred_leaders
         self.replication.membership_changes.promotions.topology = topology
+        self.replication.disk_health.topology = topology
         self.membership.adopt(topology)
         own = topology.node(self.settings.node.id)
         self.groups.is_vacated = own is not None and own.state is NodeState.VACATED

@@ -10,6 +10,7 @@ from math import inf
 from statistics import median_high, median_low
 from typing import Any
 
+from ...ring.topology import Topology
 from ..raft.replica import Replica
 from ..raft.support import Support
 from .events import DiskHealthChanged, DiskState
@@ -59,6 +60,7 @@ class DiskHealth:
     """The state of this node's disk. Each tick calls `observe`, and then `judge`."""
 
     def __init__(self, support: Support, replicas: Callable[[], Collection[Replica[Any]]]) -> None:
+        self.topology: Topology | None = None
         self._support = support
         self._replicas = replicas
         self._syncs_s: deque[float] = deque(maxlen=SAMPLES)
@@ -168,4 +170,13 @@ class DiskHealth:
         storing = set[str]().union(*groups) - support.full_disks - support.stalled_disks
         compared = [peer for peer in support.usual_syncs_s if peer in storing and support.is_alive(peer, now)]
         faster = {peer for peer in compared if PEER_FACTOR * support.usual_syncs_s[peer] <= sync_s}
+        if any(self._must_take_over(replica, faster) for replica in self._replicas()):
+            return False
         return 2 * len(faster) > len(compared) and all(others & faster for others in groups if others)
+
+    def _must_take_over(self, replica: Replica[Any], faster: set[str]) -> bool:
+        """Whether a move has only to remove the faster voters. The last of them leads, and needs a successor."""
+        if self.topology is None:
+            return False
+        targets, voters = set(self.topology.targets_of(replica.group)), set(replica.configuration.voting_nodes)
+        return replica.node_id in targets and targets < voters and targets.isdisjoint(faster)

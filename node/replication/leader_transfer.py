@@ -106,9 +106,10 @@ class LeaderTransfers:
         return any(self._accepts_leadership(node, now) for node in replica.configuration.voting_nodes)
 
     def _accepts_leadership(self, node: str, now: float) -> bool:
-        support = self._support
-        is_connected = support.is_alive(node, now) and node not in support.broken_links
-        return node != self._node_id and is_connected and not support.refuses_leadership(node)
+        return self._is_connected(node, now) and not self._support.refuses_leadership(node)
+
+    def _is_connected(self, node: str, now: float) -> bool:
+        return node != self._node_id and self._support.is_alive(node, now) and node not in self._support.broken_links
 
     def _due_target(self, replica: Replica[Any], now: float) -> str | None:
         """The node to which a leader should transfer its leadership now, if any."""
@@ -117,23 +118,32 @@ class LeaderTransfers:
         preferred = self._requested.pop(replica.group, None) or self.preferred_leaders.get(replica.group, self._node_id)
         if (preferred == self._node_id and not must_leave) or replica.is_transferring_leadership:
             return None
-        if not replica.has_applied_current_term and replica.is_healthy:
+        # Only this leader can finish a replacement without the host of the two replicas.
+        if replica.is_healthy and (replica.is_replacing_voter or not replica.has_applied_current_term):
             return None
         if must_leave:
             if self._not_before.get(replica.group, 0.0) > now + LEADERSHIP_S_MIN:
                 return None
             return self._best_target(replica, now)
-        if replica.is_replacing_voter:  # only this leader can finish that without the host of the two replicas
-            return None
         is_due = self._not_before.get(replica.group, 0.0) <= now and preferred not in self._support.unsteady_links
         return preferred if is_due and self._is_transfer_target(replica, preferred, now) else None
 
     def _best_target(self, replica: Replica[Any], now: float) -> str | None:
         """The target with the longest log, if possible with a steady link. If several are equal, the preferred one."""
         targets = [node for node in replica.configuration.voting_nodes if self._is_transfer_target(replica, node, now)]
+        if not targets and not replica.is_healthy:
+            targets = self._unwilling_targets(replica, now)
         targets = [node for node in targets if node not in self._support.unsteady_links] or targets
         preferred = self.preferred_leaders.get(replica.group)
         return max(targets, key=lambda node: (replica.match_index(node), node == preferred), default=None)
+
+    def _unwilling_targets(self, replica: Replica[Any], now: float) -> list[str]:
+        """The voters that could lead, if all of them refuse to. A slow leader is better than one without rows."""
+        storing = [node for node in replica.configuration.voting_nodes if node not in self._support.stalled_disks]
+        able = [node for node in storing if self._is_connected(node, now) and replica.can_become_leader(node)]
+        if not all(map(self._support.refuses_leadership, able)):
+            return []  # a willing one is catching up
+        return [node for node in able if replica.match_index(node) >= replica.commit_index]
 
     def _is_transfer_target(self, replica: Replica[Any], node: str, now: float) -> bool:
         """Whether a voter is alive, accepts leadership, and has all committed entries (Ongaro, section 3.10)."""

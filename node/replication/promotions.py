@@ -13,6 +13,9 @@ from ..raft.replica import Replica
 from .leader_transfer import LeaderTransfers
 from .pending import PendingCommand
 
+OTHER_LEADER_WAIT_S = 30.0
+"""How long a promotion waits for a leader on another host. Each long sync makes a node refuse to lead for seconds."""
+
 
 class Promotions:
     """Answers the leaders on this node when one of their learners has caught up."""
@@ -21,6 +24,8 @@ class Promotions:
         self.topology: Topology | None = None
         self._replicas = replicas
         self._transfers = transfers
+        self._waiting_since: dict[int, tuple[int, float]] = {}
+        """By group, the index of the last configuration in which no other leader was found, and since when."""
 
     def plan(self, group: int, learner: str, now: float) -> Promotion | None:
         """None if the learner must wait."""
@@ -39,8 +44,16 @@ class Promotions:
         if replica.node_id not in neighbours:
             return Promotion(replaces=leaving[0])
         others = [node for node in voters if node not in neighbours]
-        # If none of them can lead, the group depends on this host already, and the move may be what relieves it.
-        return None if self._transfers.request_transfer(replica, others, now) else Promotion()
+        if self._transfers.request_transfer(replica, others, now) or self._waited_s(replica, now) < OTHER_LEADER_WAIT_S:
+            return None
+        return Promotion()  # the trouble of the others lasts, and the move may be what relieves the group
+
+    def _waited_s(self, replica: Replica[PendingCommand], now: float) -> float:
+        index, since = self._waiting_since.get(replica.group, (None, now))
+        if index != replica.configuration_index:
+            since = now
+            self._waiting_since[replica.group] = (replica.configuration_index, since)
+        return now - since
 
 
 def critical_neighbours(topology: Topology, voters: Sequence[str], learner: str) -> list[str]:

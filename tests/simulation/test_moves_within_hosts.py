@@ -1,12 +1,13 @@
 """Losing one host or zone loses no quorum, at any step of a replica's move within it."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from typing import Any
 
 import pytest
 from simulation import seams
-from simulation.fault_free import FaultFreeCluster
+from simulation.fault_free import FaultFreeCluster, run_without_faults
 from simulation.health import leader_of
 from simulation.invariants import checking_invariants
 from simulation.loop import holds_within, simulate
@@ -19,6 +20,8 @@ from support.virtual_time import pass_time
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.node.raft.configuration import Configuration, Promotion
 from ringhold.node.raft.replica import Replica
+from ringhold.node.replication.promotions import OTHER_LEADER_WAIT_S
+from ringhold.ring.topology import NodeState
 
 RECORDS = 10
 LONG = pytest.mark.long
@@ -48,7 +51,13 @@ def power_cut(lost: list[Machine], *, at_promotion: int, after_s: float) -> Abst
     return patched(seams.REPLICA_APPEND_CONFIGURATION, make)
 
 
-async def move_and_lose(label: str, lost: str, at_promotion: int, after_s: float) -> list[str]:
+async def move_and_lose(
+    label: str,
+    lost: str,
+    at_promotion: int,
+    after_s: float,
+    trouble: Callable[[FaultFreeCluster], Awaitable[None]] | None = None,
+) -> list[str]:
     """All replicas of n1 move to n4, which shares its `label`. Returns what went wrong."""
     with checking_invariants() as checker:
         simulator = Simulator(0, checker)
@@ -63,6 +72,8 @@ async def move_and_lose(label: str, lost: str, at_promotion: int, after_s: float
         cluster.machines.append(new)
         victims = [machine for machine in cluster.machines if getattr(machine, label) == lost]
         with power_cut(victims, at_promotion=at_promotion, after_s=after_s):
+            if trouble is not None:
+                await trouble(cluster)
             new.boot()
             await cluster.wait_until(lambda: cluster.state("n4") is not None)
             await cluster.change_topology(ClusterOperation(decommission="n1"))
@@ -85,6 +96,52 @@ async def move_and_lose(label: str, lost: str, at_promotion: int, after_s: float
 )
 def test_every_group_survives_the_loss(label: str, lost: str, at_promotion: int, after_s: float) -> None:
     assert simulate(move_and_lose(label, lost, at_promotion, after_s)) == []
+
+
+async def others_refuse_leadership_for_a_while(cluster: FaultFreeCluster) -> None:
+    for name in ("n2", "n3"):
+        transfers = cluster.node(name).replication.transfers
+        transfers.set_leadership_blocker("a test", True)
+        asyncio.get_running_loop().call_later(8, transfers.set_leadership_blocker, "a test", False)
+    await cluster.wait_until(lambda: len(cluster.node("n1").groups.led_groups) == len(cluster.topology.groups))
+
+
+async def the_sync_of_the_promotion_is_stuck(cluster: FaultFreeCluster) -> None:
+    def watch(machine: Machine) -> None:
+        sync, replicas = machine.engine.sync, machine.node.replication.replica_set.replicas
+
+        async def stuck_sync() -> None:
+            if any(replica.is_replacing_voter for replica in replicas.values()):
+                machine.engine.sync = sync
+                await asyncio.sleep(1.5)
+            await sync()
+
+        machine.engine.sync = stuck_sync
+
+    for machine in cluster.machines[1:3]:
+        machine.sync_s = (0.01, 0.02)  # too long for the event loop to wait
+        watch(machine)
+
+
+@LONG
+@pytest.mark.parametrize("trouble", [others_refuse_leadership_for_a_while, the_sync_of_the_promotion_is_stuck])
+def test_every_group_survives_the_loss_beside_a_passing_trouble(trouble: Any) -> None:
+    assert simulate(move_and_lose("host", "a", 1, 0.004, trouble)) == []
+
+
+@LONG
+def test_a_move_ends_although_the_other_hosts_never_accept_a_leadership() -> None:
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        for name in ("n2", "n3"):
+            cluster.node(name).replication.transfers.set_leadership_blocker("a test", True)
+        new = cluster.simulator.new_machine("")
+        new.host = "n1"
+        cluster.machines.append(new)
+        new.boot()
+        await pass_time(OTHER_LEADER_WAIT_S)
+        await cluster.wait_until(lambda: cluster.state("n4") is NodeState.NORMAL)
+
+    run_without_faults(scenario)
 
 
 def test_a_plain_promotion_loses_the_quorum_and_breaks_the_invariant() -> None:

@@ -182,3 +182,41 @@ def test_other_troubles_make_no_disk_sick(trouble: str) -> None:
         assert (leaderships_gained(cluster), cluster.topology.epoch) == before
 
     run(scenario, 4)
+
+
+async def slow_down(cluster: HealingCluster, name: str) -> None:
+    async with writing(cluster):
+        cluster.machine(name).sync_s = SLOW_S
+        await wait_for_disk(cluster, name, DiskState.SLOW)
+        await cluster.wait_until(lambda: not cluster.node(name).groups.led_groups)
+
+
+@pytest.mark.long
+def test_a_damaged_leader_hands_over_to_a_slow_disk_if_no_other_is_left() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        await slow_down(cluster, "n3")
+        cluster.kill("n2")
+        await cluster.wait_until(lambda: len(cluster.node("n1").groups.led_groups) == len(cluster.topology.groups))
+        await cluster.write_records(RECORDS)
+        replica_set = cluster.node("n1").replication.replica_set
+        cluster.machine("n1").process.run(replica_set.mark_damaged, 1, "a test")
+        await cluster.wait_until(lambda: replica_set.is_healthy(1))
+        await cluster.check_records(RECORDS, through="n1")
+
+    run(scenario, 3)
+
+
+@pytest.mark.long
+def test_a_move_ends_although_only_a_slow_disk_stays() -> None:
+    """The leader must hand over before it is removed."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        await slow_down(cluster, "n3")
+        await cluster.change(replication_factor=1)
+        await cluster.wait_until(lambda: not cluster.topology.is_settled)
+        await cluster.wait_until(lambda: cluster.topology.is_settled)
+        await cluster.check_records(RECORDS, through="n1")
+
+    run(scenario, 3)
