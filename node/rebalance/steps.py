@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from ...ring.topology import Topology
+from ..replication.promotions import needs_partner
 from .hosts import Host, host_in
 from .room import CopyRoom
 
@@ -79,7 +80,9 @@ def next_steps(
     removals = 0
     steps: list[MembershipStep] = []
     for placement in sorted(placements.values(), key=lambda each: (all(map(is_alive, each.voters)), each.group)):
-        step = next_step(topology.targets_of(placement.group), placement, is_alive, copies, partial(host_in, topology))
+        targets, copying = topology.targets_of(placement.group), list(filter(is_alive, placement.learners))
+        adds_partner = len(copying) == 1 and needs_partner(topology, placement.group, placement.voters, copying[0])
+        step = next_step(targets, placement, is_alive, copies, partial(host_in, topology), adds_partner=adds_partner)
         if isinstance(step, AddLearner):
             copies.add(step)
         elif step is not None:
@@ -97,6 +100,8 @@ def next_step(
     is_alive: Callable[[str], bool],
     copies: "RunningCopies",
     host_of: Callable[[str], Host],
+    *,
+    adds_partner: bool = False,
 ) -> MembershipStep | None:
     """The next step for one group, or None if it must wait.
 
@@ -109,7 +114,8 @@ def next_step(
     extra_voters = [node for node in placement.voters if node not in targets]
     if extra_learners:
         return _removal(placement, extra_learners[0])
-    if any(map(is_alive, placement.learners)):
+    copying = [node for node in placement.learners if is_alive(node)]
+    if copying and not adds_partner:
         return None  # the leader makes the learner a voter when it has caught up
     missing = [node for node in targets if node not in placement.members]
     if extra_voters and len(placement.voters) > len(targets):
@@ -117,9 +123,10 @@ def next_step(
     if missing:
         # A host or zone without a voter comes first: that addition lets a voter go whose place gets another one.
         able = [node for node in missing if is_alive(node) and copies.has_disk_space(placement.group, node)]
-        neighbours = {node: _beside(node, placement.voters, host_of) for node in able}
+        neighbours = {node: _beside(node, [*placement.voters, *copying], host_of) for node in able}
         best = [node for node, count in neighbours.items() if count == min(neighbours.values())]
-        node = next((node for node in best if copies.has_room(placement.leader, node)), None)
+        # A partner that waited for its turn would come after the promotion.
+        node = next((node for node in best if adds_partner or copies.has_room(placement.leader, node)), None)
         return (
             None if node is None else AddLearner(placement.group, placement.leader, placement.configuration_index, node)
         )

@@ -39,6 +39,8 @@ class Promotions:
         if learner not in targets:
             return None  # the move was reverted, and the rebalancer removes the learner
         leaving = [node for node in neighbours if node not in targets]
+        if needs_partner(topology, group, voters, learner) and is_copying(replica, now):
+            return None
         if not leaving:
             return Promotion()  # the targets are spread no better
         if replica.node_id not in neighbours:
@@ -54,6 +56,24 @@ class Promotions:
             since = now
             self._waiting_since[replica.group] = (replica.configuration_index, since)
         return now - since
+
+
+def needs_partner(topology: Topology, group: int, voters: Sequence[str], learner: str) -> bool:
+    """Whether a growing group would depend on the learner's host or zone until it has yet another voter.
+
+    Both are then copied side by side, and promoted one right after the other.
+    """
+    targets = topology.targets_of(group)
+    if learner not in targets or len(targets) < len(voters) + 2:
+        return False
+    neighbours = critical_neighbours(topology, voters, learner)
+    return bool(neighbours) and set(neighbours) <= set(targets)
+
+
+def is_copying(replica: Replica[PendingCommand], now: float) -> bool:
+    """Whether a live learner of this leader has yet to get its rows."""
+    live = [each.node_id for each in replica.configuration.learners if replica.support.is_alive(each.node_id, now)]
+    return any(replica.match_index(node) < replica.configuration_index for node in live)
 
 
 def critical_neighbours(topology: Topology, voters: Sequence[str], learner: str) -> list[str]:

@@ -1,6 +1,7 @@
 """Losing one host or zone loses no quorum, at any step of a replica's move within it."""
 
 import asyncio
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from typing import Any
@@ -142,6 +143,45 @@ def test_a_move_ends_although_the_other_hosts_never_accept_a_leadership() -> Non
         await cluster.wait_until(lambda: cluster.state("n4") is NodeState.NORMAL)
 
     run_without_faults(scenario)
+
+
+@LONG
+def test_a_fourth_voter_waits_for_the_copy_of_the_fifth() -> None:
+    """Otherwise one of three hosts would have half of the voters for as long as that copy takes."""
+
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        for host in ("n1", "n2"):
+            new = cluster.simulator.new_machine("")
+            new.host = host
+            cluster.machines.append(new)
+            new.boot()
+        await cluster.wait_until(lambda: cluster.state("n4") is cluster.state("n5") is NodeState.NORMAL)
+        await cluster.simulator.wait_until_healthy()
+        await cluster.write_records(RECORDS)
+        for name, delay_s in {"n1": 3, "n4": 3, "n2": 9, "n5": 9}.items():
+            delay_copies(cluster.node(name).snapshots.installer, delay_s)
+        await cluster.change_topology(ClusterOperation(replication_factor=5))
+        groups, exposed_s = set(cluster.topology.groups) - {0}, Counter()
+        async with asyncio.timeout(120):
+            while groups:
+                await pass_time(0.1)
+                for leader in filter(None, [leader_of(group, cluster.machines) for group in groups]):
+                    exposed_s[leader.group] += 0.1 * (len(leader.configuration.voters) == 4)
+                    if len(leader.configuration.voters) == 5:
+                        groups.remove(leader.group)
+        assert max(exposed_s.values()) < 1
+
+    run_without_faults(scenario)
+
+
+def delay_copies(installer: Any, delay_s: float) -> None:
+    receive = installer._receive_all
+
+    async def receive_later(installation: Any) -> None:
+        await asyncio.sleep(delay_s)
+        await receive(installation)
+
+    installer._receive_all = receive_later
 
 
 def test_a_plain_promotion_loses_the_quorum_and_breaks_the_invariant() -> None:
