@@ -114,7 +114,7 @@ async def the_sync_of_the_promotion_is_stuck(cluster: FaultFreeCluster) -> None:
         async def stuck_sync() -> None:
             if any(replica.is_replacing_voter for replica in replicas.values()):
                 machine.engine.sync = sync
-                await asyncio.sleep(1.5)
+                await pass_time(1.5)
             await sync()
 
         machine.engine.sync = stuck_sync
@@ -178,7 +178,7 @@ def delay_copies(installer: Any, delay_s: float) -> None:
     receive = installer._receive_all
 
     async def receive_later(installation: Any) -> None:
-        await asyncio.sleep(delay_s)
+        await pass_time(delay_s)
         await receive(installation)
 
     installer._receive_all = receive_later
