@@ -18,6 +18,7 @@ from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Engine, EngineView
+from ..storage.warming import Warming
 from .expiry import expiring
 from .pending import (
     WAIT_SHARE,
@@ -58,6 +59,9 @@ class Groups:
         """The reads that wait for locked keys now."""
         self.is_vacated = False
         """Whether this node's replicas were given to others while it was dead. Those that are left may be weeks old."""
+        self.get_warming = Warming(engine, clock.now)
+        self.page_warming = Warming(engine, clock.now)
+        self.seek_warming = Warming(engine, clock.now)
         self._engine = engine
         self._clock = clock
         self._replicas = replica_set.replicas
@@ -161,6 +165,16 @@ class Groups:
         read = PendingCommand(asyncio.get_running_loop().create_future(), 0, now)
         self._write_loop.carry_out(replica, replica.read_index(read, now))
         await read.future
+
+    def cold_rows(self, group: int, keys: Sequence[bytes]) -> Sequence[bytes]:
+        """The stored keys to `warm` before these records are read, so that the read does not wait for the disk."""
+        if not self.get_warming.needs_keys() or group not in self._state_machines:
+            return ()
+        return self.get_warming.cold_keys([keyspace.row_key(group, key) for key in keys])
+
+    async def warm(self, cold_rows: Sequence[bytes], bytes_max: int) -> None:
+        """Anything can change meanwhile, so call it before the leadership is checked."""
+        await self._engine.warm(cold_rows, bytes_max=bytes_max or self._answer_bytes_max)
 
     def read(self, group: int, keys: Sequence[bytes], bytes_max: int = 0) -> ReadAnswer:
         """The newest rows under `keys`. The group must have a read lease.

@@ -39,8 +39,10 @@ from ..runtime.histogram import Histogram
 from ..statemachine.cost import stored_bytes
 from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import node_key
+from ..storage.warming import Warming
 from .applier import AppliedEntry, Applier, EntryToApply
 from .commit_stages import EntryTimer
+from .entry_warming import warm_entries
 from .events import ApplyingFailed, ConfigurationApplied, LeaderChanged, SnapshotOffered, WriteLoopEvent
 from .pending import Applied, CommandAdmission, LeadershipLost, NotLeader, PendingCommand
 from .raft_storage import put_writes
@@ -119,6 +121,7 @@ class WriteLoop:
         self._applier = applier
         self._admission = admission
         self._transport = transport
+        self.warming = Warming(engine, clock.now)
         self._sync_wait = SyncWait(applier.config.sync_wait_s_max)
         self._outbox: list[Outbound] | None = None
         """The messages of a step of the cycle, which leave together. None between the steps."""
@@ -242,8 +245,12 @@ class WriteLoop:
         groups, self._to_apply = self._to_apply, {}
         *slices, last_slice = self._applier.take_slices(self._replicas_of(groups)) if groups else [[]]
         for slice_ in slices:
+            if self.warming.needs_keys():
+                await self._warm(slice_)
             self._write(slice_, ())
             await asyncio.sleep(0)
+        if last_slice and self.warming.needs_keys():
+            await self._warm(last_slice)
         to_store: Sequence[Replica[PendingCommand]] = ()
         if self._sync_task is None and self._to_write:
             groups, self._to_write = self._to_write, {}
@@ -256,6 +263,10 @@ class WriteLoop:
             self._write(last_slice, to_store)
         if self._applier.backlog:
             self._wake.set()
+
+    async def _warm(self, slice_: Sequence[EntryToApply]) -> None:
+        if await warm_entries(self._engine, self.warming, slice_):
+            self._finish_sync()  # or a long cycle would look like a stuck sync, and leaderships would move
 
     async def _apply_backlog(self) -> None:
         """Apply the backlog of one group, until a slice reaches its limit of bytes again."""

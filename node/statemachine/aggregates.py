@@ -118,12 +118,21 @@ class AggregatePage:
         indexed = (yield from self._indexed_keys(group, bounds)) if self._spec.index else None
         keys, covered_until = indexed or (None, b"")
         yield SEEK_WORK
+        added = 0
+        yield from self._announce(group, keys, added)
         for rows in self._adjacent_rows(group, bounds) if keys is None else self._rows_of(group, keys):
             yield from self._add_rows(group, rows)
             if self._is_full():
                 return rows[-1][0][PREFIX_BYTES:]
+            added += len(rows)
+            yield from self._announce(group, keys, added)
         self._examined_min = 0
         return covered_until
+
+    def _announce(self, group: int, keys: Sequence[bytes] | None, start: int) -> Sliced[None]:
+        """Announce the next batch of the keys that an index has selected."""
+        if keys and self._spec.announce is not None:
+            yield from self._spec.announce([row_key(group, key) for key in keys[start : start + self._next_batch()]])
 
     def _adjacent_rows(self, group: int, bounds: Bounds) -> Iterator[list[Row]]:
         ((start, end),) = row_ranges([group], bounds)

@@ -34,6 +34,7 @@ from .queries import (
     is_first_entry,
     meets,
     projected,
+    row_keys_of,
     verified_row,
 )
 
@@ -73,10 +74,11 @@ class Examination:
         needed = (self._spec.limit - found) * (self.examined + 1) // (found + 1)
         return max(1, min(needed, self._spec.examined_max - self.examined))
 
-    def read(self, pairs: Sequence[GroupPair]) -> list[Candidate]:
+    def read(self, pairs: Sequence[GroupPair]) -> Sliced[list[Candidate]]:
         """The first pairs with their rows. Large rows come one by one, because they stay in memory in a pause."""
-        is_index = bool(self._spec.index)
-        keys = [row_key(group, pair.partition(END)[2] if is_index else pair) for pair, group in pairs]
+        keys = row_keys_of(pairs, self._spec)
+        if self._spec.announce is not None:
+            yield from self._spec.announce(keys)
         rows: list[bytes | None] = []
         size = 0
         while len(rows) < len(keys) and size < BYTES_PER_SLICE:
@@ -152,7 +154,7 @@ class Examination:
         live: list[bytes] = []
         start = 0
         while start < len(pairs) and (not start or self.has_work_left()):
-            tested, matches = yield from self.test(self.read(pairs[start : start + ROWS_PER_SLICE]))
+            tested, matches = yield from self.test((yield from self.read(pairs[start : start + ROWS_PER_SLICE])))
             start += tested
             live += [keys[0][:skip] + pair for pair, _ in matches]
         return keys[:start], live, self.work - work_before
@@ -201,7 +203,7 @@ def _index_matches(
         start = 0
         while start < len(pairs):
             some = pairs[start : start + min(ROWS_PER_SLICE, examination.expected(len(found)))]
-            tested, matches = yield from examination.test(examination.read(some))
+            tested, matches = yield from examination.test((yield from examination.read(some)))
             start += tested
             found += matches
             size += response_bytes(matches)

@@ -9,7 +9,7 @@ A row of the kind POSTPONED has the key of its record. Its payload is a content 
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from ...api._internal.indexes.field_values import FIRST_ENTRIES_MAX
@@ -29,6 +29,9 @@ LOOKUPS_MAX = 32
 
 LONG_LIST_VALUES_MAX = RECORD_ENTRIES_MAX
 """The `long_list_values` of a command that has no pause. Any one record must fit."""
+
+WARMED_ENTRY_BYTES_MAX = 16 * 1024
+"""The index rows of a record with more entries are not warmed: parsing them would keep the interpreter lock."""
 
 
 class IndexRows:
@@ -120,6 +123,22 @@ class IndexRows:
             staged.changes[self._index_prefix + entry + key] = None
         for entry in gained:
             staged.changes[self._index_prefix + entry + key] = b""
+
+
+def changed_index_keys(contents: Mapping[bytes, bytes], key: bytes, stored: bytes | None) -> list[bytes]:
+    """The `FurtherKeys` of rows that will get these contents: about the index rows that this adds and deletes."""
+    if key not in contents:
+        return []
+    new = without_value(contents[key])
+    try:
+        old = NO_INDEXES if stored is None else without_value(verify_checksum(stored)[ROW_HEAD_BYTES:])
+        if old == new or len(old) + len(new) > WARMED_ENTRY_BYTES_MAX:
+            return []
+        changed = set(stored_entries(old)).symmetric_difference(stored_entries(new))
+    except Damaged:
+        return []  # applying the command reports it
+    index_prefix = bytes([Kind.INDEX]) + key[1:PREFIX_BYTES]
+    return [index_prefix + entry + key[PREFIX_BYTES:] for entry in sorted(changed)]
 
 
 def without_value(content: bytes) -> bytes:

@@ -175,6 +175,8 @@ class QuerySpec(Struct, frozen=True):
     merged_fields: int = 0
     outdated_from: int = 0
     aggregate: AggregateSpec | None = None
+    announce: Callable[[Sequence[bytes]], Sliced[None]] | None = None
+    """If there is one, it gets the keys of rows before they are looked up, and may pause until they are warm."""
 
     def parts(self) -> list["QuerySpec"]:
         """One query for each of the ranges that are within the bounds, in the order of the matches."""
@@ -265,6 +267,8 @@ def query_in_slices(
         if rows:
             some = [(key, _row_of(key, group, rows[key], times)) for key, group in pairs]
         else:
+            if spec.announce is not None and spec.with_records:
+                yield from spec.announce(row_keys_of(pairs, spec))
             some = _matches(view, pairs, spec, times, spec.bytes_max - size)
         matches += some
         size += response_bytes(some)
@@ -302,6 +306,8 @@ def _read_ahead(view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec) 
 
     Returns nothing if they are large or exceed the size of a page, or if expired rows are between them.
     """
+    if spec.announce is not None:  # the engine may keep values apart from their keys
+        yield from spec.announce(row_keys_of(wanted, spec))
     by_group: dict[int, list[bytes]] = {}
     for key, group in wanted:
         by_group.setdefault(group, []).append(key)
@@ -561,7 +567,10 @@ def _matching(
     start = size = 0
     room = TESTED_BYTES_PER_PAGE_MAX - tested_bytes
     while (size < room or not start) and (some := keys[start : start + (ROWS_PER_SLICE if room > 0 else 1)]):
-        matches = _matches(view, [(key[skip:], group) for key in some], with_records, NO_TTL, BYTES_PER_SLICE)
+        pairs = [(key[skip:], group) for key in some]
+        if spec.announce is not None:
+            yield from spec.announce(row_keys_of(pairs, spec))
+        matches = _matches(view, pairs, with_records, NO_TTL, BYTES_PER_SLICE)
         start += len(matches)
         for key, (pair, row) in zip(some, matches, strict=False):
             size += len(row)
@@ -610,6 +619,10 @@ def _precedes(pair: bytes, other: bytes, spec: QuerySpec) -> bool:
     return pair > other if spec.descending else pair < other
 
 
+def row_keys_of(pairs: Sequence[GroupPair], spec: QuerySpec) -> list[bytes]:
+    return [row_key(group, pair.partition(END)[2] if spec.index else pair) for pair, group in pairs]
+
+
 def _matches(
     view: EngineView, found: Sequence[GroupPair], spec: QuerySpec, times: ReadTimes, bytes_max: int
 ) -> list[Match]:
@@ -620,7 +633,7 @@ def _matches(
                 raise RowsDamaged(group, "an index entry can't be read: its value has no end")
     if not spec.with_records:
         return [(pair, b"") for pair, _ in found]
-    keys = [row_key(group, pair.partition(END)[2] if spec.index else pair) for pair, group in found]
+    keys = row_keys_of(found, spec)
     stored: list[bytes | None] = []
     for start in range(0, len(keys), ROWS_PER_READ):
         stored += (some := view.get_many(keys[start : start + ROWS_PER_READ]))

@@ -70,6 +70,7 @@ from .operations import (
     is_read_only,
     is_transaction,
     parse_command,
+    record_content,
 )
 from .parts import KEPT_ROW_BYTES_MAX, Parts
 from .patches import OtherBase
@@ -243,6 +244,14 @@ class RecordStateMachine:
         row_prefix = self._row_prefix
         keys += [row_prefix + key for command in commands for _, key, _ in command.operations]
         return keys
+
+    def expected_contents(self, index: int, entry: LogEntry) -> dict[bytes, bytes]:
+        """The rows that an entry names, each with its new content or an empty one. Raises UnknownCommand."""
+        return {
+            self._row_prefix + key: record_content(kind, rest) or NO_INDEXES
+            for command in self._commands(index, entry)
+            for kind, key, rest in command.operations
+        }
 
     def after_write(self) -> None:
         """Does nothing, because rows are read from the engine. See `StateMachine`."""

@@ -6,6 +6,7 @@ docs/internals/reasons.md.
 """
 
 from collections import OrderedDict
+from collections.abc import Sequence
 
 from .engine import Engine, EngineFailed, WriteBatch
 
@@ -30,6 +31,8 @@ class CachedEngine:
         self.reusable_bytes = engine.reusable_bytes
         self.compaction_backlog = engine.compaction_backlog
         self.deletes_ranges_at_once = engine.deletes_ranges_at_once
+        self.is_one_tree = engine.is_one_tree
+        self.warm = engine.warm
         self.allow_format = engine.allow_format
         self.maintain = engine.maintain
         self._engine = engine
@@ -48,6 +51,9 @@ class CachedEngine:
         if value is not None and len(value) <= CACHED_ROW_BYTES_MAX:
             self._insert(key, value)
         return value
+
+    def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        return self._engine.uncached([key for key in keys if key not in self._rows])
 
     def write(self, batch: WriteBatch) -> None:
         """Removes the changed rows from the cache before the write, so that a failed write leaves no stale row."""

@@ -4,8 +4,9 @@ A node has one engine, which all groups share. One conformance suite tests every
 (tests/unit/storage/test_engine_conformance.py). docs/internals/storage.md describes what is stored.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from math import inf
 from pathlib import Path
 from typing import Protocol, TypeAlias
 
@@ -15,6 +16,9 @@ Row: TypeAlias = tuple[bytes, bytes]
 
 KeyRange: TypeAlias = tuple[bytes, bytes]
 """start <= key < end."""
+
+FurtherKeys: TypeAlias = Callable[[bytes, bytes | None], Sequence[bytes]]
+"""The keys to warm after a key with this value, which may be outdated or damaged. Runs in any thread; never raises."""
 
 
 class EngineFailed(FatalError):
@@ -127,6 +131,18 @@ class Engine(Reader, Protocol):
 
     deletes_ranges_at_once: bool
     """Whether `WriteBatch.delete_range` takes about the same time for any number of rows."""
+
+    is_one_tree: bool
+    """Whether writing a key, or seeking it, reads the pages that a lookup of it reads, also if it has no row."""
+
+    def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        """Those of the keys for which `get` may have to wait for the disk. Reads nothing."""
+
+    async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
+        """Bring rows into the caches, many at once and without blocking, so that reading them next is fast.
+
+        Begins no further read when the values have reached `bytes_max`. A failure may show only in the next read.
+        """
 
     def write(self, batch: WriteBatch) -> None:
         """Apply a batch atomically. After a crash the engine has a prefix of all batches, including all synced ones.

@@ -4,16 +4,19 @@ It can also do what a correct disk never does, to test the detection: lose synce
 deterministic: the same calls with the same `rng` have the same result, so that a simulation can be repeated.
 """
 
+import asyncio
 from bisect import bisect_left, insort
 from collections import deque
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from math import inf
 from pathlib import Path
 from random import Random
 from typing import TypeAlias
 
-from .engine import EngineFailed, EngineStats, KeyRange, Row, ViewClosed, WriteBatch, rows_within
+from .engine import EngineFailed, EngineStats, FurtherKeys, KeyRange, Row, ViewClosed, WriteBatch, rows_within
 from .failure import StickyFailure
+from .keyspace import Kind
+from .warming_threads import THREADS
 
 UndoBatch: TypeAlias = list[tuple[bytes, bytes | None]]
 """The values that the keys of a batch had before it."""
@@ -63,19 +66,53 @@ class Rows:
         return sum(len(key) + len(value) for key, value in self._content.items())
 
 
-class MemoryView:
-    """A view that shares the rows until the next write copies them. `check` raises if the engine has failed."""
+class ColdDisk:
+    """Takes `read_s` for each key that is not among the last `cached_keys`. Scans take no time.
 
-    def __init__(self, rows: Rows, check: Callable[[], None]) -> None:
+    `block` lets that much virtual time pass within the running callback.
+    """
+
+    def __init__(self, *, read_s: float, cached_keys: int, block: Callable[[float], None]) -> None:
+        self.read_s = read_s
+        self.blocking_reads = 0
+        self.warming_reads = 0
+        self._cached_keys = cached_keys
+        self._block = block
+        self._cached: dict[bytes, None] = {}
+
+    def read(self, keys: Iterable[bytes]) -> None:
+        missed = self._load(keys)
+        self.blocking_reads += missed
+        self._block(missed * self.read_s)
+
+    async def warm(self, keys: Sequence[bytes]) -> None:
+        await asyncio.sleep(0 if all(key in self._cached for key in keys) else self.read_s)
+        self.warming_reads += self._load(keys)
+
+    def _load(self, keys: Iterable[bytes]) -> int:
+        missed = 0
+        for key in keys:
+            missed += key not in self._cached
+            self._cached.pop(key, None)
+            self._cached[key] = None
+            if len(self._cached) > self._cached_keys:
+                del self._cached[next(iter(self._cached))]
+        return missed
+
+
+class MemoryView:
+    """A view that shares the rows until the next write copies them. `check` gets the keys of each read."""
+
+    def __init__(self, rows: Rows, check: Callable[[Sequence[bytes]], None]) -> None:
         self._rows: Rows | None = rows
         self._check = check
         rows.open_views += 1
 
     def get(self, key: bytes) -> bytes | None:
-        return self._open_rows().get(key)
+        return self._open_rows((key,)).get(key)
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        rows = self._open_rows()
+        rows = self._open_rows(keys)
         return [rows.get(key) for key in keys]
 
     def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
@@ -90,8 +127,8 @@ class MemoryView:
             self._rows.open_views -= 1
             self._rows = None
 
-    def _open_rows(self) -> Rows:
-        self._check()
+    def _open_rows(self, keys: Sequence[bytes] = ()) -> Rows:
+        self._check(keys)
         if self._rows is None:
             raise ViewClosed("the view is closed")
         return self._rows
@@ -104,16 +141,19 @@ class MemoryEngine:
     `fail_next_write` or `fail_next_sync` is set, the next such call raises that failure, and so does every later call.
     Reads of views count as reads. `backlog` is what `compaction_backlog` returns. `ends_sync_within` decides what
     `try_sync` returns; without it, no sync is that fast. A view is closed when more than `view_bytes_max` have been
-    written since it was opened, as SQLite's is when its WAL has grown.
+    written since it was opened, as SQLite's is when its WAL has grown. With a `disk`, reads of keys take virtual
+    time, and so do changes of index rows, as in SQLite.
     """
 
     deletes_ranges_at_once = False
+    is_one_tree = True
 
     def __init__(self, *, before_sync: Callable[[], Awaitable[None]] | None = None, rows: Rows | None = None) -> None:
         self.fail_next_read: EngineFailed | None = None
         self.fail_next_write: EngineFailed | None = None
         self.fail_next_sync: EngineFailed | None = None
         self.backlog = 0.0
+        self.disk: ColdDisk | None = None
         self.view_bytes_max = inf
         self.ends_sync_within: Callable[[float], bool] | None = None
         self.checkpoints: dict[Path, MemoryEngine] = {}
@@ -128,22 +168,38 @@ class MemoryEngine:
         self._undo_synced: deque[UndoBatch] = deque(maxlen=SYNCED_UNDO_MAX)
 
     def get(self, key: bytes) -> bytes | None:
-        self._check_read()
+        self._check_read((key,))
         return self._rows.get(key)
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        self._check_read()
+        self._check_read(keys)
         return [self._rows.get(key) for key in keys]
 
     def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         self._check_read()
         return self._rows.scan(start, end, limit, reverse, bytes_max)
 
+    def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        return () if self.disk is None else keys
+
+    async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
+        self._failure.check()
+        left = list(keys)
+        while self.disk is not None and left and bytes_max > 0:
+            some, left = left[:THREADS], left[THREADS:]
+            await self.disk.warm(some)
+            for key in some:
+                value = self._rows.get(key)
+                bytes_max -= len(value or b"")
+                left += () if further is None else further(key, value)
+
     def write(self, batch: WriteBatch) -> None:
         self._failure.check()
         if not batch:
             return
         self._fail_if(self.fail_next_write)
+        if self.disk is not None:
+            self.disk.read(key for key in batch.changes if key[0] == Kind.INDEX)
         if self._views:
             self._close_old_views(batch)
         rows = self._rows_to_change()
@@ -242,9 +298,11 @@ class MemoryEngine:
         for key, before in reversed(undo):
             rows.put(key, before)
 
-    def _check_read(self) -> None:
+    def _check_read(self, keys: Sequence[bytes] = ()) -> None:
         self._failure.check()
         self._fail_if(self.fail_next_read)
+        if self.disk is not None:
+            self.disk.read(keys)
 
     def _fail_if(self, failure: EngineFailed | None) -> None:
         if failure is not None:

@@ -92,6 +92,9 @@ class SequencedEngine:
         self.reusable_bytes = engine.reusable_bytes
         self.compaction_backlog = engine.compaction_backlog
         self.deletes_ranges_at_once = engine.deletes_ranges_at_once
+        self.is_one_tree = engine.is_one_tree
+        self.uncached = engine.uncached
+        self.warm = engine.warm
         self.allow_format = engine.allow_format
         self.maintain = engine.maintain
         self._engine = engine

@@ -143,6 +143,10 @@ class SimulationLoop(asyncio.BaseEventLoop):
             process.blocked_callbacks = []
             self.call_later(seconds, self._unblock, process, context=Context())
 
+    def spend(self, seconds: float) -> None:
+        """Let time pass within the running callback, so that it can measure that. All processes wait for it."""
+        self._now += seconds
+
     def _unblock(self, process: Process) -> None:
         self._ready.extendleft(reversed(process.blocked_callbacks or ()))
         process.blocked_callbacks = None

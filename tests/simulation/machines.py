@@ -26,7 +26,7 @@ from ringhold.node.peers.transport import Transport
 from ringhold.node.raft.states import LogBounds
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.memory import MemoryEngine
+from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 from ringhold.node.storage.sequenced import POSITION_KEY, SequencedEngine
 from ringhold.node.storage.synced_position import (
     EnginePosition,
@@ -39,7 +39,7 @@ from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.topology import FEATURE_LEVEL
 
 from .clocks import SimulatedClock
-from .loop import Process, SimulationLoop, wait_until
+from .loop import CURRENT_PROCESS, Process, SimulationLoop, wait_until
 from .rpc import CallNetwork, ClientService, Server, SimulatedGossip
 from .storage_probes import paths_of
 from .trace import Trace
@@ -66,6 +66,10 @@ SNAPSHOT_BYTES_PER_S_MAX = 8 * 1024
 
 VIEW_BYTES_MAX = inf
 """After so many written bytes the engine closes a view. Some seeds shrink it."""
+
+CACHED_KEYS: int | None = None
+COLD_READ_S = 0.000_4
+"""A read takes this long unless its key is among the last so many. None means all; some seeds shrink it."""
 
 SCRUB_BYTES_PER_S = 128 * 1024
 """High enough for a few complete scrubs in a run."""
@@ -292,9 +296,23 @@ class Machine:
             self.engine.close()
             self.crash(0.0, silently=False)
 
+    def empty_cache(self, cached_keys: int, read_s: float) -> ColdDisk:
+        """From now on, reads of the node take virtual time. Those of the checkers do not."""
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, SimulationLoop)
+
+        def block(seconds: float) -> None:
+            if self.process is not None and CURRENT_PROCESS.get() is self.process:
+                loop.spend(seconds)
+
+        self.engine.disk = ColdDisk(read_s=read_s, cached_keys=cached_keys, block=block)
+        return self.engine.disk
+
     def _assemble(self, process: Process) -> RunningNode:
         environment = self.environment
         self.engine.ends_sync_within, self.rest_of_sync_s = self._block_for_sync, 0.0
+        if CACHED_KEYS is not None:
+            self.empty_cache(CACHED_KEYS, COLD_READ_S)
         engine = SequencedEngine(self.engine, self.mark)
         rng = random.Random(self.rng.getrandbits(64))
         settings = self._settings()

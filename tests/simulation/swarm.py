@@ -196,6 +196,7 @@ LIMITS: Mapping[str, Limit] = {
         ],
     ),
     "views": Limit(0.5, constants("VIEW_BYTES_MAX", 32 * 1024, machines)),
+    "caches": Limit(0.08, constants("CACHED_KEYS", 32, machines)),
     "copies": Limit(
         0.6,
         [

@@ -11,6 +11,8 @@ from functools import partial
 from math import inf
 from typing import Any, NamedTuple, TypeAlias, TypeVar
 
+from msgspec.structs import replace
+
 from ....api._internal.slicing import Sliced
 from ....api._internal.wire.merge import NodeMatches
 from ....api.errors import Overloaded, Reason
@@ -37,6 +39,7 @@ from ...statemachine.queries import (
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
 from ...storage.engine import EngineView, ViewClosed
+from .page_warming import PageWarming
 from .passes import Passes
 
 Result = TypeVar("Result")
@@ -303,7 +306,13 @@ class LocalQueries:
                 if outline is None or not is_as_assumed(outline, spec):
                     check_assumed(view, group, spec)  # raises, with the progress of builds or the damage
             if groups:
+                pause: Callable[[], Awaitable[None]]
                 pause = next_slice if spec.filter is None and spec.aggregate is None else next_idle_slice
+                if self._groups.page_warming.needs_keys():
+                    page = PageWarming(engine=self._replica_set.engine, warming=self._groups.page_warming, pause=pause)
+                    spec, pause = replace(spec, announce=page.announce), page.pause
+                if self._replica_set.engine.is_one_tree and self._groups.seek_warming.needs_keys():
+                    await self._warm_seeks(groups, spec, until)
                 steps = steps_of(view, groups, spec, viewed.times, until)
                 result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
                 if spec.aggregate is not None:
@@ -321,6 +330,14 @@ class LocalQueries:
             raise
         lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
         return NodeAnswer(found, refused, behind_ms, lost, counts)
+
+    async def _warm_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
+        """Warm the place at which the query begins in each group."""
+        ranges = [each for first in spec.parts()[:1] for each in first.stored_ranges(groups)]
+        if cold_keys := self._groups.seek_warming.cold_keys(
+            [end if spec.descending else start for start, end in ranges]
+        ):
+            await wait_until(until, self._replica_set.engine.warm(cold_keys))
 
     def _outline(self, group: int) -> Outline | None:
         """None if it can't be read, which only a query of an index must report."""

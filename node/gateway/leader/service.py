@@ -52,7 +52,7 @@ from ..peer_service import in_task
 from ..routing.commit_timer import time_out
 from ..routing.failures import NOT_APPENDED, PEER_ERRORS, to_failure
 from ..routing.journeys import MICROS_PER_S, micros, slowest_stages
-from ..routing.router import call_when_done, read_waiting
+from ..routing.router import call_when_done, read_waiting, warm_records
 from .local_history import LocalHistory
 from .local_query import LocalQueries
 
@@ -90,6 +90,8 @@ class LeaderService:
 
     def read(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
         group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
+        if self._groups.cold_rows(group, keys):
+            return in_task(self._read_stale if request.read.stale else self._read_waiting)(request, respond)
         if request.read.stale:
             respond(read_reply(self._groups.read_stale(group, keys, bytes_max), keys))
         elif self._groups.is_leader(group) and not self._groups.has_read_lease(group):
@@ -100,6 +102,11 @@ class LeaderService:
             except ReadMustWait:
                 return in_task(self._read_waiting)(request, respond)
         return None
+
+    async def _read_stale(self, request: Request) -> Reply:
+        group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
+        await warm_records(self._groups, group, keys, bytes_max, request.timeout_ms / 1000)
+        return read_reply(self._groups.read_stale(group, keys, bytes_max), keys)
 
     async def _read_waiting(self, request: Request) -> Reply:
         group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max

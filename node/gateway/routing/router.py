@@ -143,7 +143,7 @@ class Router:
 
         With `bytes_max`, the answer may have only the first rows: see `Groups.read`.
         """
-        if self.groups.is_leader(group):
+        if self.groups.is_leader(group) and not self.groups.cold_rows(group, keys):
             try:
                 return self.groups.read(group, keys, bytes_max)
             except (NotLeader, ReadMustWait):
@@ -200,6 +200,7 @@ class Router:
             for replica in (self.node_id, *sorted(others, key=self.is_reachable, reverse=True)):
                 try:
                     if replica == self.node_id:
+                        await warm_records(self.groups, group, keys, bytes_max, attempts.timeout_s())
                         return self.groups.read_stale(group, keys, bytes_max)
                     request = Request(read=ReadRequest(group=group, keys=keys, stale=True, bytes_max=bytes_max))
                     reply = await self.request(replica, group, request, attempts.timeout_s())
@@ -519,6 +520,16 @@ def is_passing(failure: RingholdError, command: Command) -> bool:
     return isinstance(failure, Unavailable | DiskFullForNow | Mispredicted)
 
 
+async def warm_records(groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float) -> None:
+    """Returns without a pause unless they are cold. Raises RequestLost, so that abandoned reads do not pile up."""
+    if cold_rows := groups.cold_rows(group, keys):
+        try:
+            async with asyncio.timeout(timeout_s):
+                await groups.warm(cold_rows, bytes_max)
+        except TimeoutError as error:
+            raise RequestLost("the disk has not returned the records in time") from error
+
+
 async def read_waiting(
     groups: Groups, group: int, keys: Sequence[bytes], bytes_max: int, timeout_s: float
 ) -> ReadAnswer:
@@ -526,6 +537,7 @@ async def read_waiting(
 
     Raises NotLeader, RequestLost, KeysLocked.
     """
+    await warm_records(groups, group, keys, bytes_max, timeout_s)
     try:
         if groups.has_read_lease(group):
             return groups.read(group, keys, bytes_max)

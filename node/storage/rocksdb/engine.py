@@ -18,6 +18,7 @@ import threading
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from math import inf
 from pathlib import Path
 
 from rocksdict import Cache, Checkpoint
@@ -26,11 +27,13 @@ from rocksdict import WriteBatch as NativeBatch
 from ....api._internal.host.durability import make_folder, sync_file, sync_folder
 from ....api._internal.host.system import complete_syncs
 from ...runtime.clock import BootClock
-from ..engine import EngineDamaged, EngineFailed, EngineStats, Row, WriteBatch
+from ..engine import EngineDamaged, EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure
 from ..folder_lock import FolderLock
 from ..sync_thread import SyncThread
+from ..warming_threads import WarmingThreads
 from .errors import EngineCallGuard, ErrorTranslator, ExpectedStatus
+from .gaps import Gaps
 from .garbage import GarbageEstimate, newest_options_number
 from .options import RocksdbConfig, open_database
 from .reclaiming import Reclaimer
@@ -46,6 +49,7 @@ class RocksdbEngine:
     """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the files are unusable."""
 
     deletes_ranges_at_once = True
+    is_one_tree = False
 
     def __init__(self, path: Path, config: RocksdbConfig | None = None) -> None:
         self._folder = path
@@ -53,6 +57,7 @@ class RocksdbEngine:
         self._guard = EngineCallGuard(path, self._failure)
         self._config = config or RocksdbConfig()
         self._views: dict[RocksdbView, None] = {}  # oldest first
+        self._gaps = Gaps()
         self._write_lock = threading.Lock()  # held while a batch is written and counted, and while the WAL is rotated
         self._syncs = SyncThread(self._flush, self._failure)
         self._background = ThreadPoolExecutor(1, thread_name_prefix="engine-files")  # for `maintain` and `checkpoint`
@@ -86,6 +91,8 @@ class RocksdbEngine:
             )
             opened.callback(self._stop_background_work)
             opened.callback(self._syncs.close)
+            self._warming = WarmingThreads(lambda key: self.get_many([key])[0])  # `get` would keep the GIL
+            opened.callback(self._warming.close)
             self._opened = opened.pop_all()
 
     def get(self, key: bytes) -> bytes | None:
@@ -103,9 +110,16 @@ class RocksdbEngine:
         with self._guard:
             if not reverse:
                 return scan_forward(self._database, start, end, limit, bytes_max)
-            view = RocksdbView(database=self._database, guard=self._guard, views=self._views)
+            view = RocksdbView(database=self._database, guard=self._guard, views=self._views, gaps=self._gaps)
         with closing(view):
             return view.scan(start, end, limit=limit, reverse=True, bytes_max=bytes_max)
+
+    def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        return keys
+
+    async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
+        self._failure.check()
+        await self._warming.warm(keys, further, bytes_max)
 
     def write(self, batch: WriteBatch) -> None:
         with self._write_lock, self._guard:
@@ -114,6 +128,7 @@ class RocksdbEngine:
                     self._rotate_log()
                 native = _native(batch)
                 self._garbage.count(batch)
+                self._gaps.note_write(batch)
                 self._reclaimer.written_bytes += native.size_in_bytes()
                 self._database.write(native)
                 self._syncs.written += 1
@@ -128,7 +143,7 @@ class RocksdbEngine:
         with self._guard:
             if len(self._views) >= self._config.views_max:
                 next(iter(self._views)).close()
-            return RocksdbView(database=self._database, guard=self._guard, views=self._views)
+            return RocksdbView(database=self._database, guard=self._guard, views=self._views, gaps=self._gaps)
 
     async def checkpoint(self, path: Path) -> None:
         self._failure.check()

@@ -15,10 +15,11 @@ from collections.abc import Sequence
 from itertools import islice
 from operator import itemgetter
 
-from rocksdict import Rdict, RdictIter, ReadOptions
+from rocksdict import Rdict, RdictIter, ReadOptions, Snapshot
 
 from ..engine import KeyRange, Row, ViewClosed
 from .errors import EngineCallGuard, ExpectedStatus
+from .gaps import Gaps
 
 BOUND_BYTES = 8 * 1024
 """More than the longest key of a node. Longer keys are read without a bound."""
@@ -96,13 +97,18 @@ class BoundedCursor:
 class RocksdbView:
     """Two iterators, which see the state at their creation: one with a bound, and an *impatient* one without."""
 
-    def __init__(self, *, database: Rdict, guard: EngineCallGuard, views: "dict[RocksdbView, None]") -> None:
+    def __init__(
+        self, *, database: Rdict, guard: EngineCallGuard, views: "dict[RocksdbView, None]", gaps: Gaps
+    ) -> None:
+        self._gaps = gaps
         self._database = database
         self._sequence = database.latest_sequence_number()
         """Taken before the iterators. While it is the latest one, the database still is as they see it."""
         options = _view_options()
         options.set_max_skippable_internal_keys(SKIPPED_MAX)
         self._iterators: tuple[BoundedCursor, RdictIter] | None = BoundedCursor(database), database.iter(options)
+        self._snapshot: Snapshot | None = database.snapshot()
+        """For lookups, which use the Bloom filters. A seek would read a block of each level, which may be cold."""
         self._guard = guard
         self._views = views
         views[self] = None
@@ -111,45 +117,74 @@ class RocksdbView:
         return self.get_many((key,))[0]
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        cursor, impatient = self._open_iterators()
-        found: list[bytes | None] = []
+        if self._snapshot is None:
+            raise ViewClosed("the view is closed")
         with self._guard:
-            if self._is_current():  # a lookup uses the bloom filters, and a seek must visit every level
+            if self._is_current():  # one call for all keys is faster
                 values = self._database.get(list(keys))
                 assert isinstance(values, list), "a list of keys gives a list of values"
                 if self._is_current():  # another thread may write
                     return values
-            for key in keys:
-                rows = impatient  # most keys exist, and need no bound
-                rows.seek(key)
-                if (next_key := rows.key()) is None:
-                    rows = cursor.up_to(key)
-                    rows.seek(key)
-                    next_key = rows.key()
-                    rows.status()
-                found.append(rows.value() if next_key == key else None)
+            found: list[bytes | None] = [None] * len(keys)
+            for position, key in enumerate(keys):
+                with ExpectedStatus("key not found"):
+                    found[position] = self._snapshot[key]
         return found
 
     def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         cursor, _ = self._open_iterators()
         values = Values(bytes_max)
+        rest = self._behind_gaps(ranges := [(start, end)])
         with self._guard:
             if reverse:
-                keys = self._backward(start, end, limit, values)
+                keys = self._backward(*rest[0], limit, values)
             else:
-                keys = _forward(cursor.up_to(end), start, end, limit, values)
+                keys = _forward(cursor.up_to(end), *rest[0], limit, values)
+            if limit > 0:
+                self._note_gaps(ranges, rest, [keys], reverse)
         return list(zip(keys, values.read, strict=True))
 
     def scan_keys(self, ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False) -> list[list[bytes]]:
         cursor, _ = self._open_iterators()
+        rest = self._behind_gaps(ranges)
         with self._guard:
-            if reverse:
-                return [self._backward(start, end, limit, None) for start, end in ranges]
-            return cursor.keys_of(ranges, limit)
+            found = [self._backward(*each, limit, None) for each in rest] if reverse else cursor.keys_of(rest, limit)
+            if limit > 0:
+                self._note_gaps(ranges, rest, found, reverse)
+        return found
 
     def close(self) -> None:
-        self._iterators = None
+        self._iterators = self._snapshot = None
         self._views.pop(self, None)
+
+    def _behind_gaps(self, ranges: Sequence[KeyRange]) -> Sequence[KeyRange]:
+        """The ranges without their first parts that are known to have no row."""
+        if not self._gaps.by_prefix:
+            return ranges
+        find, sequence = self._gaps.find, self._sequence
+        return [(gap.end if (gap := find(start, sequence)) else start, end) for start, end in ranges]
+
+    def _note_gaps(
+        self, ranges: Sequence[KeyRange], rest: Sequence[KeyRange], found: Sequence[list[bytes]], reverse: bool
+    ) -> None:
+        """Extend the gaps that scans of the `rest` of these ranges have used, and now and then look for new ones."""
+        may_search = self._gaps.is_search_due()
+        if (not may_search and rest == ranges) or not self._is_current():
+            return
+        for (start, end), (scanned_from, _), keys in zip(ranges, rest, found, strict=True):
+            first = keys[0] if keys else end
+            if first <= scanned_from or (reverse and keys):
+                continue
+            if scanned_from > start or (may_search and self._has_many_tombstones_at(start)):
+                self._gaps.add(start, first, self._sequence)
+
+    def _has_many_tombstones_at(self, start: bytes) -> bool:
+        _, impatient = self._open_iterators()
+        impatient.seek(start)
+        with ExpectedStatus("Result incomplete"):
+            impatient.status()
+            return False
+        return True
 
     def _is_current(self) -> bool:
         return self._database.latest_sequence_number() == self._sequence

@@ -11,13 +11,15 @@ import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from math import inf
 from pathlib import Path
 
 from ....api._internal.host.durability import make_folder, sync_file, sync_folder
-from ..engine import EngineFailed, EngineStats, Row, WriteBatch
+from ..engine import EngineFailed, EngineStats, FurtherKeys, Row, WriteBatch
 from ..failure import StickyFailure, engine_failure
 from ..folder_lock import FolderLock
 from ..sync_thread import SyncThread
+from ..warming_threads import WarmingThreads
 from .file import SqliteFile, SqliteView
 from .maintenance import Maintenance
 from .rewrite import FIRST_FILE, Rewrite, delete_other_files, valid_file
@@ -34,6 +36,7 @@ class SqliteEngine:
     """An Engine in the folder `path`, which it locks. Raises FolderError, or EngineFailed if the file is unusable."""
 
     deletes_ranges_at_once = False
+    is_one_tree = True
 
     def __init__(self, path: Path, config: SqliteConfig | None = None) -> None:
         self._folder = path
@@ -53,6 +56,8 @@ class SqliteEngine:
             opened.callback(self._close_other_files)
             opened.callback(self._syncs.close)
             self._background = opened.enter_context(ThreadPoolExecutor(1, thread_name_prefix="engine-maintenance"))
+            self._warming = WarmingThreads(lambda key: self._file.warming.get(key))  # noqa: PLW0108 - as above
+            opened.callback(self._warming.close)
             self._opened = opened.pop_all()
 
     def get(self, key: bytes) -> bytes | None:
@@ -63,6 +68,13 @@ class SqliteEngine:
 
     def scan(self, start: bytes, end: bytes, *, limit: int, reverse: bool = False, bytes_max: int = 0) -> list[Row]:
         return self._file.reader.scan(start, end, limit, reverse, bytes_max)
+
+    def uncached(self, keys: Sequence[bytes]) -> Sequence[bytes]:
+        return keys
+
+    async def warm(self, keys: Sequence[bytes], further: FurtherKeys | None = None, bytes_max: float = inf) -> None:
+        self._file.failure.check()
+        await self._warming.warm(keys, further, bytes_max)
 
     def write(self, batch: WriteBatch) -> None:
         self._file.failure.check()

@@ -13,6 +13,7 @@ from . import tables
 from .connections import SqliteReader, SqliteWriter
 from .settings import SqliteConfig
 from .wal import WriteAheadLog
+from .warming_readers import WarmingReaders
 
 
 class SqliteView:
@@ -72,7 +73,11 @@ class SqliteFile:
             self.background_reader = self._open_reader()
             opened.callback(self.background_reader.close)
             opened.callback(self._close_idle)
-            self.log = WriteAheadLog(writer=self._writer, config=config, failure=self.failure, opened=opened)
+            self.warming = WarmingReaders(self._open_for_warming)
+            opened.callback(self.warming.close)
+            self.log = WriteAheadLog(
+                writer=self._writer, warming=self.warming, config=config, failure=self.failure, opened=opened
+            )
             # What a killed process has left in the system's cache is readable from here on, so it must be durable.
             # SQLite would sync the folder with its own first sync of the WAL, but it may never sync the WAL itself.
             self.log.sync()
@@ -143,6 +148,10 @@ class SqliteFile:
 
     def _open_reader(self) -> SqliteReader:
         return SqliteReader(path=self.path, cache_bytes=self._config.view_cache_bytes, failure=self.failure)
+
+    def _open_for_warming(self) -> SqliteReader:
+        with self.recording_failure():
+            return SqliteReader(path=self.path, cache_bytes=self._config.view_cache_bytes // 4, failure=self.failure)
 
     def _close_writer(self) -> None:
         if self.failure.first is None or self._is_discarded:

@@ -33,6 +33,7 @@ from ..engine import EngineFailed
 from ..failure import StickyFailure, engine_failure
 from .connections import SqliteReader, SqliteWriter
 from .settings import PAGE_BYTES, SqliteConfig, configure, connect
+from .warming_readers import WarmingReaders
 
 PAGES_MIN = 64
 """The free space is checked after this many pages. A shorter WAL needs no checkpoint, however full the device is."""
@@ -53,11 +54,18 @@ class WriteAheadLog:
     """
 
     def __init__(
-        self, *, writer: SqliteWriter, config: SqliteConfig, failure: StickyFailure, opened: ExitStack
+        self,
+        *,
+        writer: SqliteWriter,
+        warming: WarmingReaders,
+        config: SqliteConfig,
+        failure: StickyFailure,
+        opened: ExitStack,
     ) -> None:
         self.write_lock = threading.Lock()  # held while the writer is in use
         self.is_too_long = False
         self._writer = writer
+        self._warming = warming
         self._config = config
         self._failure = failure
         self._pages_between = config.checkpoint_bytes // PAGE_BYTES
@@ -132,7 +140,7 @@ class WriteAheadLog:
 
     def restart_now(self) -> bool:
         """Copy and restart the WAL while writers wait. Returns False if a view prevents it."""
-        with self._connection_lock, self.write_lock:
+        with self._connection_lock, self._warming.paused(), self.write_lock:
             self._can_complete = False
             return self._copy() and self._restart()
 
@@ -142,7 +150,7 @@ class WriteAheadLog:
             self._copy_most()
             counted = self._counted
             if self._copy():
-                with self.write_lock:
+                with self._warming.paused(), self.write_lock:
                     if self._counted == counted:
                         self._can_complete = False
                         self._limit_file(0)
@@ -164,7 +172,7 @@ class WriteAheadLog:
         first_pages = self._pages_in_log
         self._can_complete = self._copy() or self._pages_copied >= first_pages  # otherwise a view retains pages
         if self._can_complete and self.is_long:
-            with self.write_lock:
+            with self._warming.paused(), self.write_lock:
                 self._can_complete = False
                 if self._copy():
                     self._restart()
@@ -177,7 +185,7 @@ class WriteAheadLog:
             self._can_complete = False
             counted = self._counted
             if self._copy():
-                with self.write_lock:
+                with self._warming.paused(), self.write_lock:
                     if self._counted == counted:
                         self._restart()
         finally:

@@ -11,10 +11,11 @@ import pytest
 from ringhold.node.storage.cache import CachedEngine
 from ringhold.node.storage.engine import Engine, EngineFailed, ViewClosed, WriteBatch
 from ringhold.node.storage.folder_lock import FolderError
-from ringhold.node.storage.memory import MemoryEngine
+from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 from ringhold.node.storage.opening import ENGINES, open_engine
 from ringhold.node.storage.sequenced import SequencedEngine
 from ringhold.node.storage.synced_position import EnginePosition, PositionFile, write_position_file
+from ringhold.node.storage.warming_threads import THREADS
 
 CACHED = "cached sqlite"
 SEQUENCED = {"sequenced sqlite": "sqlite", "sequenced rocksdb": "rocksdb"}
@@ -347,3 +348,24 @@ def test_engine_locks_its_folder(kind: str, tmp_path: Path) -> None:
             open_engine(kind, tmp_path / "engine")
     first.close()
     open_engine(kind, tmp_path / "engine").close()
+
+
+async def test_warming_reads_each_key_and_those_that_follow(engine: Engine) -> None:
+    """Also keys without a row. It changes nothing, and ends early at its limit of bytes."""
+    if isinstance(engine, MemoryEngine):
+        engine.disk = ColdDisk(read_s=0, cached_keys=1, block=lambda _: None)
+    rows = {b"%03d" % number: b"next of %03d" % number for number in range(100)}
+    engine.write(WriteBatch(dict(rows)))
+    seen: dict[bytes, bytes | None] = {}
+
+    def further(key: bytes, value: bytes | None) -> list[bytes]:
+        seen[key] = value
+        return [value] if value else []
+
+    await engine.warm([])
+    await engine.warm(list(rows), further)
+    assert seen == rows | dict.fromkeys(rows.values())
+    seen.clear()
+    await engine.warm(list(rows), further, bytes_max=1)
+    assert 0 < len(seen) <= THREADS
+    assert dict(engine.scan(b"", b"z", limit=999)) == rows

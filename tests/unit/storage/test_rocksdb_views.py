@@ -7,6 +7,7 @@ from random import Random
 import pytest
 
 from ringhold.node.storage.engine import WriteBatch
+from ringhold.node.storage.rocksdb import gaps, views
 from ringhold.node.storage.rocksdb import options as rocksdb_options
 from ringhold.node.storage.rocksdb.engine import RocksdbEngine
 from ringhold.node.storage.rocksdb.options import RocksdbConfig
@@ -104,3 +105,52 @@ def test_views_match_a_dict_while_their_bounds_move(tmp_path, seed):
                 within = [(key, value) for key, value in then.items() if start <= key < end]
                 assert view.scan(start, end, limit=limit, reverse=reverse) == within[:: -1 if reverse else 1][:limit]
                 assert view.get_many([end, start]) == [then.get(end), then.get(start)]
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_drained_queue_is_polled_without_its_tombstones(engine, reverse):
+    """Jobs that come later are found, also one that sorts before all that are done."""
+
+    def poll():
+        with closing(engine.snapshot()) as view:
+            return view.scan_keys([(b"queue/", b"queue0")], limit=1, reverse=reverse)[0]
+
+    for value in (b"job", None):
+        engine.write(WriteBatch({b"queue/%05d" % number: value for number in range(TOMBSTONES)}))
+    assert not any(poll() for _ in range(gaps.SCANS_PER_SEARCH))
+    skipped = skipped_keys(engine)
+    for job in (b"queue/7", b"queue/8", b"queue/9"):
+        engine.write(WriteBatch({job: b"job"}))
+        assert poll() == [job]
+        engine.write(WriteBatch({job: None}))
+        assert poll() == []
+    assert skipped_keys(engine) - skipped < TOMBSTONES // 2
+    engine.write(WriteBatch({b"queue/": b"job"}))
+    assert poll() == [b"queue/"]
+
+
+def test_gaps_hide_no_row_from_any_view(tmp_path, monkeypatch):
+    """Old and new views scan random ranges between random writes, and each finds what a dictionary had."""
+    for name, value in {"SCANS_PER_SEARCH": 2, "GAPS_PER_PREFIX_MAX": 3, "CHANGES_PER_SWEEP": 500}.items():
+        monkeypatch.setattr(gaps, name, value)
+    monkeypatch.setattr(views, "SKIPPED_MAX", 1)
+    rng, rows, opened, with_gap = Random(0), {}, [], 0
+    keys = [b"grou%d%d" % (group, number) for group in range(2) for number in range(8)]
+    with closing(RocksdbEngine(tmp_path)) as engine:
+        for number in range(1_000):
+            changes = {key: rng.choice([None, None, None, b"", b"%d" % number]) for key in rng.sample(keys, 3)}
+            engine.write(WriteBatch(changes))
+            rows = rows | changes
+            opened = [(engine.snapshot(), rows), *opened[:3]]
+            for view, had in rng.choices(opened, k=6):
+                start, end = rng.choice([b"g", *keys[::2]]), rng.choice([*keys, b"z"])
+                limit, reverse = rng.randrange(4), rng.random() < 0.3
+                live = [key for key, value in had.items() if start <= key < end and value is not None]
+                expected = sorted(live, reverse=reverse)[:limit]
+                with_gap += view._behind_gaps([(start, end)]) != [(start, end)]
+                if rng.random() < 0.5:
+                    assert view.scan_keys([(start, end)], limit=limit, reverse=reverse) == [expected]
+                else:
+                    assert view.scan(start, end, limit=limit, reverse=reverse) == [(key, had[key]) for key in expected]
+                assert view.get(end) == had.get(end)
+    assert with_gap > 100
