@@ -1,0 +1,1 @@
+"""Data that is larger than the cache, on an emulated slow disk."""
