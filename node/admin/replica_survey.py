@@ -4,7 +4,6 @@ Figures that only leaders report would fall to zero when the leaders die. So eac
 own replica if it has one, and otherwise by which of the partition's nodes send heartbeats.
 """
 
-import asyncio
 from collections import Counter
 from collections.abc import Container
 from dataclasses import dataclass, field
@@ -14,9 +13,8 @@ from ..raft.replica import Replica
 from ..replication.pending import PendingCommand
 from ..replication.replication import Replication
 from ..runtime.clock import Clock
-
-GROUPS_PER_SLICE = 256
-"""Groups that are judged before other tasks get a turn (P8)."""
+from ..runtime.event_loop import next_iteration
+from ..runtime.slices import ITEM_WORK, Slice
 
 
 @dataclass(slots=True)
@@ -37,9 +35,10 @@ async def survey_replicas(topology: Topology, replication: Replication, node_id:
         stalled.add(node_id)
     peers -= stalled
     is_moving = not topology.is_settled
-    for count, group in enumerate(topology.groups, 1):
-        if count % GROUPS_PER_SLICE == 0:
-            await asyncio.sleep(0)
+    slice_ = Slice()
+    for group in topology.groups:
+        if slice_.spend(ITEM_WORK // 2):
+            await slice_.pause(next_iteration)
         replica = replication.replica_set.replicas.get(group)
         if replica is not None and replica.leader_state is not None:
             for peer, progress in replica.leader_state.progress.items():

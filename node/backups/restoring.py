@@ -14,12 +14,10 @@ from ..gateway.mutations import checked_ttl, refusal_of
 from ..gateway.outcomes import applied_outcome
 from ..gateway.submitter import Submitter
 from ..replication.pending import Applied
-from ..runtime.slices import Slice
+from ..runtime.slices import ITEM_WORK, Slice
 from ..statemachine.encoding import CONDITION_NOT_MET, DUPLICATE, NOT_INDEXABLE, StoredRecord
 from ..statemachine.levels import owner_at
 from ..statemachine.operations import Command, encode_delete, encode_restore, encode_standby_step
-
-RECORD_WORK = 256
 
 Restored = tuple[BackupRecord, bytes]
 """A record with its operation."""
@@ -58,7 +56,7 @@ class Restoring:
             else:
                 operation = encode_restore(key, self._checked(record), overwrites=request.overwrite)
             by_partition.setdefault(partition_of(key, partitions), []).append((record, operation))
-            if slice_.spend(RECORD_WORK):
+            if slice_.spend(ITEM_WORK):
                 await slice_.pause()
         if request.check_only:
             return RestoreRecordsResponse()

@@ -18,7 +18,8 @@ from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost
 from ..runtime.event_loop import next_slice
-from ..statemachine.cost import SLICE_WORK_MAX, checking_work, parsing_work
+from ..runtime.slices import COMMANDS_S_MAX, ITEM_WORK, Slice
+from ..statemachine.cost import CHECKING_WORK_MAX, checking_work, parsing_work
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import Command, key_of
 from .gathering import Gathering, GatheringRoom
@@ -37,9 +38,10 @@ from .routing.ordered_commands import run_in_order
 from .submitter import Submitter
 
 OPERATIONS_PER_SLICE = 128
-BATCH_WORK_MAX = SLICE_WORK_MAX // 2
+"""So many light ones are checked in a slice. A larger batch waits for its turn before it begins."""
+
 LIGHT_OPERATION_BYTES_MAX = 256
-"""A slice of checking or proposing also ends after this work, which is not counted for so small an operation."""
+"""The work of parsing is not counted for so small an operation."""
 
 READS_PER_WAVE = 64
 """Partitions that a batch reads at a time. The leader of each may read one record in vain, to learn its size."""
@@ -113,13 +115,17 @@ class BatchInProgress:
         self._is_full = False
         self._gathering: Gathering | None = None
         self._large_read = asyncio.Lock()
-        self._read_in_slice = 0
+        self._filling: Slice | None = None
+        """The reads of a large batch share it, because the answers of many partitions arrive together."""
 
     async def run(self, request: kv_pb2.BatchRequest, shared_id: bytes, room: GatheringRoom) -> kv_pb2.BatchResponse:
         """See `Gateway.batch`. The records that it reads take `room`."""
         response = kv_pb2.BatchResponse()
         self._results = [response.results.add() for _ in range(len(request.operations))]
         self._is_large = len(self._results) > OPERATIONS_PER_SLICE
+        if self._is_large:
+            self._filling = Slice()
+            await next_slice()
         await self._sort_operations(request, shared_id)
         by_partition: dict[int, list[BatchCommand]] = {}
         for each in self._commands:
@@ -145,10 +151,15 @@ class BatchInProgress:
         """Group the operations by partition. Mutations without a request_id use `shared_id`."""
         topology = self._topology()
         partitions, work = topology.partitions, 0
+        checking = Slice(work_max=CHECKING_WORK_MAX, seconds_max=COMMANDS_S_MAX)
+        light_work = CHECKING_WORK_MAX // OPERATIONS_PER_SLICE
+        step_work = CHECKING_WORK_MAX // 8
         for position, operation in enumerate(request.operations):
-            if (position % OPERATIONS_PER_SLICE == 0 and self._is_large) or work >= BATCH_WORK_MAX:
-                await next_slice()
+            if position and work >= step_work:
+                if checking.spend(work):
+                    await checking.pause()
                 work = 0
+            work += light_work
             try:
                 match operation.WhichOneof("kind"):
                     case "get":
@@ -160,24 +171,30 @@ class BatchInProgress:
                         message = f"operation {position} of the batch is empty"
                         raise InvalidRequest(Reason.BATCH_OPERATION_EMPTY, message)
                     case kind:
-                        asked: MutationRequest = getattr(operation, kind)
-                        command = self._command_for(partition_of(asked.key, partitions), asked, shared_id)
-                        if getattr(asked, "return_previous", False):
-                            raise previous_not_allowed()
-                        encoded = operation_of(asked, self._limits)
-                        check_enabled(encoded, topology.feature_level)
-                        if kind == "patch":
-                            if operation.patch.return_record:
-                                raise record_not_allowed()
-                            command.has_patches = True
-                            work += work_to_check(operation.patch.edits.fields)
-                        if len(encoded) > LIGHT_OPERATION_BYTES_MAX:
-                            work += checking_work(encoded, has_patches=kind == "patch")
-                        command.positions.append(position)
-                        command.operations.append(encoded)
-                        command.mutations.append(MUTATIONS[type(asked)])
+                        work += self._add_mutation(position, getattr(operation, kind), shared_id, topology)
             except RingholdError as error:
                 self._fail((position,), error)
+                work += step_work if operation.HasField("patch") else 0  # it may have been parsed to its end
+
+    def _add_mutation(self, position: int, asked: MutationRequest, shared_id: bytes, topology: Topology) -> int:
+        """Check it, and add it to its command. Returns the work beyond that of a light one. Raises RingholdError."""
+        command = self._command_for(partition_of(asked.key, topology.partitions), asked, shared_id)
+        if getattr(asked, "return_previous", False):
+            raise previous_not_allowed()
+        encoded = operation_of(asked, self._limits)
+        check_enabled(encoded, topology.feature_level)
+        work = 0
+        if type(asked) is kv_pb2.PatchRequest:
+            if asked.return_record:
+                raise record_not_allowed()
+            command.has_patches = True
+            work += work_to_check(asked.edits.fields)
+        if len(encoded) > LIGHT_OPERATION_BYTES_MAX:
+            work += checking_work(encoded, has_patches=type(asked) is kv_pb2.PatchRequest)
+        command.positions.append(position)
+        command.operations.append(encoded)
+        command.mutations.append(MUTATIONS[type(asked)])
+        return work
 
     def _command_for(self, partition: int, request: MutationRequest, shared_id: bytes) -> BatchCommand:
         """Return the command that a mutation belongs to. Its anchor is the first one that any of its mutations has.
@@ -243,11 +260,11 @@ class BatchInProgress:
             header = stale_header_of(partition, topology, answer.behind_ms)
         else:
             header = header_of(partition, topology, answer.log_time_ms)
+        if self._filling is not None:
+            self._filling.resume()
         for (position, _), row in zip(items, rows, strict=False):
-            if self._read_in_slice == OPERATIONS_PER_SLICE:
-                await next_slice()
-                self._read_in_slice = 0
-            self._read_in_slice += 1
+            if self._filling is not None and self._filling.spend(ITEM_WORK):
+                await self._filling.pause()
             try:
                 self._results[position].get.CopyFrom(get_response(row, header))
             except RingholdError as error:
@@ -292,13 +309,13 @@ class BatchInProgress:
         topology = self._topology()
         proposed = [(group_of_partition(each.partition), each.command()) for each in commands]
         outcomes = await self._submitter.submit_many(proposed, self._deadline)
-        left_in_slice = 0
+        filling = Slice() if self._is_large and commands else None
+        if filling is not None:
+            await filling.pause()
         for command, outcome in zip(commands, outcomes, strict=True):
-            if left_in_slice <= 0 and self._is_large:
-                await next_slice()
-                left_in_slice = OPERATIONS_PER_SLICE
-            left_in_slice -= len(command.operations)
             self._fill(command, outcome, topology)
+            if filling is not None and filling.spend(len(command.operations) * ITEM_WORK):
+                await filling.pause()
 
     def _fill(self, command: BatchCommand, applied: Applied | RingholdError, topology: Topology) -> None:
         """Fill the results of the mutations of a command."""
@@ -326,7 +343,7 @@ def cut_by_work(commands: Sequence[BatchCommand]) -> Sequence[Sequence[BatchComm
     slices: list[list[BatchCommand]] = [[]]
     work = 0
     for command in commands:
-        if work >= BATCH_WORK_MAX:
+        if work >= CHECKING_WORK_MAX:
             slices.append([])
             work = 0
         slices[-1].append(command)

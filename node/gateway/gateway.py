@@ -135,7 +135,12 @@ class Gateway:
             topology=host.topology,
         )
         self.leader = LeaderService(
-            groups=groups, proposals=host.proposals, queries=self.local_queries, history=history, limits=limits
+            groups=groups,
+            proposals=host.proposals,
+            queries=self.local_queries,
+            history=history,
+            limits=limits,
+            clock=clock,
         )
         self.router = router = router_of(host)
         supervisor, factor = host.supervisor, host.timeout_factor

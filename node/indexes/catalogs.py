@@ -6,7 +6,6 @@ from contextlib import suppress
 
 from ...api._internal.indexes.index_definitions import FIRST_DEFINITIONS_MAX
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for
-from ...api.limits import KIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
 from ..context import NodeContext
@@ -16,7 +15,9 @@ from ..peers.exchange import RequestLost
 from ..replication.pending import LeadershipLost, only_copy_damaged
 from ..replication.replicas import ReplicaSet
 from ..runtime.event_loop import next_slice
+from ..runtime.slices import Slice
 from ..statemachine.catalog import CatalogCopy, decode_copy, encode_index_command, load_catalog, parse_catalog
+from ..statemachine.cost import SLICE_WORK_MAX
 from ..statemachine.declared_indexes import key_of_entry
 from ..statemachine.levels import INDEXES_LEVEL, not_enabled
 from ..statemachine.records import RecordStateMachine
@@ -26,9 +27,6 @@ from .builder import IndexBuilder
 from .expired_records import is_expired, remove_expired
 
 GROUPS_AT_ONCE = 32
-BYTES_PER_SLICE = 512 * KIB
-"""Of catalogs that are decoded."""
-
 REMOVED_AT_ONCE = 16
 """Expired records with entries under a requested name. Their rows are read without a pause (P8)."""
 
@@ -81,13 +79,11 @@ class Catalogs:
     async def _catalogs(self, groups: Iterable[int], request: CatalogRequest, by: float) -> dict[int, CatalogCopy]:
         replies = await self._ask_all(groups, request, by)
         copies = {}
-        size = 0
+        slice_ = Slice(work_max=SLICE_WORK_MAX // 4)
         for group, reply in replies.items():
             payload = reply.catalog
-            size += len(payload)
-            if size > BYTES_PER_SLICE:
-                size = len(payload)
-                await next_slice()
+            if slice_.spend(len(payload)):
+                await slice_.pause()
             try:
                 copies[group] = decode_copy(payload)
             except ValueError as error:

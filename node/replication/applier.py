@@ -10,6 +10,8 @@ import msgspec
 from ...api.limits import KIB, MIB
 from ..raft.replica import Replica
 from ..raft.states import CommittedEntry
+from ..runtime.clock import Clock
+from ..runtime.slices import COMMANDS_S_MAX, Slice
 from ..statemachine.contract import StateMachine, UnknownCommand
 from ..statemachine.cost import SLICE_WORK_MAX
 from ..statemachine.staged import StagedBatch
@@ -91,8 +93,10 @@ class FailedGroup(NamedTuple):
 class Applier:
     """Applies the entries of all groups to the engine of the node."""
 
-    def __init__(self, engine: Engine, config: ApplierConfig) -> None:
+    def __init__(self, *, engine: Engine, config: ApplierConfig, clock: Clock) -> None:
         self._engine = engine
+        self._slice = Slice(now=clock.now, seconds_max=COMMANDS_S_MAX)
+        """Only for the time, and between entries. The staged batch has the work, so no state machine sees a clock."""
         self.config = config
         self.state_machines: dict[int, StateMachine] = {}
         self.tallies = Tallies(engine, self.state_machines)
@@ -172,13 +176,15 @@ class Applier:
         )
         applied: list[AppliedEntry] = []
         failures: dict[int, Failure | None] = {}
+        self._slice.renew()  # after the prefetch, whose rows would have to be read again
         for each in slice_:
             group, state_machine, committed = each.group, each.state_machine, each.committed
             if self.state_machines.get(group) is not state_machine:
                 failures.setdefault(group, None)
             if group in failures:
                 continue
-            if group in backlog or staged.bytes_read + staged.cost.work >= work_max:
+            is_late = applied and self._slice.spend(0)
+            if is_late or group in backlog or staged.bytes_read + staged.cost.work >= work_max:
                 self._put_back(each)
                 continue
             staged.changed_by.clear()

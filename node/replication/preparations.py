@@ -15,7 +15,7 @@ from typing import TypeAlias
 from ...api._internal.slicing import Sliced
 from ...api.errors import Overloaded, Reason, RingholdError
 from ..runtime.clock import Clock
-from ..runtime.slices import Slice
+from ..runtime.slices import COMMANDS_S_MAX, IterationSlice, Slice
 from ..statemachine.operations import Operation
 from .lock_queues import pass_on
 from .pending import AnchorOutOfRange, Applied, CommandAdmission, CommandId, NotLeader, keys_locked
@@ -23,9 +23,6 @@ from .replicas import ReplicaSet
 
 Steps: TypeAlias = Sliced[asyncio.Future[Applied]]
 """They end by proposing their command, and return its outcome."""
-
-PREPARING_S_MAX = 0.02
-"""The time of a slice. Ordinary commands use up its work first: they are appended in larger batches if none waits."""
 
 UNAWAITED_S_MAX = 1.0
 """A command that nobody has waited for this long is dropped. Its gateway repeats it sooner after a timeout, and would
@@ -68,12 +65,12 @@ class Preparations:
         self._replica_set = replica_set
         self._admission = admission
         self._clock = clock
-        self._new_slice = partial(Slice, now=clock.now, work_max=work_max, seconds_max=PREPARING_S_MAX)
+        self._new_slice = partial(Slice, now=clock.now, work_max=work_max, seconds_max=COMMANDS_S_MAX)
         self._bytes_max = bytes_max
         self._by_id: dict[CommandId, Preparation] = {}
         self._bytes = 0
         self._large: Preparation | None = None
-        self._at_once: Slice | None = None
+        self._at_once = IterationSlice(now=clock.now, work_max=work_max, seconds_max=COMMANDS_S_MAX)
         """What `start` may still do in this iteration of the event loop."""
 
     def start(self, preparation: Preparation, *, keeps_order: bool) -> asyncio.Future[Applied]:
@@ -87,9 +84,7 @@ class Preparations:
         if self._by_id and (repeated := self._by_id.get(command_id)) is not None:
             return repeated.new_outcome()
         if not (keeps_order and group in self.by_group):
-            if self._at_once is None:
-                self._at_once = self._new_slice()
-                loop.call_soon(self._end_iteration)
+            self._at_once.resume()
             try:
                 if not self._at_once.is_over:
                     preparation.needs_memory = self._at_once.advance(steps)
@@ -118,9 +113,6 @@ class Preparations:
             if attempt and preparation.attempt == attempt:
                 preparation.fail(keys_locked())
                 preparation.awaited_at = -inf
-
-    def _end_iteration(self) -> None:
-        self._at_once = None
 
     def _run_slice(self) -> None:
         group = next(iter(self.by_group))

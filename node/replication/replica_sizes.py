@@ -10,9 +10,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from math import ceil, inf
 
+from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
 from ..runtime.clock import Clock
+from ..runtime.event_loop import next_iteration
+from ..runtime.slices import Slice
 from ..statemachine.contract import StateMachine
 from ..statemachine.cost import entries_in
 from ..statemachine.encoding import NUMBER_BYTES, SIZE_BYTES
@@ -36,8 +39,6 @@ RENEWAL_SHARE = 0.125
 
 REWRITES_MIN = 10_000
 """Changes that leave the size as it is renew a sample only from this number on. Small, busy groups would cost much."""
-
-STEPS_PER_SLICE = 4
 
 MEASURE_S_MAX = 3.0
 """How long a copy waits for a sample. Its target gives up a stream that is silent for long."""
@@ -163,11 +164,13 @@ class ReplicaSizes:
         fitting = SAMPLED_BYTES * machine.state.keys // max(1, machine.state.bytes)
         ranges_max = min(max(SAMPLED_RANGES_MIN, fitting), SAMPLED_RANGES_MAX)
         steps = sample_rows(self._reader, *kind_range(Kind.ROW, group), ranges_max=ranges_max)
-        for number, (rows, weight) in enumerate(steps):
+        slice_ = Slice()
+        for rows, weight in steps:
             for key, stored in rows:
                 sample.add(key, stored, weight)
-            if number % STEPS_PER_SLICE == 0:
-                await asyncio.sleep(0)
+            if slice_.spend(WORK_PER_STEP):
+                await slice_.pause(next_iteration)
+        await next_iteration()  # the next group begins a new slice
         if self._state_machines.get(group) is machine:  # otherwise its rows were being deleted
             sample.drawn_at = self._clock.now()
             self._samples[group] = sample

@@ -158,7 +158,7 @@ class Replication:
         self._sync_stuck_until = self._announce_transactions_at = -inf
         self._support = support = make_support(config, process.generation)
         self._replicas: dict[int, Replica[PendingCommand]] = {}
-        self._applier = Applier(engine, config.applier)
+        self._applier = Applier(engine=engine, config=config.applier, clock=clock)
         self.disk_health = DiskHealth(support, self._replicas.values)
         self.loop_lags = Histogram()
         self.command_latency = CommandLatency(clock.now())

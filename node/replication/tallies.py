@@ -8,10 +8,12 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
+from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP
 from ..own_records.saved_tallies import SavedTally
 from ..runtime.event_loop import next_slice
+from ..runtime.slices import Slice
 from ..statemachine.contract import StateMachine
 from ..statemachine.encoding import NO_INDEXES, ROW
 from ..statemachine.sizes import ENTRIES_AT, ENTRIES_SIZE, stored_size
@@ -20,8 +22,9 @@ from ..storage.checksums import HEADER_BYTES
 from ..storage.engine import Reader
 from ..storage.keyspace import PREFIX_BYTES, Kind, keys_with_prefix, row_key, row_ranges
 
-ROWS_PER_SLICE = 512
-BYTES_PER_SLICE = 256 * KIB
+ROWS_PER_READ = 128
+BYTES_PER_READ = 64 * KIB
+"""One step of a slice."""
 
 _ROW = int(Kind.ROW)
 _KIND = HEADER_BYTES
@@ -148,7 +151,13 @@ class Tallies:
                         self._read_slice(tally)
 
     def _read_slice(self, tally: Tally) -> None:
-        rows = self._engine.scan(tally.position, tally.end, limit=ROWS_PER_SLICE, bytes_max=BYTES_PER_SLICE)
+        slice_ = Slice()
+        while not (tally.is_complete or slice_.is_over):
+            self._read_rows(tally)
+            slice_.spend(WORK_PER_STEP)
+
+    def _read_rows(self, tally: Tally) -> None:
+        rows = self._engine.scan(tally.position, tally.end, limit=ROWS_PER_READ, bytes_max=BYTES_PER_READ)
         tally.used_bytes += sum([stored_size(len(key) - PREFIX_BYTES, stored) for key, stored in rows])
-        is_cut = len(rows) == ROWS_PER_SLICE or sum([len(stored) for _, stored in rows]) >= BYTES_PER_SLICE
+        is_cut = len(rows) == ROWS_PER_READ or sum([len(stored) for _, stored in rows]) >= BYTES_PER_READ
         tally.position = rows[-1][0] + b"\x00" if is_cut else tally.end

@@ -72,6 +72,11 @@ def idle_s() -> float:
     return loop.idle_s if isinstance(loop, NodeEventLoop) else loop.time()
 
 
+async def next_iteration() -> None:
+    """The pause of work that must not queue behind expensive requests, such as the metrics that would show them."""
+    await asyncio.sleep(0)
+
+
 async def next_slice() -> None:
     """Wait for the turn of an expensive request to use the event loop for a millisecond or two (P8, P12).
 

@@ -5,14 +5,23 @@ is too low, or the disk or the processor is slow. No result depends on either. S
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from math import inf
+from typing import TypeVar
 
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_SLICE, Result, Sliced
 from .event_loop import next_slice
 
 SLICE_S_MAX = 0.005
 """Raising it lets work that is counted too low delay other requests for longer. Lowering it causes more pauses."""
+
+COMMANDS_S_MAX = 0.02
+"""For checking, preparing and applying. Ordinary commands use up the work first, so that their batches stay large."""
+
+ITEM_WORK = 256
+"""Of a little Python for one item, such as a record of a page or a result of a batch."""
+
+Item = TypeVar("Item")
 
 
 class Slice:
@@ -35,8 +44,12 @@ class Slice:
         self._timed_at = self._now()
         self.is_over = False
 
-    async def pause(self) -> None:
-        await next_slice()
+    def resume(self) -> None:
+        """Go on after other callbacks have run, whose time does not count."""
+        self._timed_at = self._now()
+
+    async def pause(self, turn: Callable[[], Awaitable[object]] = next_slice) -> None:
+        await turn()
         self.renew()
 
     def spend(self, work: int) -> bool:
@@ -69,6 +82,37 @@ class Slice:
             self.spend(work)
 
 
+class IterationSlice(Slice):
+    """The slice that all callbacks of one iteration of the event loop share. Each calls `resume` before it works."""
+
+    __slots__ = ("_is_used",)
+
+    def renew(self) -> None:
+        super().renew()
+        self._is_used = False
+
+    def resume(self) -> None:
+        self._timed_at = self._now()
+        if not self._is_used:
+            self._is_used = True
+            asyncio.get_running_loop().call_soon(self.renew)
+
+
+async def in_portions(
+    handle: Callable[[Sequence[Item]], None], items: Sequence[Item], item_work: int = ITEM_WORK
+) -> None:
+    """Handle a quarter of a slice at a time, for items that are too cheap to read the clock after each."""
+    count = WORK_PER_SLICE // 4 // item_work or 1
+    if len(items) <= count:
+        handle(items)
+        return
+    slice_ = Slice()
+    for start in range(0, len(items), count):
+        if start and slice_.spend(count * item_work):
+            await slice_.pause()
+        handle(items[start : start + count])
+
+
 async def with_pauses(
     steps: Sliced[Result],
     *,
@@ -90,8 +134,7 @@ async def with_pauses(
                 if needs_memory and large_turns is not None and held is None:
                     await large_turns.acquire()
                     held = large_turns
-                await pause()
-                slice_.renew()
+                await slice_.pause(pause)
                 needs_memory = slice_.advance(steps)
     except StopIteration as end:
         result: Result = end.value

@@ -145,8 +145,8 @@ def check_group(
 ) -> ScrubSteps:
     """Verify the rows of a healthy replica. The ranges must ascend, so that `rest` says which are done."""
     yield from check_records(open_view, now, group, counted, rest)
-    yield from check_range(open_view, keyspace.kind_range(Kind.INDEX, group), check_index_rows, rest)
-    yield from check_range(open_view, keyspace.kind_range(Kind.EXPIRY, group), check_expiry_rows, rest)
+    yield from check_range(open_view, keyspace.kind_range(Kind.INDEX, group), partial(check_index_rows, now), rest)
+    yield from check_range(open_view, keyspace.kind_range(Kind.EXPIRY, group), partial(check_expiry_rows, now), rest)
     table, shares = keyspace.kind_range(Kind.DEDUPE, group), keyspace.dedupe_key(group, SHARES_MINUTE, b"")
     check_outcomes = content_check(decode_stored_outcome, DamagedPart.ROWS, lambda _: "the outcome of a request")
     yield from check_range(open_view, Bounds(table.start, shares), check_outcomes, rest)
@@ -437,13 +437,14 @@ def derivation_problem(
     return ""
 
 
-def check_index_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
+def check_index_rows(now: Now, view: EngineView, rows: Sequence[Row]) -> ScrubStep:
     """Verify that each of the first index entries has a record with that value."""
     findings: list[ScrubFinding] = []
     stored_rows: dict[bytes, bytes | None] = {}
-    work = count = 0
+    slice_ = Slice(now=now, work_max=SLICE_WORK_MAX)
+    count = 0
     for stored_key, _ in rows:
-        if work >= SLICE_WORK_MAX:
+        if slice_.is_over:
             break
         count += 1
         try:
@@ -456,12 +457,12 @@ def check_index_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
         stored = stored_rows[key] or b""
         content = stored[HEADER_BYTES + ROW_HEAD_BYTES :]
         if has_derived(content, (name, value)) and not checksum_problem(stored):
-            work += len(stored)
+            slice_.spend(len(stored))
             continue
         if is_postponed(view, group, key):
-            work += len(stored)
+            slice_.spend(len(stored))
             continue
-        work += decoding_work(content)
+        slice_.spend(decoding_work(content))
         if reason := entry_problem(stored_rows[key], name, value):
             description = f"an entry of index {public_name(name)} for {abbreviate(key)}: {reason}"
             findings.append(ScrubFinding(DamagedPart.ROWS, description, stored_key))
@@ -469,18 +470,20 @@ def check_index_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
     return ScrubStep(count, size_of(rows[:count]) + size, findings)
 
 
-def check_expiry_rows(view: EngineView, rows: Sequence[Row]) -> ScrubStep:
+def check_expiry_rows(now: Now, view: EngineView, rows: Sequence[Row]) -> ScrubStep:
     """Verify that each of the first expiry entries has a record that expires at that time."""
     findings: list[ScrubFinding] = []
+    slice_ = Slice(now=now, work_max=SLICE_WORK_MAX)
     size = count = 0
     for entry, _ in rows:
-        if size >= SLICE_WORK_MAX:
+        if slice_.is_over:
             break
         count += 1
         expiry_ms, key = keyspace.split_expiry_key(entry)
         stored = view.get(keyspace.row_key(keyspace.group_of(entry), key)) or b""
         size += len(stored)
         record = parse(stored, decode_row)
+        slice_.spend(len(stored))
         if isinstance(record, str) or record.expiry_ms != expiry_ms:
             description = f"an expiry entry for {abbreviate(key)} does not match its record"
             findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))

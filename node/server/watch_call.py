@@ -9,14 +9,12 @@ from ...api._internal.access_rules import Permissions, Right
 from ...api.errors import AccessDenied, InvalidRequest, Overloaded, Reason
 from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
 from ..gateway.watch.streams import WatchStream
-from ..runtime.slices import Slice
+from ..runtime.slices import ITEM_WORK, Slice
 from .access.rights import keep_allowed
 from .admission.unread_answers import UnreadAnswers
 
 WATCH_UNREAD_S_MAX = 30.0
 """A stream ends if its client accepts no message for this long. The client continues from its last tokens."""
-
-CHECK_WORK = 256
 
 Authorize: TypeAlias = Callable[[WatchRequest | None], Permissions | None]
 """Returns the present rights of the caller; None if there are no users. Raises if a given watch is not allowed."""
@@ -106,7 +104,7 @@ class WatchCall:
                 self._authorize(watcher.selection.as_request())
             except AccessDenied as error:
                 await self._write(self._stream.refuse(watcher.watch_id, error))
-            if slice_.spend(CHECK_WORK):
+            if slice_.spend(ITEM_WORK):
                 await slice_.pause()
 
     async def _write(self, response: WatchResponse) -> None:

@@ -29,6 +29,9 @@ PATCH_WORK = 8 * KIB
 SLICE_WORK_MAX = 2 * MIB
 """A slice of commands, of a build or of a scrub. Raising it delays all other requests for longer."""
 
+CHECKING_WORK_MAX = SLICE_WORK_MAX // 2
+"""A slice of checking operations or commands, which proposing them parses again."""
+
 DISK_FACTOR = 2
 """How much of its device an engine may need for a byte, with half-empty pages and its write-ahead log."""
 

@@ -100,6 +100,8 @@ def draw_world(seed: int) -> World:
         MATCHES_PER_SLICE=2,
         CLAIMS_PER_PART_MAX=2,
     )
+    if constants.keys() & {"OPERATIONS_PER_SLICE", "MATCHES_PER_SLICE"}:  # results and pages pause as often
+        constants["WORK_PER_SLICE"] = 512
     if "value_bytes_max" in limits and dice.chance(0.7):  # the budgets are at least a multiple of this limit
         # Any single patch must fit, because the model accepts a refusal only in a batch or a transaction.
         constants |= {"WORK_BYTES_MAX": dice.choice((2800, 3000)), "LOGGED_BYTES_MAX": dice.choice((700, 2000))}

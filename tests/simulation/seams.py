@@ -66,6 +66,7 @@ from ringhold.node.replication.replica_sizes import RecordSample
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.replication import Replication
 from ringhold.node.replication.write_loop import WriteLoop
+from ringhold.node.runtime.slices import Slice
 from ringhold.node.scrub import checks, scrubber
 from ringhold.node.snapshots import chunks
 from ringhold.node.snapshots.brake import Brake
@@ -299,6 +300,7 @@ ROUTING_SETTLED_PARTITION = method(Routing.settled_partition)
 SCRUBBER_FIRST_PASS_DELAY_S = constant(scrubber, "FIRST_PASS_DELAY_S")
 SCRUBBER_PASS_INTERVAL_S = constant(scrubber, "PASS_INTERVAL_S")
 SEQUENCED_ENGINE_SYNC = method(SequencedEngine.sync)
+SLICE_INIT = method(Slice.__init__)
 SNAPSHOT_INSTALLER_FINISH = method(SnapshotInstaller._finish)
 SNAPSHOT_INSTALLER_RECEIVE_STREAM = method(SnapshotInstaller._receive_stream)
 SNAPSHOT_INSTALLER_WRITE = method(SnapshotInstaller._write)

@@ -8,6 +8,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
+from itertools import accumulate, count
 from types import ModuleType
 from typing import Any, NamedTuple, Self, TypeAlias
 
@@ -97,6 +98,17 @@ def constants(name: str, value: object, *modules: ModuleType) -> Shrunk:
     return [(seams.constant(module, name), lambda _: value) for module in modules]
 
 
+def with_slow_steps(original: Any) -> Any:
+    """No virtual time passes in a callback. So the clock of a slice jumps, at other places for each replica."""
+    rng = random.Random(0)
+
+    def make_slice(self: Any, **named: Any) -> None:
+        times = accumulate(float(rng.random() < 0.2) for _ in count())
+        original(self, **{**named, "now": times.__next__})
+
+    return make_slice
+
+
 def with_tiny_slices(original: Any) -> Any:
     """Any work ends a slice, both where replicas apply and where leaders derive."""
 
@@ -135,7 +147,7 @@ LIMITS: Mapping[str, Limit] = {
             *constants("OPERATIONS_PER_SLICE", 2, batches),
             *constants("MATCHES_PER_SLICE", 2, local_query),
             *constants("WORK_PER_SLICE", 512, slices),
-            *constants("BATCH_WORK_MAX", 1, batches),
+            *constants("CHECKING_WORK_MAX", 1, batches),
             *constants("LIGHT_OPERATION_BYTES_MAX", 0, batches),
             *constants("SMALL_TRANSACTION_BYTES_MAX", 0, gateway),
             *constants("CHECKING_WORK_MAX", 1, service),
@@ -206,6 +218,7 @@ LIMITS: Mapping[str, Limit] = {
             *constants("UNSYNCED_BYTES_MAX", 2_000, installer),
         ],
     ),
+    "slow_steps": Limit(0.2, [(seams.SLICE_INIT, with_slow_steps)]),
     "intervals": Limit(0.3, constants("INTERVALS_MAX", 3, journals)),
     "rests": Limit(0.5, [*constants("REST_ROUNDS", 2, links), *constants("OVERDUE_ROUNDS", 6, links)]),
 }

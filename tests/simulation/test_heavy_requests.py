@@ -18,6 +18,7 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.gateway import batches
 from ringhold.node.gateway.leader import service
 from ringhold.node.gateway.routing.router import Router
+from ringhold.node.replication import applier
 from ringhold.node.replication.leader_transfer import DRAINING
 from ringhold.node.scrub import checks
 from ringhold.node.statemachine import rehearsal
@@ -218,7 +219,35 @@ async def test_a_gateway_checks_few_heavy_operations_in_slices(monkeypatch):
     async with cluster(1) as made:
         patches = [{"patch": {"key": key, "add": sums, "upsert": True}} for key in keys_of(64)]
         assert await batch(made.node(0), patches) == []
-    assert checked.sums == [32, 32]
+    assert checked.sums == [28, 28, 8]
+
+
+@virtual_time
+async def test_patches_that_are_rejected_are_checked_in_slices_too(monkeypatch):
+    checked = counting_calls(monkeypatch, batches, "operation_of")
+    async with cluster(1) as made:
+        patches = [{"patch": {"key": key, "merge": ARRAY[:-1]}} for key in keys_of(64)]
+        assert len(await batch(made.node(0), patches)) == 64
+    assert max(checked.sums) <= 8
+
+
+@virtual_time
+async def test_time_ends_a_slice_of_applying_between_entries(monkeypatch):
+    """The rest is applied from the backlog."""
+    counts, apply = [], applier.Applier.apply
+
+    def counting(self, entries, staged):
+        applied, failed = apply(self, entries, staged)
+        counts.append((len(entries), len(applied)))
+        return applied, failed
+
+    monkeypatch.setattr(applier, "COMMANDS_S_MAX", 0)
+    monkeypatch.setattr(applier.Applier, "apply", counting)
+    keys = [b"%d" % number for number in range(32)]
+    async with cluster(1) as made:
+        assert await batch(made.node(0), sets(keys, b"v")) == []
+        assert [await value_of(made.node(0), key) for key in keys] == [b"v"] * 32
+    assert max(given for given, _ in counts) > max(applied for _, applied in counts) == 1
 
 
 @pytest.mark.parametrize(("size", "pauses"), [(KIB, False), (512 * KIB, True)])

@@ -157,7 +157,7 @@ async def test_a_repeated_request_that_was_applied_keeps_its_outcome_also_after_
 @virtual_time
 async def test_the_quota_follows_the_records_within_seconds_and_reads_none_of_them_again(monkeypatch):
     """Neither after writes nor after a failover. Nested prefixes have a figure each."""
-    monkeypatch.setattr(tallies, "ROWS_PER_SLICE", 3)
+    monkeypatch.setattr(tallies, "ROWS_PER_READ", 1)
     async with cluster() as made:
         node = made.node(0)
         await store(node, {b"q/old/%02d" % number: bytes(12) for number in range(40)} | {b"q/": b"v"})

@@ -25,10 +25,12 @@ from ...peers.exchange import RequestLost, Respond
 from ...replication.groups import Groups, ReadMustWait
 from ...replication.pending import Applied, ReadAnswer
 from ...replication.proposals import Proposals
+from ...runtime.clock import Clock
 from ...runtime.event_loop import next_slice
+from ...runtime.slices import COMMANDS_S_MAX, IterationSlice
 from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.contract import UnknownCommand
-from ...statemachine.cost import SLICE_WORK_MAX, checking_work
+from ...statemachine.cost import CHECKING_WORK_MAX, checking_work
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
 from ...statemachine.operations import (
     COMPARE_FIELD,
@@ -63,9 +65,8 @@ BYTES_MAX = 64 * MIB
 NOT_APPLIED = Applied(b"", 0, 0)
 """Takes the position of the outcome of a failed command in a reply."""
 
-CHECKING_WORK_MAX = SLICE_WORK_MAX // 2
 UNCOUNTED_BYTES_MAX = 512
-"""Commands are checked until an iteration of the event loop has done this work. Smaller ones never wait."""
+"""Commands are checked until an iteration of the event loop has had its slice. Those up to this size never wait."""
 
 Checked: TypeAlias = tuple[int, bytes, ParsedCommand | RingholdError]
 """The group of a command, its encoding, and what `parse_proposed` has returned or raised."""
@@ -78,15 +79,22 @@ class LeaderService:
     """
 
     def __init__(
-        self, *, groups: Groups, proposals: Proposals, queries: LocalQueries, history: LocalHistory, limits: Limits
+        self,
+        *,
+        groups: Groups,
+        proposals: Proposals,
+        queries: LocalQueries,
+        history: LocalHistory,
+        limits: Limits,
+        clock: Clock,
     ) -> None:
         self._groups = groups
         self._proposals = proposals
         self._queries = queries
         self._history = history
         self._limits = limits
-        self._checking_work = 0
-        """Of the commands in this iteration of the event loop. One frame can bring many requests."""
+        self._checking = IterationSlice(now=clock.now, work_max=CHECKING_WORK_MAX, seconds_max=COMMANDS_S_MAX)
+        """One frame can bring many requests."""
 
     def read(self, request: Request, respond: Respond) -> Coroutine[Any, Any, None] | None:
         group, keys, bytes_max = request.read.group, request.read.keys, request.read.bytes_max
@@ -119,7 +127,7 @@ class LeaderService:
         checked: list[Checked] = []
         timeout_s = sent.timeout_ms / 1000 or self._limits.deadline_max_s
         for group, encoded in zip(sent.propose.groups, sent.propose.commands, strict=True):
-            if self._checking_work >= CHECKING_WORK_MAX and may_wait(encoded):
+            if self._checking.is_over and may_wait(encoded):
                 return self._propose_in_slices(sent, checked, respond, asyncio.get_running_loop().time() + timeout_s)
             checked.append(self._check(group, encoded))
         self._propose_checked(sent, checked, respond, timeout_s)
@@ -127,19 +135,16 @@ class LeaderService:
 
     def _check(self, group: int, encoded: bytes) -> Checked:
         command: ParsedCommand | RingholdError
+        if is_counted := len(encoded) > UNCOUNTED_BYTES_MAX:
+            self._checking.resume()
         try:
             command = parse_proposed(group, encoded, self._limits)
         except RingholdError as error:
             command = error
-        if len(encoded) > UNCOUNTED_BYTES_MAX:
-            if not self._checking_work:
-                asyncio.get_running_loop().call_soon(self._end_iteration)
+        if is_counted:
             has_patches = isinstance(command, ParsedCommand) and command.has_patches
-            self._checking_work += checking_work(encoded, has_patches=has_patches)
+            self._checking.spend(checking_work(encoded, has_patches=has_patches))
         return group, encoded, command
-
-    def _end_iteration(self) -> None:
-        self._checking_work = 0
 
     async def _propose_in_slices(
         self, sent: Request, checked: list[Checked], respond: Respond, deadline: float
@@ -152,7 +157,7 @@ class LeaderService:
             if loop.time() >= deadline:  # its sender has given up, and a retry may be waiting for this turn
                 break
             checked.append(self._check(groups[position], commands[position]))
-            if self._checking_work >= CHECKING_WORK_MAX:  # after the check, so that new requests can't starve this one
+            if self._checking.is_over:  # after the check, so that new requests can't starve this one
                 await next_slice()
         if (timeout_s := deadline - loop.time()) > 0:
             assert len(checked) == len(groups), "a command would get no outcome"

@@ -6,16 +6,16 @@ from msgspec.structs import replace
 
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.wire import page_token
-from ....api._internal.wire.merge import Page
+from ....api._internal.wire.merge import Match, Page
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology, group_of_partition
-from ...runtime.event_loop import next_slice
+from ...runtime.slices import in_portions
 from ...statemachine.encoding import decode_row
 from ...statemachine.queries import Edges, QuerySpec
 from ...storage import keyspace
-from ..leader.local_query import MATCHES_PER_SLICE, max_behind_ms
+from ..leader.local_query import max_behind_ms
 from ..records import fill_record, incomplete_error, is_stale
 from .coverage import Coverage, GatheredPage
 from .plans import Plan
@@ -96,14 +96,16 @@ async def fill_matches(
     response: kv_pb2.GetByIndexResponse, page: Page, groups: Sequence[int], *, with_records: bool
 ) -> None:
     add = response.matches.add
-    try:
-        for number, (pair, row) in enumerate(page.matches):
-            if number and number % MATCHES_PER_SLICE == 0:
-                await next_slice()
+
+    def fill(matches: Sequence[Match]) -> None:
+        for pair, row in matches:
             value, key = keyspace.split_pair(pair)
             match = add(key=key, index_value=value)  # in place: protobuf copies a message that is added to another
             if with_records:
                 fill_record(match.record, key, decode_row(row))
+
+    try:
+        await in_portions(fill, page.matches)
     except ValueError as error:  # a pair or a row that another node has sent
         raise incomplete_error(groups) from error
 

@@ -4,6 +4,7 @@ A page token has the plan's choice, so a new index does not change the order of 
 *edge*, which lies between two pairs. A page reads on from there, or back if the token is that of a previous page.
 """
 
+from collections.abc import Sequence
 from functools import partial
 from typing import Annotated
 
@@ -21,12 +22,12 @@ from ....api._internal.wire.stored_rows import STORED_FORMAT
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
-from ...runtime.event_loop import next_slice
+from ...runtime.slices import in_portions
 from ...statemachine.encoding import decode_row
 from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import QuerySpec, has_key_prefix
 from ...storage.keyspace import END, Bounds, bounds_from
-from ..leader.local_query import MATCHES_PER_SLICE, max_behind_ms
+from ..leader.local_query import max_behind_ms
 from ..records import fill_record, incomplete_error, is_stale
 from .counts import Counts
 from .coverage import Coverage, GatheredPage
@@ -262,6 +263,10 @@ class QueryPages:
 async def fill_results(
     response: queries_pb2.QueryResponse, request: queries_pb2.QueryRequest, planned: QueryPlan, matches: list[Match]
 ) -> None:
+    def fill(some: Sequence[Match]) -> None:
+        for pair, row in some:
+            fill_record(response.records.add(), pair.partition(END)[2], decode_row(row))
+
     if planned.access is None:  # so that a client needs not know the plan, a key counts as a pair without a value
         matches = [(END + key, row) for key, row in matches]
     if request.count_only:
@@ -270,10 +275,7 @@ async def fill_results(
         fill_stored(response.stored, matches, with_records=True)
     else:
         try:
-            for number, (pair, row) in enumerate(matches):
-                if number and number % MATCHES_PER_SLICE == 0:
-                    await next_slice()
-                fill_record(response.records.add(), pair.partition(END)[2], decode_row(row))
+            await in_portions(fill, matches)
         except ValueError as error:  # a row that another node has sent
             raise incomplete_error(planned.plan.groups) from error
 

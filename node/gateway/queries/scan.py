@@ -9,12 +9,13 @@ from typing import TypeAlias
 
 from ....api._internal.wire import page_token
 from ....api._internal.wire.hash_tags import tagged_key
+from ....api._internal.wire.merge import Match
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
-from ...runtime.event_loop import next_slice
+from ...runtime.slices import ITEM_WORK, in_portions
 from ...statemachine.encoding import decode_row
 from ...statemachine.queries import QuerySpec
 from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_between, keys_with_prefix
@@ -25,7 +26,6 @@ from .index_query import groups_of, page_limit
 from .shares import fill_share, fill_stored
 
 NO_INDEX = ""
-RECORDS_PER_SLICE = 256
 
 RangeRequest: TypeAlias = kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
 
@@ -68,15 +68,16 @@ async def scan_page(
         fill_stored(response.stored, page.matches, with_records=spec.with_records)
         return response
     add = response.records.add
+
+    def fill(matches: Sequence[Match]) -> None:
+        for key, row in matches:
+            if spec.with_records:
+                fill_record(add(), key, decode_row(row))
+            else:
+                add(key=key)
+
     try:
-        for start in range(0, len(page.matches), RECORDS_PER_SLICE):
-            if start:
-                await next_slice()
-            for key, row in page.matches[start : start + RECORDS_PER_SLICE]:
-                if spec.with_records:
-                    fill_record(add(), key, decode_row(row))
-                else:
-                    add(key=key)
+        await in_portions(fill, page.matches, ITEM_WORK // 2)
     except ValueError as error:  # a row that another node has sent
         raise incomplete_error(groups) from error
     return response

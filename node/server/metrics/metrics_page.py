@@ -5,6 +5,8 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from math import inf
 
 from ...runtime.clock import Clock
+from ...runtime.event_loop import next_iteration
+from ...runtime.slices import Slice
 from .metric_families import Family, texts_of
 
 METRICS_SHARE_MAX = 0.1
@@ -13,9 +15,6 @@ clients. Lower: a second request waits longer."""
 
 PAUSE_S_MAX = 1.0
 """The limit of the pause after a text. If one takes longer than its share of this, other tasks have used the time."""
-
-SLICE_CHARACTERS = 48 * 1024
-"""Text that is written before other tasks get a turn (P8)."""
 
 
 class MetricsPage:
@@ -45,11 +44,11 @@ class MetricsPage:
 
     async def _create(self) -> bytes:
         parts: list[str] = []
-        size = 0
-        for metric in [each for collect in self._collectors async for each in collect()]:
+        metrics = [each for collect in self._collectors async for each in collect()]
+        slice_ = Slice()
+        for metric in metrics:
             for part in texts_of(metric):
                 parts.append(part)
-                if (size := size + len(part)) >= SLICE_CHARACTERS:
-                    size = 0
-                    await asyncio.sleep(0)
+                if slice_.spend(len(part)):
+                    await slice_.pause(next_iteration)
         return "".join(parts).encode()

@@ -10,12 +10,11 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field, structs
 
 from ....api._internal.documents import json_forms
 from ....api.proto.ringhold.v1 import kv_pb2
-from ...runtime.slices import Slice
+from ...runtime.slices import ITEM_WORK, Slice
 
 Item = TypeVar("Item")
 Converted = TypeVar("Converted")
 
-ITEM_WORK = 512
 INT64_MIN, INT64_MAX = -(2**63), 2**63 - 1
 
 ONE_FIELD = Meta(min_length=1, max_length=1)
@@ -101,6 +100,6 @@ async def in_slices(convert: Callable[[Item], Converted], items: Iterable[Item])
     slice_ = Slice()
     for item in items:
         converted.append(convert(item))
-        if slice_.spend(ITEM_WORK):
+        if slice_.spend(2 * ITEM_WORK):
             await slice_.pause()
     return converted

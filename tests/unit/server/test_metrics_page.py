@@ -5,10 +5,11 @@ from collections.abc import AsyncIterator
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from ringhold.api._internal.slicing import WORK_PER_SLICE
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.runtime.histogram import Histogram
 from ringhold.node.server.metrics.metric_families import Family, counter, gauge, histogram
-from ringhold.node.server.metrics.metrics_page import METRICS_SHARE_MAX, SLICE_CHARACTERS, MetricsPage
+from ringhold.node.server.metrics.metrics_page import METRICS_SHARE_MAX, MetricsPage
 
 COST_S = 0.01
 
@@ -79,9 +80,9 @@ async def test_the_library_of_prometheus_reads_the_text() -> None:
 
 async def test_a_long_text_is_made_in_slices() -> None:
     """Other tasks get their turns meanwhile (P8)."""
-    page = page_of(gauge("long" * 20, "Many series.", dict.fromkeys(map(str, range(5_000)), 0), ["of"]))
+    page = page_of(gauge("long" * 20, "Many series.", dict.fromkeys(map(str, range(7_000)), 0), ["of"]))
     creating, turns = asyncio.create_task(page.text()), 0
     while not creating.done():
         turns += 1
         await asyncio.sleep(0)
-    assert turns >= len(creating.result()) // SLICE_CHARACTERS >= 8
+    assert turns >= len(creating.result()) // (2 * WORK_PER_SLICE) >= 8
