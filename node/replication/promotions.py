@@ -71,9 +71,10 @@ def needs_partner(topology: Topology, group: int, voters: Sequence[str], learner
 
 
 def is_copying(replica: Replica[PendingCommand], now: float) -> bool:
-    """Whether a live learner of this leader has yet to get its rows."""
+    """Whether a live learner of this leader has yet to get its rows. On a full disk it may never get them."""
     live = [each.node_id for each in replica.configuration.learners if replica.support.is_alive(each.node_id, now)]
-    return any(replica.match_index(node) < replica.configuration_index for node in live)
+    storing = set(live) - replica.support.full_disks
+    return any(replica.match_index(node) < replica.configuration_index for node in storing)
 
 
 def critical_neighbours(topology: Topology, voters: Sequence[str], learner: str) -> list[str]:

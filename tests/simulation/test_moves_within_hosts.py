@@ -150,14 +150,7 @@ def test_a_fourth_voter_waits_for_the_copy_of_the_fifth() -> None:
     """Otherwise one of three hosts would have half of the voters for as long as that copy takes."""
 
     async def scenario(cluster: FaultFreeCluster) -> None:
-        for host in ("n1", "n2"):
-            new = cluster.simulator.new_machine("")
-            new.host = host
-            cluster.machines.append(new)
-            new.boot()
-        await cluster.wait_until(lambda: cluster.state("n4") is cluster.state("n5") is NodeState.NORMAL)
-        await cluster.simulator.wait_until_healthy()
-        await cluster.write_records(RECORDS)
+        await grow_to_five_nodes(cluster)
         for name, delay_s in {"n1": 3, "n4": 3, "n2": 9, "n5": 9}.items():
             delay_copies(cluster.node(name).snapshots.installer, delay_s)
         await cluster.change_topology(ClusterOperation(replication_factor=5))
@@ -172,6 +165,38 @@ def test_a_fourth_voter_waits_for_the_copy_of_the_fifth() -> None:
         assert max(exposed_s.values()) < 1
 
     run_without_faults(scenario)
+
+
+@LONG
+def test_a_fourth_voter_does_not_wait_for_a_fifth_whose_disk_has_filled_up() -> None:
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await grow_to_five_nodes(cluster)
+        for name, delay_s in {"n1": 3, "n4": 3, "n2": 1_000, "n5": 1_000}.items():
+            delay_copies(cluster.node(name).snapshots.installer, delay_s)
+        await cluster.change_topology(ClusterOperation(replication_factor=5))
+
+        def configurations() -> list[Any]:
+            leaders = [leader_of(group, cluster.machines) for group in cluster.topology.groups if group]
+            return [leader.configuration for leader in leaders if leader is not None]
+
+        await cluster.wait_until(lambda: any(len(each.learners) == 2 for each in configurations()))
+        assert all(len(each.voters) == 3 for each in configurations())
+        for name in ("n2", "n5"):
+            cluster.node(name).replication.set_disk_full(True)
+        await cluster.wait_until(lambda: any(len(each.voters) == 4 for each in configurations()))
+
+    run_without_faults(scenario)
+
+
+async def grow_to_five_nodes(cluster: FaultFreeCluster) -> None:
+    for host in ("n1", "n2"):
+        new = cluster.simulator.new_machine("")
+        new.host = host
+        cluster.machines.append(new)
+        new.boot()
+    await cluster.wait_until(lambda: cluster.state("n4") is cluster.state("n5") is NodeState.NORMAL)
+    await cluster.simulator.wait_until_healthy()
+    await cluster.write_records(RECORDS)
 
 
 def delay_copies(installer: Any, delay_s: float) -> None:
