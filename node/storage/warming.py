@@ -50,7 +50,7 @@ class Warming:
             self._probe_at = self._now() + PROBE_INTERVAL_S
             for key in reversed(uncached):
                 self._probe(key, further)
-                if self._now() < self._probe_at:
+                if self.is_cold or self._now() < self._probe_at:
                     break
         if not self.is_cold:
             return ()
@@ -66,7 +66,9 @@ class Warming:
         else:
             self._score = min(SCORE_MAX, self._score + SLOW_WEIGHT)
         self.is_cold = self._score >= (1 if self.is_cold else COLD_SCORE)
-        if self._score and not self.is_cold:  # in doubt, so that a large batch is found out after its first keys
+        may_begin = self._score and not self.is_cold  # so that a large batch is found out after its first keys
+        may_end = self.is_cold and waited_s < SLOW_READ_S  # busy threads slow probes down, so use each of their pauses
+        if may_begin or may_end:
             self._probe_at = -inf
         else:
             pause_s = min(PROBE_INTERVAL_S_MAX, waited_s / PROBING_SHARE_MAX)

@@ -10,6 +10,7 @@ from support.virtual_time import pass_time
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.storage import warming
+from ringhold.node.storage.memory import ColdDisk, MemoryEngine
 
 READ_S = 0.001
 KEYS = [b"key:%03d" % number for number in range(160)]
@@ -101,3 +102,17 @@ def test_warming_ends_when_reads_are_fast_again():
         assert (state.is_cold, disk.blocking_reads) == (False, before + 1)
 
     run_without_faults(scenario)
+
+
+def test_warming_ends_within_one_pause_of_the_threads():
+    """While they are busy, a probe of a cached row waits for the interpreter lock, and so looks cold."""
+    waits, engine = [], MemoryEngine()
+    engine.disk = ColdDisk(read_s=READ_S, cached_keys=len(KEYS), block=waits.append)
+    state = warming.Warming(engine, lambda: sum(waits))
+    assert state.cold_keys(KEYS)
+    engine.get_many(KEYS)
+    waits.append(warming.PROBE_INTERVAL_S_MAX)
+    assert state.cold_keys(KEYS), "one cached batch says little about the next"
+    for key in KEYS[: warming.SCORE_MAX]:
+        state.cold_keys([key])
+    assert not state.is_cold
