@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Protocol
 
 from ...api.errors import Conflict, Reason, RingholdError, Unavailable
-from ...api.limits import KIB
+from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
@@ -54,6 +54,13 @@ DUPLICATES_SAVED_MAX = 32
 
 RECORD_OVERHEAD_BYTES = KIB
 """Bytes that each record counts towards the read rate in addition to its size, because small records take time too."""
+
+BYTES_PER_WORKED_S = 16 * MIB
+"""In the background, a slice counts at least by its time. At the default rate a scrub so takes a sixteenth of the event
+loop. Otherwise it could take all of it where each lookup waits for the disk."""
+
+WORKED_S_MAX = 1.0
+"""If a slice has taken longer, the machine was suspended."""
 
 SNAPSHOT_POLL_S = 1.0
 """How often a scrub in the background checks whether snapshot transfers have ended."""
@@ -98,13 +105,14 @@ class ScrubThrottle:
         self._bytes_per_s = bytes_per_s
         self._due = clock.now()
 
-    async def spend(self, step: ScrubStep, haste: int) -> None:
+    async def spend(self, step: ScrubStep, haste: int, worked_s: float) -> None:
         """Wait until the next slice may be read, at `haste` times the rate."""
         if not self._bytes_per_s:
             await asyncio.sleep(0)
             return
         now = self._clock.now()
         size = step.bytes + step.records * RECORD_OVERHEAD_BYTES
+        size = max(size, int(min(worked_s, WORKED_S_MAX) * BYTES_PER_WORKED_S))
         self._due = max(self._due, now) + size / (haste * self._bytes_per_s)
         await self._clock.sleep(self._due - now)
 
@@ -252,7 +260,11 @@ class Scrubber:
         groups = sorted(group for group in self._replica_set.records if group >= scrub_pass.position.group)
         for group in (None, *groups):
             async with aclosing(self._checks_of(scrub_pass, group)) as steps:
+                resumed_at = self._clock.now()
                 async for step in steps:
+                    # A slice of claims waits for other nodes, which takes no time of the loop.
+                    is_timed = scrub_pass is self._background and scrub_pass.position.stage != Stage.CLAIMS
+                    worked_s = self._clock.now() - resumed_at if is_timed else 0.0
                     if group is not None and step.rest is not None:
                         scrub_pass.position = scrub_pass.position._replace(rest=step.rest)
                     scrub_pass.records += step.records
@@ -260,7 +272,8 @@ class Scrubber:
                     scrub_pass.seconds = self._clock.now() - started_at
                     self.bytes_read += step.bytes
                     yield
-                    await throttle.spend(step, self._haste_of(scrub_pass))
+                    await throttle.spend(step, self._haste_of(scrub_pass), worked_s)
+                    resumed_at = self._clock.now()
             scrub_pass.groups_done += group is not None
         scrub_pass.seconds = self._clock.now() - started_at
         await self._end(scrub_pass)

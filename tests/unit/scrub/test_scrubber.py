@@ -432,6 +432,29 @@ async def test_a_background_scrub_of_three_weeks_ends_within_one(monkeypatch: py
 
 
 @virtual_time
+async def test_a_background_scrub_with_slow_reads_leaves_the_loop_to_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its rate of bytes alone would let it read without a pause."""
+    monkeypatch.setattr("ringhold.node.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
+    loop, engine, reads_s = asyncio.get_running_loop(), MemoryEngine(), []
+
+    def check_slowly(*arguments):
+        for step in checks.check_group(*arguments):
+            reads_s.append(0.05)
+            loop.spend(0.05)
+            yield step
+
+    monkeypatch.setattr("ringhold.node.scrub.scrubber.check_group", check_slowly)
+    async with leading_groups(engine, [GROUP]) as replication:
+        await fill(replication, 50)
+        scrubs, began = scrubber(engine, replication, bytes_per_s=2**20), loop.time()
+        running = asyncio.ensure_future(scrubs.run())
+        while not scrubs.logged:
+            await pass_time(0.05)
+        running.cancel()
+        assert 1 / 20 < sum(reads_s) / (loop.time() - began) <= 1 / 16
+
+
+@virtual_time
 async def test_the_background_scrub_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
     """It starts some time after the node and pauses between two scrubs."""
     engine = MemoryEngine()
