@@ -134,11 +134,11 @@ def voter_removed_before_replacement_votes() -> Iterator[None]:
     """A surplus voter is removed before its replacement is a voter."""
 
     def first(original: Any) -> Any:
-        def next_step(targets: Any, placement: steps.Placement, *others: Any) -> Any:
+        def next_step(targets: Any, placement: steps.Placement, *others: Any, **named: Any) -> Any:
             surplus = [node for node in placement.voters if node not in targets and node != placement.leader]
             if placement.is_committed and surplus and len(placement.voters) > 1:
                 return steps._removal(placement, surplus[0])
-            return original(targets, placement, *others)
+            return original(targets, placement, *others, **named)
 
         return next_step
 
