@@ -18,13 +18,14 @@ from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
 from ringhold.api.proto.ringhold.v1.kv_pb2 import WatchRequest
 from ringhold.node.rebalance import healing_rules
 from ringhold.node.replication import disk_health
-from ringhold.node.statemachine.catalog import BUILDING, DROPPED, DROPPING, READY
+from ringhold.node.statemachine.catalog import BUILDING, DROPPED, DROPPING, READY, load_catalog
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.history import CHANGE_BYTES_MIN
+from ringhold.node.storage.checksums import Damaged
 from ringhold.node.storage.engine import Engine
 from ringhold.node.storage.keyspace import Kind
 from ringhold.node.storage.replica_records import HEALTHY, load_replica_record
-from ringhold.ring.topology import FEATURE_LEVEL, NodeState, group_of_partition, partition_of_group
+from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState, group_of_partition, partition_of_group
 
 from . import applications, machines, model_client, seams, workload
 from .applications import ApplicationClient, Observations, new_watchers
@@ -546,13 +547,21 @@ class Documents(Activity):
             yield "a backup has two definitions of one name"
         for name in self.administrator.names:
             meanings = {each for group in GROUPS for each in self._ledger.meanings_since(group, name, backup.invoked)}
-            if len(meanings) == 1 and meanings.pop().state == READY:
-                if name not in names:
+            if len(meanings) == 1 and (meaning := meanings.pop()).state == READY:
+                if name not in names and not self._is_drop_committed(name, meaning.id):
                     yield f"a backup lacks the definition of {name}"
                 if any(each.name == name and each.is_unready for each in backup.begun.definitions):
                     yield f"a point says that {name} is not ready"
                 if name == "email":
                     yield from check_addresses(backup)
+
+    def _is_drop_committed(self, name: str, index_id: int) -> bool:
+        """The system group has a drop before any partition does. A rebuild may have raised the id."""
+        entries = []
+        for machine in self._simulator.machines:
+            with suppress(Damaged):  # no backup has read that catalog
+                entries += load_catalog(machine.engine.clone(), SYSTEM_GROUP).catalog.entries
+        return any(each.is_dropped and each.name == name and each.id >= index_id for each in entries)
 
 
 class ListAppends(Activity):
