@@ -24,6 +24,9 @@ APPLIED_ENTRIES_READ_MAX = 50_000
 """At a start without a usable summary. Earlier ones count as compacted, which may cost a member a snapshot. Reading
 millions would outlast the probes of an orchestrator, at each start again."""
 
+APPLIED_BYTES_HELD_MAX = 16 * 1024 * 1024
+"""If the state is lost, all entries count as not applied, and are held in memory. A longer log counts as compacted."""
+
 
 class RaftStateLost(Exception):
     """The log or the vote of a replica is missing or damaged, so its earlier promises are unknown."""
@@ -154,6 +157,8 @@ def load_log(engine: Engine, group: int, state: GroupState) -> Log:
     is missing or damaged.
     """
     applied = state.applied_index
+    if applied == 0:
+        check_whole_log_fits(engine, group)
     summary = load_summary(engine, group, applied)
     summarized_index = 0 if summary is None else summary.last_index
     run = EntryRun.after(0, 0)
@@ -183,6 +188,13 @@ def load_log(engine: Engine, group: int, state: GroupState) -> Log:
     if stored_from > log.first_index + 1:  # they were deleted after the summary was written
         log.compact(stored_from)
     return log
+
+
+def check_whole_log_fits(engine: Engine, group: int) -> None:
+    """Raises RaftStateLost. A log as large as its partition would exhaust the memory, at each start again."""
+    known = load_summary(engine, group, applied_index=1 << 64)
+    if known and (known.last_index > APPLIED_ENTRIES_READ_MAX or sum(known.span_bytes) > APPLIED_BYTES_HELD_MAX):
+        raise RaftStateLost("its state is lost, and its log is too long to be read without it")
 
 
 def scan_entries(engine: Engine, group: int, first: int = 0) -> Iterator[tuple[int, Entry | None]]:

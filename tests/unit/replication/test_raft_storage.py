@@ -227,6 +227,17 @@ def test_a_start_without_a_recent_summary_gives_up_the_oldest_entries(monkeypatc
     assert load_log(recent, GROUP, LONG_STATE).first_index == 0
 
 
+@pytest.mark.parametrize("limit", ["APPLIED_ENTRIES_READ_MAX", "APPLIED_BYTES_HELD_MAX"])
+def test_a_lost_state_does_not_bring_a_long_log_into_memory(monkeypatch, limit) -> None:
+    engine = summarized()
+    assert load_log(engine, GROUP, GroupState()).last_index == 3_000
+    monkeypatch.setattr(f"ringhold.node.replication.raft_storage.{limit}", 100)
+    with pytest.raises(RaftStateLost, match="too long"):
+        load_log(engine, GROUP, GroupState())
+    assert load_log(engine, GROUP, LONG_STATE).last_index == 3_000
+    assert load_log(engine_with(LONG), GROUP, GroupState()).last_index == 3_000, "these were never applied"
+
+
 def test_a_summary_hides_no_loss_of_an_entry_that_is_not_applied() -> None:
     """Also if the position of the rows is before the end of the summary, because their state is lost."""
     for missing, state in ((2_995, LONG_STATE), (500, GroupState())):
