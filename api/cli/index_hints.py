@@ -7,7 +7,8 @@ from contextlib import contextmanager, suppress
 from difflib import get_close_matches
 from typing import TYPE_CHECKING
 
-from .._internal.indexes.index_fields import IndexField, escaped_name
+from .._internal.indexes.index_fields import IndexField
+from .._internal.values.paths import escaped_name
 from ..errors import RingholdError
 from .errors import print_note
 from .output import count_text, printable

@@ -1,6 +1,5 @@
 """Cuts JSON records to chosen fields. The values that are kept are not parsed, so they keep their bytes."""
 
-import re
 from collections.abc import Iterable
 from typing import TypeAlias
 
@@ -17,6 +16,7 @@ from ...api._internal.documents.json_texts import (
 )
 from ...api._internal.documents.merge_patch import MEMBER_WORK_BYTES
 from ...api._internal.slicing import Sliced
+from ...api._internal.values.paths import Path, names_of
 from .encoding import ROW_HEAD_BYTES, split_expiry, value_of, with_expiry
 
 PATHS_MAX = 32
@@ -31,11 +31,14 @@ def chosen_by(paths: Iterable[str]) -> Chosen:
     >>> chosen_by(["a.b", "c.d", "a"])
     {'a': None, 'c': {'d': None}}
     """
-    rests: dict[str, list[str]] = {}
+    return _chosen(map(names_of, paths))
+
+
+def _chosen(paths: Iterable[Path]) -> Chosen:
+    rests: dict[str, list[Path]] = {}
     for path in paths:
-        name, *rest = re.split(r"(?<!\\)\.", path, maxsplit=1)
-        rests.setdefault(name.replace("\\", ""), []).append("".join(rest))
-    return {name: chosen_by(inner) if all(inner) else None for name, inner in rests.items()}
+        rests.setdefault(path[0], []).append(path[1:])
+    return {name: _chosen(inner) if all(inner) else None for name, inner in rests.items()}
 
 
 def project_row(row: bytes, chosen: Chosen) -> Sliced[bytes]:

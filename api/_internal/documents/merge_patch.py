@@ -13,8 +13,8 @@ from msgspec import Raw
 
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import MIB
-from ..indexes.index_fields import PATH_BYTES_MAX
 from ..slicing import Result, Sliced, Surcharge, finished
+from ..values.paths import PATH_BYTES_MAX
 from .json_texts import (
     DEPTH_MAX,
     BrokenJson,

@@ -10,11 +10,10 @@ import msgspec
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import KIB
 from ...proto.ringhold.v1 import kv_pb2
-from ..filters.comparisons import reading_of
-from ..filters.conditions import Operand
 from ..filters.documents import decoded
 from ..filters.parsing import ConditionParser, parse_json
 from ..slicing import finished
+from ..values.comparisons import Operand, reading_of
 from .merge_patch import NUMBER_CHARACTERS_MAX, NUMBER_LIMITS, PATH_LIMITS, exact_number, is_valid_path
 
 OPERAND_BYTES_MAX = 4 * KIB

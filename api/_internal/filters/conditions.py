@@ -3,52 +3,11 @@
 Conditions are equal only if they mean the same, so a planner can look for those of a partial index among a query's.
 """
 
-from dataclasses import dataclass, field
-from enum import StrEnum
-from typing import Any, TypeAlias
+from dataclasses import dataclass
+from typing import TypeAlias
 
-from ..indexes.conversions import Conversion
-from ..indexes.time_zones import TimeZone
-
-Path: TypeAlias = tuple[str, ...]
-"""Names without escapes. The empty path is the element that an `ElementMatch` looks at."""
-
-
-class Operator(StrEnum):
-    """It has the field on its left, and the operand on its right."""
-
-    EQUAL = "$eq"
-    LESS = "$lt"
-    LESS_OR_EQUAL = "$lte"
-    GREATER = "$gt"
-    GREATER_OR_EQUAL = "$gte"
-
-
-@dataclass(frozen=True, slots=True)
-class Operand:
-    """What a field is compared with.
-
-    Without a `conversion`, `value` is None, a bool, a number, a text, a tuple of operands for an array, or a frozenset
-    of names with operands for an object. With one, the text of a field is converted before it is compared with `value`,
-    and a time without an offset is in `zone`.
-    """
-
-    value: Any
-    conversion: Conversion | None = None
-    zone: TimeZone | None = None
-    is_bool: bool = field(init=False, repr=False)
-    """Keeps true apart from 1, which Python takes for equal."""
-
-    def __post_init__(self) -> None:
-        object.__setattr__(self, "is_bool", isinstance(self.value, bool))
-
-    @property
-    def is_composite(self) -> bool:
-        return isinstance(self.value, tuple | frozenset)
-
-    @property
-    def has_order(self) -> bool:
-        return not (self.value is None or self.is_bool or self.is_composite)
+from ..values.comparisons import Operand, Operator
+from ..values.paths import Path
 
 
 @dataclass(frozen=True, slots=True)

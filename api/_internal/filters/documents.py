@@ -1,12 +1,11 @@
-"""Decodes the fields of a record that a filter or an aggregate names, and follows paths through them.
+"""Decodes the fields of a record that a filter or an aggregate names.
 
 A decoded value is None, a bool, an int, a Decimal, a str, a list or a dict. No number passes a float.
 """
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from decimal import Decimal
-from enum import Enum
 from itertools import pairwise
 from typing import Any, TypeAlias, TypedDict
 
@@ -27,7 +26,7 @@ from ..documents.json_texts import (
     unmasked,
 )
 from ..slicing import NEEDS_MEMORY, Sliced
-from .conditions import Path
+from ..values.paths import Path
 
 Document: TypeAlias = dict[str, Any]
 
@@ -37,16 +36,6 @@ DECODED_VALUE_WORK = 128
 ARRAY_WORK_FACTOR = 4
 """Building the elements of an array counts as parsing their text so many times."""
 
-
-class NoValue(Enum):
-    MISSING = "the path leads to no value"
-    SKIPPED = "an element of an array into which the path can't lead; unlike a missing field it is not equal to null"
-    DEAD_END = "an empty array on the way, which gives nothing to compare"
-
-
-MISSING = NoValue.MISSING
-SKIPPED = NoValue.SKIPPED
-DEAD_END = NoValue.DEAD_END
 
 _ARRAY, _OBJECT = b"[{"
 _decode_value = msgspec.json.Decoder(float_hook=Decimal).decode
@@ -141,43 +130,3 @@ def _any_number(text: str) -> Decimal | int:
         return Decimal(text)
     except ArithmeticError:  # an exponent of more than 18 digits
         return Decimal(float(text))
-
-
-def values_at(value: Any, path: Path, *, with_elements: bool = True) -> Iterator[Any]:
-    """What MongoDB compares for a path: the values at its end, or MISSING, and the elements of those that are arrays.
-
-    On the way, an array stands for each of its objects, and a name that is a number also for that position. Each other
-    element gives SKIPPED, and an empty array DEAD_END, so the caller can pause in a long array.
-
-    >>> list(values_at({"a": [{"b": [1, 2]}, {}, 3]}, ("a", "b")))  # doctest: +ELLIPSIS
-    [1, 2, [1, 2], <NoValue.MISSING...>, <NoValue.SKIPPED...>]
-    """
-    for depth, name in enumerate(path):
-        if type(value) is list:
-            yield from _values_in_array(value, path[depth:], with_elements)
-            return
-        value = value.get(name, MISSING) if type(value) is dict else MISSING
-    if with_elements and path and type(value) is list:
-        yield from value
-    yield value
-
-
-def _values_in_array(array: list[Any], path: Path, with_elements: bool) -> Iterator[Any]:
-    if not array:
-        yield DEAD_END
-    for element in array:
-        if type(element) is dict:
-            yield from values_at(element, path, with_elements=with_elements)
-        else:
-            yield SKIPPED
-    position = position_of(path[0])
-    if position is not None and position < len(array):
-        element = array[position]
-        if len(path) == 1 or type(element) in (dict, list):
-            yield from values_at(element, path[1:], with_elements=with_elements)
-
-
-def position_of(name: str) -> int | None:
-    """The position in an array that a name of a path also stands for."""
-    is_number = name.isascii() and name.isdigit() and (name == "0" or name[0] != "0")
-    return int(name) if is_number else None

@@ -11,22 +11,19 @@ from typing import Any, TypeAlias, assert_never
 from ..indexes.caseless import FOLDING_WORK_FACTOR
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion
 from ..slicing import Sliced, Surcharge
-from .comparisons import ValueTest, equality_test, kind_of, order_test, prefix_test, reading_of
-from .conditions import (
-    And,
-    Compare,
-    Condition,
-    ElementMatch,
-    Exists,
-    Not,
-    OneOf,
+from ..values.comparisons import (
     Operand,
     Operator,
-    Or,
-    Path,
-    Prefix,
+    ValueTest,
+    equality_test,
+    kind_of,
+    order_test,
+    prefix_test,
+    reading_of,
 )
-from .documents import DEAD_END, MISSING, SKIPPED, Document, values_at
+from ..values.paths import DEAD_END, MISSING, SKIPPED, Path, values_at
+from .conditions import And, Compare, Condition, ElementMatch, Exists, Not, OneOf, Or, Prefix
+from .documents import Document
 
 Test: TypeAlias = Callable[[Any], Sliced[bool]]
 FlatTest: TypeAlias = Callable[[Document], tuple[bool | None, int]]

@@ -21,23 +21,11 @@ from ..arguments import wrong_type
 from ..documents.json_texts import DEPTH_MAX, is_too_deep
 from ..documents.json_values import to_json_types
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion, convert_text
-from ..indexes.index_fields import IndexField, parse_path, parse_zone
+from ..indexes.index_fields import parse_zone
 from ..slicing import Sliced, finished
-from .conditions import (
-    Compare,
-    Condition,
-    ElementMatch,
-    Exists,
-    Not,
-    OneOf,
-    Operand,
-    Operator,
-    Or,
-    Path,
-    Prefix,
-    all_of,
-    paths_of,
-)
+from ..values.comparisons import Operand, Operator
+from ..values.paths import Path, names_of, why_no_path, why_other_notation
+from .conditions import Compare, Condition, ElementMatch, Exists, Not, OneOf, Or, Prefix, all_of, paths_of
 from .documents import FieldReader
 from .evaluation import FlatTest, Test, compiled, compiled_flat, undecided
 
@@ -294,10 +282,9 @@ class ConditionParser:
 
 
 def parse_field_path(text: str) -> Path:
-    """The names of a dotted path, which has the escapes of an index's paths."""
-    steps = _checked(parse_path, text)
-    _checked(IndexField(steps).check_notation)
-    return tuple(step.member_names[0] for step in steps)
+    if problem := why_no_path(text) or why_other_notation(text):
+        raise invalid_filter(f"in the filter, {problem}")
+    return names_of(text)
 
 
 def _converted_operand(written: dict[str, Any]) -> Operand:

@@ -10,21 +10,16 @@ from typing import Self
 
 from ...errors import InvalidRequest, Reason
 from ..documents.json_texts import is_strict, is_too_deep
+from ..values.paths import NAME, PATH, PATH_BYTES_MAX, unescaped, why_no_path, why_other_notation, written_names
 from .conversions import Conversion
 from .time_zones import TimeZone
 
-PATH_BYTES_MAX = 256
-PATH_NAMES_MAX = 16
 FIELD_BYTES_MAX = 1_024
 EARLIER_NAMES_MAX = 8
 
-_NAME = re.compile(r'(?:[^\x00-\x1f"\\:.\ud800-\udfff]|\\[.:\[$*])+')
-_PATH = re.compile(rf"{_NAME.pattern}(?:\.{_NAME.pattern})*")
 _UNTIL_COLON = re.compile(r"(?:[^:\\]|\\.?)*", re.DOTALL)
-_OPTION = re.compile(rf":(?:zone|(?:({_PATH.pattern}?)\.)??(was|default))=")
+_OPTION = re.compile(rf":(?:zone|(?:({PATH.pattern}?)\.)??(was|default))=")
 _ZONE = re.compile(r"(?:[^:]|:(?=[0-9]{2}))*")
-_OTHER_NOTATION = re.compile(r"^[$*]$|(?<!\\)\[(?:-?[0-9]+|\*|'.*'|)\]$")
-"""What JSONPath and jq write for the root, for all members, and for elements."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +33,7 @@ class PathStep:
     @property
     def member_names(self) -> tuple[str, ...]:
         """The names as records have them, in the order in which they are tried."""
-        return tuple(each.replace("\\", "") for each in (self.name, *self.earlier))
+        return tuple(map(unescaped, (self.name, *self.earlier)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,18 +115,15 @@ class IndexField:
 
     def check_notation(self) -> None:
         """For a new index. Version 0.2.0 has accepted such paths, so stored definitions may have them."""
-        if any(_OTHER_NOTATION.search(step.name) for step in self.steps):
-            raise invalid_definition(
-                f"the path {self.path!a} would find nothing: write names joined by dots, such as items.price, which "
-                "covers all elements of an array. If a name does contain $, * or [, put a backslash before that"
-            )
+        if problem := why_other_notation(self.path):
+            raise invalid_definition(problem)
 
     def depth_of(self, parent: str | None) -> int:
         if parent is None:
             return len(self.steps) - 1
         if not self.path.startswith(f"{parent}."):
             raise invalid_definition(f"an option names {parent[:40]!a}, which is no object on the path {self.path!a}")
-        return len(_NAME.findall(parent)) - 1
+        return len(written_names(parent)) - 1
 
     def with_default(self, depth: int, default: str) -> Self:
         if self.steps[depth].default is not None:
@@ -140,7 +132,7 @@ class IndexField:
 
     def with_earlier_name(self, depth: int, name: str) -> Self:
         step = self.steps[depth]
-        if not _NAME.fullmatch(name):
+        if not NAME.fullmatch(name):
             raise invalid_definition("was= takes one name in the same object, as in a.b:was=old_b:a.was=old_a")
         if len(step.earlier) >= EARLIER_NAMES_MAX:
             raise invalid_definition(f"a field has at most {EARLIER_NAMES_MAX} earlier names")
@@ -163,26 +155,9 @@ def parse_zone(text: str) -> TimeZone:
 
 
 def parse_path(path: str) -> tuple[PathStep, ...]:
-    too_long = f"a path has at most {PATH_NAMES_MAX} names and {PATH_BYTES_MAX} bytes"
-    if len(path.encode(errors="replace")) > PATH_BYTES_MAX:
-        raise invalid_definition(too_long)
-    if not _PATH.fullmatch(path):
-        rule = (
-            'names joined by dots, without control characters and without ". In a name, write \\. and \\: for . and :'
-        )
-        raise invalid_definition(f"the path {path!a} is invalid: it consists of {rule}")
-    if len(names := _NAME.findall(path)) > PATH_NAMES_MAX:
-        raise invalid_definition(too_long)
-    return tuple(map(PathStep, names))
-
-
-def escaped_name(name: str) -> str:
-    r"""The name of a member as a path has it.
-
-    >>> escaped_name("example.com"), escaped_name("row[0]"), escaped_name("$id")
-    ('example\\.com', 'row\\[0]', '$id')
-    """
-    return re.sub(r"[.:\[$*]" if _OTHER_NOTATION.search(name) else r"[.:]", r"\\\g<0>", name)
+    if problem := why_no_path(path):
+        raise invalid_definition(problem)
+    return tuple(map(PathStep, written_names(path)))
 
 
 def split_field_list(text: str, count_max: int) -> list[str]:

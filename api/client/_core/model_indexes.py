@@ -15,7 +15,8 @@ import msgspec
 from ..._internal.arguments import check_bool, check_str
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, index_filter
-from ..._internal.indexes.index_fields import IndexField, escaped_name, parse_path, parse_zone
+from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
+from ..._internal.values.paths import escaped_name
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..results import Record, Value

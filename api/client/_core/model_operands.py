@@ -15,11 +15,11 @@ from uuid import UUID
 import msgspec
 from typing_extensions import is_typeddict
 
-from ..._internal.filters.documents import position_of
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
 from ..._internal.filters.parsing import filter_text, parse_field_path, parse_json
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of
-from ..._internal.indexes.index_fields import escaped_name, parse_zone
+from ..._internal.indexes.index_fields import parse_zone
+from ..._internal.values.paths import escaped_name, position_of
 from ...errors import InvalidRequest
 from .model_indexes import INDEXED_AS_THEY_ARE, NUMBERS, conversion_of, fits, is_number, kinds_of, may_omit_default
 from .model_paths import (

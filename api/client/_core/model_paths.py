@@ -18,7 +18,8 @@ import msgspec
 
 from ..._internal.indexes.index_definitions import IndexDefinition
 from ..._internal.indexes.index_derivation import check_defaults
-from ..._internal.indexes.index_fields import IndexField, PathStep, escaped_name
+from ..._internal.indexes.index_fields import IndexField, PathStep
+from ..._internal.values.paths import escaped_name
 from ...errors import InvalidRequest
 from .model_objects import values_at
 from .models import NO_DEFAULT, ModelField, annotation_parts, element_types, has_serializer, is_model, is_pydantic

@@ -8,7 +8,7 @@ from typing import Any, TypeAlias
 from ....api._internal.aggregates.aggregations import decode_aggregation
 from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
-from ....api._internal.indexes.index_fields import PATH_BYTES_MAX
+from ....api._internal.values.paths import PATH_BYTES_MAX
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import RingholdError
 from ....api.limits import MIB, Limits

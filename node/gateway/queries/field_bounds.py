@@ -13,21 +13,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from ....api._internal.filters.conditions import (
-    And,
-    Compare,
-    Condition,
-    ElementMatch,
-    Exists,
-    Not,
-    OneOf,
-    Operand,
-    Operator,
-    Or,
-    Path,
-    Prefix,
-)
-from ....api._internal.filters.documents import position_of
+from ....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, Exists, Not, OneOf, Or, Prefix
 from ....api._internal.indexes.conversions import Conversion, convert_text, start_of_day
 from ....api._internal.indexes.index_definitions import IndexDefinition
 from ....api._internal.indexes.index_derivation import VALUE_BYTES_MAX, Deriver, NotIndexable
@@ -35,6 +21,8 @@ from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.indexes.index_values import COMPOUND, TYPED_START, IndexValueType, encode_index_value
 from ....api._internal.indexes.time_zones import TimeZone
 from ....api._internal.keys import prefix_end
+from ....api._internal.values.comparisons import Operand, Operator
+from ....api._internal.values.paths import Path, position_of
 from ....api.errors import InvalidRequest
 from ...statemachine.queries import RANGES_MAX
 

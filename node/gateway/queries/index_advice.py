@@ -6,11 +6,12 @@ import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from ....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, OneOf, Or, Path, Prefix
+from ....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, OneOf, Or, Prefix
 from ....api._internal.indexes.conversions import Conversion
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, IndexDefinition
-from ....api._internal.indexes.index_fields import IndexField, PathStep, escaped_name
+from ....api._internal.indexes.index_fields import IndexField, PathStep
 from ....api._internal.slicing import Sliced
+from ....api._internal.values.paths import Path, escaped_name, path_text
 from ....api.errors import InvalidRequest, Reason, format_key
 from .field_bounds import ANY_VALUE, Scope, Values, values_of
 from .index_choice import Access, Order, access_to, has_own_filter, own_path
@@ -161,7 +162,7 @@ def advice_on(access: Access, root: Scope) -> str:
     place = len(access.selected) - 1
     field = access.definition.fields[place]
     path = own_path(field)
-    arrays = [".".join(map(escaped_name, (*path[:depth], "0"))) for depth in range(1, len(path) + 1)]
+    arrays = [path_text((*path[:depth], "0")) for depth in range(1, len(path) + 1)]
     narrower = values_of(field, replace(root, absent=root.absent | {(*path[:d], "0") for d in range(1, len(path) + 1)}))
     if narrower is None or (narrower.has_start, narrower.has_end) != (True, True):
         return ""

@@ -8,11 +8,12 @@ from itertools import product, takewhile
 from math import prod
 from typing import NamedTuple
 
-from ....api._internal.filters.conditions import And, Condition, ElementMatch, Or, Path
+from ....api._internal.filters.conditions import And, Condition, ElementMatch, Or
 from ....api._internal.indexes.conversions import Conversion
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.slicing import Sliced
+from ....api._internal.values.paths import Path
 from ....api.errors import InvalidRequest
 from ...statemachine.queries import RANGES_MAX
 from ...storage import keyspace

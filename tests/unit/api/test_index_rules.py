@@ -17,9 +17,10 @@ from ringhold.api._internal.documents.merge_patch import Patcher
 from ringhold.api._internal.indexes.field_values import ENTRIES_MAX
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition, why_outdated
 from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable
-from ringhold.api._internal.indexes.index_fields import IndexField, escaped_name, split_field_list
+from ringhold.api._internal.indexes.index_fields import IndexField, split_field_list
 from ringhold.api._internal.indexes.index_values import decode_index_value
 from ringhold.api._internal.indexes.time_zones import TimeZone
+from ringhold.api._internal.values.paths import escaped_name
 from ringhold.api.errors import InvalidRequest, Unsupported
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.node.indexes.requested import new_definition

@@ -3,8 +3,10 @@
 import operator
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
+from enum import StrEnum
 from functools import partial
 from typing import Any, TypeAlias
 from uuid import UUID
@@ -13,12 +15,49 @@ from ...errors import InvalidRequest
 from ..indexes.caseless import folded
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion, convert_text, start_of_day
 from ..indexes.time_zones import TimeZone
-from .conditions import Operand, Operator
-from .documents import MISSING
+from .paths import MISSING
 
 ValueTest: TypeAlias = Callable[[Any], bool]
 Reading: TypeAlias = Callable[[Any], Any]
 """Gives a value in the type of some operand, or None if it has no such form."""
+
+
+class Operator(StrEnum):
+    """It has the field on its left, and the operand on its right."""
+
+    EQUAL = "$eq"
+    LESS = "$lt"
+    LESS_OR_EQUAL = "$lte"
+    GREATER = "$gt"
+    GREATER_OR_EQUAL = "$gte"
+
+
+@dataclass(frozen=True, slots=True)
+class Operand:
+    """What a field is compared with.
+
+    Without a `conversion`, `value` is None, a bool, a number, a text, a tuple of operands for an array, or a frozenset
+    of names with operands for an object. With one, the text of a field is converted before it is compared with `value`,
+    and a time without an offset is in `zone`.
+    """
+
+    value: Any
+    conversion: Conversion | None = None
+    zone: TimeZone | None = None
+    is_bool: bool = field(init=False, repr=False)
+    """Keeps true apart from 1, which Python takes for equal."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "is_bool", isinstance(self.value, bool))
+
+    @property
+    def is_composite(self) -> bool:
+        return isinstance(self.value, tuple | frozenset)
+
+    @property
+    def has_order(self) -> bool:
+        return not (self.value is None or self.is_bool or self.is_composite)
+
 
 _ORDERS = {
     Operator.LESS: operator.lt,
