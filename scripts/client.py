@@ -24,12 +24,15 @@ MAPPING = '''def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName
         """Returns the values under a prefix as a dictionary. See `namespace` and `with_codec`."""
         return RecordMapping(self.namespace(prefix).with_codec(codec))'''
 
-PHRASES = {
+NO_TRUTH = 'raise TypeError("the results are not fetched yet: write `if await results.exists()`, or `is not None`")'
+
+CLIENT_PHRASES = {
     "A client for asyncio. The tasks of an event loop can": "A client for programs with threads. Threads can",
     "# `make client` adds `mapping` here. The methods of a dictionary can only block.": MAPPING,
     "from .view import": "from .mapping import RecordMapping\nfrom .view import",
 }
-"""Text of SOURCE that differs by more than a name. Each phrase must occur."""
+PHRASES = {SOURCE.name: CLIENT_PHRASES, "iterators.py": {NO_TRUTH: "return self.exists()"}}
+"""Text that differs by more than a name, by its module. Each phrase must occur."""
 
 AWAITABLE = re.compile(r"Awaitable\[((?:[^][]|\[\w+\])*)\]")
 
@@ -73,9 +76,9 @@ NAMES = {
 
 def blocking(source: str, path: Path = SOURCE) -> str:
     """The blocking form of a module. Fails if a word about asyncio is left, for example in a docstring."""
-    for phrase, replacement in PHRASES.items() if path == SOURCE else ():
+    for phrase, replacement in PHRASES.get(path.name, {}).items():
         if phrase not in source:
-            sys.exit(f"{SOURCE.name} no longer contains {phrase!r}: adapt PHRASES in scripts/client.py")
+            sys.exit(f"{path.name} no longer contains {phrase!r}: adapt PHRASES in scripts/client.py")
         source = source.replace(phrase, replacement)
     source = source.replace("import asyncio", "import time").replace("asyncio.sleep", "time.sleep")
     module = formatted(without_async(AWAITABLE.sub(r"\1", source)))

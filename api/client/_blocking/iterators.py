@@ -22,9 +22,25 @@ class Results(Iterator[Item]):
         self._fetch = fetch
         self._fetched: deque[Any] = deque()
         self._convert: Callable[[Any], Item] | None = None
+        self._has_results = False
+        self._ahead: list[Item] = []
+        """The first result, if `exists` has read it and the program has not."""
+        self._token_of_ahead: str | None = None
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._pages}>"
+
+    def __bool__(self) -> bool:
+        return self.exists()
+
+    def exists(self) -> bool:
+        """Whether there is any result, including those already returned. It fetches up to the first, and keeps that."""
+        if not self._has_results:
+            self._token_of_ahead = self.next_page_token
+            for first in self:
+                self._ahead.append(first)
+                break
+        return self._has_results
 
     @property
     def missing_partitions(self) -> tuple[int, ...]:
@@ -52,6 +68,8 @@ class Results(Iterator[Item]):
 
         It is text that needs no escapes in a URL. It is not secret: it may reveal the key of a neighbouring record.
         """
+        if self._ahead:
+            return self._token_of_ahead
         return self._pages.token_at(self._fetched[0]) if self._fetched else self._pages.token_after_page()
 
     @property
@@ -93,6 +111,8 @@ class Results(Iterator[Item]):
 
     def _next_page(self) -> list[Item] | None:
         """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""
+        if self._ahead:
+            return [self._ahead.pop()]
         if not self._fetched:
             if (page := self._fetch()) is None:
                 return None
@@ -101,9 +121,12 @@ class Results(Iterator[Item]):
         if self._convert is not None:
             rest = [each for each in map(self._convert, rest) if each is not None]
         self._fetched.clear()
+        self._has_results |= bool(rest)
         return rest
 
     def __next__(self) -> Item:
+        if self._ahead:
+            return self._ahead.pop()
         while True:
             while not self._fetched:
                 page = self._fetch()
@@ -112,6 +135,7 @@ class Results(Iterator[Item]):
                 self._fetched.extend(page)
             result: Item = self._fetched.popleft()
             if self._convert is None or (result := self._convert(result)) is not None:
+                self._has_results = True
                 return result
 
 
