@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext, suppress
+from itertools import starmap
 from typing import TypeAlias
 
 import msgspec
@@ -22,6 +23,7 @@ from ..runtime.slices import COMMANDS_S_MAX, ITEM_WORK, Slice
 from ..statemachine.cost import CHECKING_WORK_MAX, checking_work, parsing_work
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import Command, key_of
+from .anchors import first_attempts_ms
 from .gathering import Gathering, GatheringRoom
 from .mutations import (
     MUTATIONS,
@@ -86,6 +88,12 @@ class BatchCommand(msgspec.Struct):
         )
 
 
+def share_keys(commands: Sequence[BatchCommand]) -> bool:
+    """Whether two change the same key, so that a retry of the first could overtake the second."""
+    keys = [set(map(key_of, each.operations)) for each in commands]
+    return len(set().union(*keys)) < sum(map(len, keys))
+
+
 class BatchInProgress:
     """One batch: its operations, grouped by partition, and their results by position."""
 
@@ -128,15 +136,18 @@ class BatchInProgress:
             await next_slice()
         await self._sort_operations(request, shared_id)
         by_partition: dict[int, list[BatchCommand]] = {}
+        unanchored: dict[int, list[BatchCommand]] = {}
         for each in self._commands:
             if each.positions:  # else all of its mutations were rejected
                 by_partition.setdefault(each.partition, []).append(each)
+                if not each.anchor and (request.request_id or not each.request_id.startswith(shared_id)):
+                    unanchored.setdefault(each.partition, []).append(each)
+        anchoring = [(some, by_partition.pop(partition)) for partition, some in unanchored.items()]
         independent: list[BatchCommand] = []
         ordered: list[list[BatchCommand]] = []
         for commands in by_partition.values():
-            keys = [set(map(key_of, each.operations)) for each in commands] if len(commands) > 1 else ()
-            if keys and len(set().union(*keys)) < sum(map(len, keys)):
-                ordered.append(commands)  # two change the same key, and a retry of the first could overtake the second
+            if len(commands) > 1 and share_keys(commands):
+                ordered.append(commands)
             else:
                 independent += commands
         async with room.enter() if self._reads else nullcontext() as self._gathering:
@@ -144,7 +155,8 @@ class BatchInProgress:
                 reads = [self._read_in_waves()]
             else:
                 reads = [self._read_partition(*where, items) for where, items in self._reads.items()]
-            await asyncio.gather(*reads, *map(self._run_in_order, ordered), self._run_independent(independent))
+            writes = [*starmap(self._anchor_and_run, anchoring), *map(self._run_in_order, ordered)]
+            await asyncio.gather(*reads, *writes, self._run_independent(independent))
         return response
 
     async def _sort_operations(self, request: kv_pb2.BatchRequest, shared_id: bytes) -> None:
@@ -284,6 +296,28 @@ class BatchInProgress:
         self._response_bytes += size
         self._is_full |= len(fitting) < len(rows)
         return fitting
+
+    async def _anchor_and_run(self, unanchored: Sequence[BatchCommand], commands: Sequence[BatchCommand]) -> None:
+        """Run the commands of one partition. The caller has given those in `unanchored` an id, but no anchor."""
+        group = group_of_partition(commands[0].partition)
+        try:
+            for start in range(0, len(unanchored), OPERATIONS_PER_SLICE):
+                if self._is_large:
+                    await next_slice()
+                some = unanchored[start : start + OPERATIONS_PER_SLICE]
+                ids = [each.request_id for each in some]
+                anchors = await first_attempts_ms(self._router, group, ids, self._owner, self._deadline)
+                for command, anchor in zip(some, anchors, strict=True):
+                    command.anchor = anchor
+        except RingholdError as error:
+            self._fail((position for each in commands for position in each.positions), error)
+            return
+        if self._is_large:
+            await next_slice()
+        if share_keys(commands):
+            await self._run_in_order(commands)
+        else:
+            await self._run_independent(commands)
 
     async def _run_in_order(self, commands: Sequence[BatchCommand]) -> None:
         """Run the commands of one partition, some of which change the same keys."""

@@ -168,7 +168,7 @@ def request_id_of(text: str) -> bytes:
 
 
 def anchor_missing(where: str) -> InvalidRequest:
-    """Each attempt would get an anchor from its gateway, and the same id with another anchor is another request."""
+    """Only with an anchor is a repetition after five minutes refused, and not applied again."""
     message = f"with {REQUEST_ID}, {where} is required. Take it from an earlier answer for the key, even a 404"
     return InvalidRequest(Reason.ANCHOR_INVALID, message)
 

@@ -83,7 +83,9 @@ async def test_mutations_without_an_id_form_one_command_per_partition() -> None:
         ]
         results = await batch(cluster, *operations, request_id=b"shared")
         assert not any(result.HasField("error") for result in results)
-        commands = {(command.request_id, len(command.operations)) for command in commands_to(cluster, "b")}
+        commands = {
+            (command.request_id, len(command.operations)) for command in commands_to(cluster, "b") if command.operations
+        }
         assert commands == {(b"shared", 3), (b"own", 1), (b"shared", 1)}
         shared = next(command for command in commands_to(cluster, "b") if len(command.operations) == 3)
         assert [key for _, key, _ in shared.operations] == [keys[0], keys[2], keys[3]]
@@ -131,7 +133,9 @@ async def test_commands_for_different_keys_run_concurrently() -> None:
             return REQUEST_LOST if is_slow else None
 
         cluster.request_faults = weather
-        results = await batch(cluster, set_of(slow, request_id=b"slow"), set_of(quick, request_id=b"quick"))
+        results = await batch(
+            cluster, set_of(slow, request_id=b"slow", anchor=1), set_of(quick, request_id=b"quick", anchor=1)
+        )
         assert results[0].error.reason == "IN_DOUBT"
         assert results[1].set.version == 1
         first, *again = [[command.request_id for command in commands_in(asked)] for _, _, asked in cluster.requests]
@@ -175,7 +179,7 @@ async def test_batch_with_a_partition_without_leader() -> None:
     async with small_cluster() as cluster:
         here, there = cluster.key_at("a"), cluster.key_at("c")
         cluster.request_faults = lambda source, target, request: REQUEST_LOST
-        results = await batch(cluster, set_of(here), get_of(there), set_of(there), request_id=b"shared")
+        results = await batch(cluster, set_of(here), get_of(there), set_of(there, anchor=1), request_id=b"shared")
         assert [result.error.reason for result in results] == ["", "NO_QUORUM", "IN_DOUBT"]
         assert results[2].error.metadata["request_id"] == b"shared".hex()
         assert int(results[2].error.metadata["anchor"]) > 0

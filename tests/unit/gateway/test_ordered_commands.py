@@ -21,11 +21,13 @@ COST_RATIO_MAX = 3
 
 def set_with_id(key: bytes, number: int) -> kv_pb2.Operation:
     """A Set with its own request_id. `number` is its value."""
-    return kv_pb2.Operation(set=kv_pb2.SetRequest(key=key, value=b"%d" % number, request_id=b"id:%d" % number))
+    return kv_pb2.Operation(
+        set=kv_pb2.SetRequest(key=key, value=b"%d" % number, request_id=b"id:%d" % number, anchor=1)
+    )
 
 
 def delete_with_id(key: bytes, number: int) -> kv_pb2.Operation:
-    return kv_pb2.Operation(delete=kv_pb2.DeleteRequest(key=key, request_id=b"id:%d" % number))
+    return kv_pb2.Operation(delete=kv_pb2.DeleteRequest(key=key, request_id=b"id:%d" % number, anchor=1))
 
 
 async def run_batch(cluster: SmallCluster, operations: Sequence[kv_pb2.Operation]) -> list[kv_pb2.OperationResult]:

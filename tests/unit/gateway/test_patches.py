@@ -180,7 +180,9 @@ async def test_few_patches_of_a_large_record_are_pending_at_a_time(monkeypatch) 
             return outcome
 
         monkeypatch.setattr(proposals, "propose", counting)
-        results = await batch(cluster, [patch(key, add=ONE, request_id=b"%d" % number) for number in range(30)])
+        results = await batch(
+            cluster, [patch(key, add=ONE, request_id=b"%d" % number, anchor=1) for number in range(30)]
+        )
         assert ([each.patch.version for each in results], max(pending)) == (list(range(2, 32)), 4)
 
 
