@@ -266,9 +266,20 @@ def _ranges_from(given: kv_pb2.Range, field: IndexField | None, infers: bool, li
             number = bytes([IndexValueType.NUMBER])
             high = prefix_end(number) if last is None else _number(last) + zero
             ranges = [(start, end or TYPED_START), (number if start is None else _number(start), high)]
+        else:
+            ranges = [_within_type(start, end)]
     if not (ranges := [(low, high) for low, high in ranges if low is None or high is None or low <= high]):
         raise invalid("the range ends before it starts")
     return ranges
+
+
+def _within_type(start: bytes | None, end: bytes | None) -> ValueRange:
+    """Closes an open range at the edge of its bound's type. In a declared index, the first byte tells the type."""
+    if start and end is None and start < COMPOUND:
+        return start, TYPED_START if start < TYPED_START else bytes([start[0] + 1])
+    if start is None and end is not None and len(end) > 1 and TYPED_START < end < COMPOUND:
+        return end[:1], end
+    return start, end
 
 
 def _folded(value: bytes, field: IndexField | None) -> bytes:
