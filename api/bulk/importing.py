@@ -33,7 +33,8 @@ class ImportEvents(NamedTuple):
     """The functions that an import calls, in the thread of its caller.
 
     `progress` gets the last line that was read, every few thousand rows. `bad_line` gets the first `bad_lines_max`
-    rows that are skipped. `warning` gets what may be a mistake in the file, and `note` what becomes of the checkpoint.
+    rows that are skipped. `warning` gets what may be a mistake in the file, and `note` the inferred types of
+    columns and what becomes of the checkpoint.
     """
 
     progress: Callable[[int], object] = lambda _line: None
@@ -203,7 +204,7 @@ class ImportRun:
             self._start = self._saved = saved or ImportPosition()
         if not self._start.line:
             self._change_checkpoint(CheckpointFile.remove)
-        warnings = ImportWarnings(self._events.warning)
+        warnings = ImportWarnings(self._events.warning, self._events.note)
         with closing(RepeatedKeys(warnings)) as keys:
             with closing(records_of(self._source, self._layout, warnings)) as records:
                 end = self._load(keys.observe(records), stop)

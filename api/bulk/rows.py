@@ -63,9 +63,13 @@ class NewRecord:
 
 
 class ImportWarnings:
-    """Passes on what may be a mistake in a file that can be imported, once for each topic."""
+    """Passes on what may be a mistake in a file that can be imported, once for each topic.
 
-    def __init__(self, show: Callable[[str], object]) -> None:
+    `note` gets what the import has decided by itself.
+    """
+
+    def __init__(self, show: Callable[[str], object], note: Callable[[str], object] = lambda _text: None) -> None:
+        self.note = note
         self._show = show
         self._topics: set[str] = set()
 

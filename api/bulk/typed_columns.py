@@ -1,9 +1,10 @@
 """Gives the columns of a CSV file their types: those of `--type`, and those that its first rows suggest."""
 
 import re
+import shlex
 from collections.abc import Iterator
 from itertools import chain
-from typing import Any
+from typing import Any, TypeAlias
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -21,6 +22,11 @@ INFERRED_DIGITS_MAX = 15
 
 PLAIN_NUMBERS = {mark: re.compile(rf"-?(?:0|[1-9][0-9]*+)(?:[{mark}][0-9]++)?") for mark in ".,"}
 MAYBE_THOUSANDS = re.compile(r"-?[1-9][0-9]{0,2}\.[0-9]{3}")
+LIKE_A_NUMBER = re.compile(r"\W{0,3}\d[\d.,'\u2019\s]*+(?:[eE][-+]?\d++)?\W{0,3}")
+"""What a person would call a number, also with a currency, a percent sign or brackets."""
+
+Cells: TypeAlias = dict[str, int]
+"""The different texts in a column that are not null, each with its first line."""
 
 
 class TypedColumns:
@@ -83,10 +89,14 @@ class TypedColumns:
             size += len(row.value) if isinstance(row, Row) else 0
             if len(sample) == SAMPLE_ROWS_MAX or size > SAMPLE_BYTES_MAX:
                 break
-        found = self._suggested([row for row in sample if isinstance(row, Row)])
+        columns = self._cells_by_column([row for row in sample if isinstance(row, Row)])
+        kinds = {name: self._suggested(cells) for name, cells in columns.items() if name not in self._types}
+        found = {name: kind for name, kind in kinds.items() if kind != TEXT}
         if self._layout.infer_types:
             self._types |= {name: ColumnType(name, kind) for name, kind in found.items()}
             self._inferred = set(found)
+            for name, cells in columns.items():
+                self._warnings.note(f"column {quoted_names([name])}: {self._description(name, cells)}")
             yield from sample
             return
         named = {*self._layout.keys, *(IndexedField.parse(argument).path for argument in self._layout.indexes)}
@@ -95,22 +105,51 @@ class TypedColumns:
             advice = "add --infer-types, or --type COLUMN:number or COLUMN:text"
             self._warnings.add("numeric", f"the numbers in {quoted_names(numeric)} {problem}; {advice}")
 
-    def _suggested(self, sample: list[Row]) -> dict[str, str]:
-        """The columns without a type in which all cells are numbers, or all are booleans."""
-        cells: dict[str, set[str]] = {}
+    def _cells_by_column(self, sample: list[Row]) -> dict[str, Cells]:
+        columns: dict[str, Cells] = {}
         for row in sample:
             for name, cell in row.fields.items():
-                if name not in self._types and cell.strip() and not self._is_null(cell):
-                    cells.setdefault(name, set()).add(cell.strip())
-        found = {}
-        for name, texts in cells.items():
-            kind = self._kind_of(next(iter(texts)))
-            if kind == TEXT or any(self._kind_of(text) != kind for text in texts):
-                continue
-            fractions = [text for text in texts if "." in text]
-            if not fractions or not all(map(MAYBE_THOUSANDS.fullmatch, fractions)):
-                found[name] = kind
-        return found
+                cells = columns.setdefault(name, {})
+                if cell.strip() and not self._is_null(cell):
+                    cells.setdefault(cell.strip(), row.line)
+        return columns
+
+    def _suggested(self, cells: Cells) -> str:
+        """The type of a column: text, unless all cells are numbers, or all are booleans."""
+        kind = self._kind_of(next(iter(cells), ""))
+        if kind == TEXT or any(self._kind_of(text) != kind for text in cells):
+            return TEXT
+        fractions = [text for text in cells if "." in text]
+        return TEXT if fractions and all(map(MAYBE_THOUSANDS.fullmatch, fractions)) else kind
+
+    def _description(self, name: str, cells: Cells) -> str:
+        """The type of a column. If it stays text although it has numbers or booleans, also the cell that is why."""
+        if name in self._types:
+            return self._types[name].kind
+        if not cells:
+            return "text, because its first rows have no value"
+        if any(map(LIKE_A_NUMBER.fullmatch, cells)):
+            kind = TypeName.NUMBER
+        elif any(self._kind_of(text) == TypeName.BOOL for text in cells):
+            kind = TypeName.BOOL
+        else:
+            return TEXT
+        unfit = [text for text in cells if self._kind_of(text) != kind] or [text for text in cells if "." in text]
+        text = unfit[0]
+        return f"text, because {quoted_names([text])} in line {cells[text]} {self._obstacle(name, text, kind)}"
+
+    def _obstacle(self, name: str, text: str, kind: str) -> str:
+        """Why a cell keeps its column from having a type, and the option that helps."""
+        as_number = f"--type {shlex.quote(f'{name}:number')}"
+        if self._kind_of(text) == kind:
+            return f"may have thousands; if so, add --decimal-comma, and in any case {as_number}"
+        if not any(map(str.isdigit, text)):
+            return f"is no {kind}; if it stands for a missing value, give it to --null"
+        try:
+            number_text(text, self._layout.decimal_comma)
+        except UnfitCell as error:
+            return str(error)
+        return f"may be a code; if it is a number, add {as_number}"
 
     def _kind_of(self, text: str) -> str:
         if text.lower() in ("true", "false"):

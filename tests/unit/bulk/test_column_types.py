@@ -67,6 +67,29 @@ def test_inference_keeps_codes_and_long_ids_as_text():
     assert record.value == b'{"id":1,"a":"007","b":"1234567890123456","c":"1.000","d":0.99,"e":false}'
 
 
+@pytest.mark.parametrize(
+    ("cells", "said", "option"),
+    [
+        (["1", "2.5"], "number", ""),
+        (["ann", "2026-01-31"], "text", ""),
+        (["", ""], "text, because its first rows have no value", ""),
+        (["1", "NA", "NA"], "text, because 'NA' in line 3 is no number", "--null"),
+        (["-", "true"], "text, because '-' in line 2 is no bool", "--null"),
+        (["1,5", "2,5"], "text, because '1,5' in line 2 is not a number such as -1234.5", "--decimal-comma"),
+        (["$5"], "text, because '$5' in line 2 is not a number such as -1234.5", ""),
+        (["5", "1.000"], "text, because '1.000' in line 3 may have thousands", "--type x:number"),
+        (["5", "1e5"], "text, because '1e5' in line 3 may be a code", "--type x:number"),
+    ],
+)
+def test_inference_tells_each_type_and_the_cell_that_prevented_one(cells, said, option):
+    notes = []
+    table = "id;x\n" + "".join(f"a;{cell}\n" for cell in cells)
+    layout = FileLayout(keys=["id"], infer_types=True).checked("table.csv")
+    list(records_of(io.BytesIO(table.encode()), layout, ImportWarnings(print, notes.append)))
+    assert [note.partition(";")[0] for note in notes] == ["column 'id': text", f"column 'x': {said}"]
+    assert notes[1].endswith(option)
+
+
 def test_a_code_after_the_sample_is_invalid():
     rows, _ = read("id,x\n" + "a,1\n" * SAMPLE_ROWS_MAX + "b,007\nc,2\n", infer_types=True)
     assert len(rows) == SAMPLE_ROWS_MAX + 2
