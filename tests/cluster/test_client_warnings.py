@@ -1,11 +1,12 @@
 """Calls that succeed, but probably not as the program means them, get one warning. On a real node."""
 
 from dataclasses import dataclass
+from decimal import Decimal
 
 import pytest
 from support.nodes import run_ringhold
 
-from ringhold import AsyncClient, Client, Conflict, Index
+from ringhold import AsyncClient, Client, Conflict, Index, Set
 
 PREFIX = "warned/"
 
@@ -98,3 +99,52 @@ def test_a_dotted_name_that_hides_a_nested_field(client):
     client.patch(PREFIX + "1", {"example.com": 1, "email.old": 1, "home": {"a.b": 2}})
     client.patch(PREFIX + "2", {"other.name": 1}, upsert=True)
     assert client.get(PREFIX + "2").value == b'{"other.name":1}'
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(
+    "count",
+    [
+        lambda client, **criteria: len(list(client.query(**criteria))),
+        lambda client, **criteria: client.query(**criteria).count(),
+        lambda client, **criteria: client.aggregate({}, **criteria).total.count,
+    ],
+)
+def test_a_number_against_money_as_text(client, count):
+    """A decimal operand, and a field with real numbers, get no warning."""
+    client.set(PREFIX + "2", '{"price": "1.09"}')
+    scope = {"prefix": PREFIX, "allow_scan": True}
+    assert count(client, filter={"price": {"$gt": Decimal(2)}, "age": 5}, **scope) == 0
+    with pytest.warns(UserWarning, match="as text in 'price'.*Decimal") as caught:
+        assert count(client, filter={"price": {"$gt": 1}}, **scope) == 0
+    assert [each.filename for each in caught] == [__file__]
+    count(client, filter={"price": 1}, **scope)
+
+
+@pytest.mark.filterwarnings("error")
+def test_the_maximum_of_money_as_text(client):
+    """A conversion says which order is meant."""
+    client.set(PREFIX + "2", '{"price": "9.50"}')
+    meant = {field: {"$max": field} for field in ("price:number", "price:caseless", "email", "age")}
+    client.aggregate(meant, prefix=PREFIX, allow_scan=True)
+    with pytest.warns(UserWarning, match="write price:number"):
+        client.aggregate({"top": {"$max": "price"}}, prefix=PREFIX, allow_scan=True)
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda client, own: client.increment(PREFIX + "n", request_id=own),
+        lambda client, own: client.set(PREFIX + "n", "1", request_id=own),
+        lambda client, own: client.patch(PREFIX + "1", {"age": 1}, return_record=True, request_id=own),
+        lambda client, own: client.transact().then(Set(PREFIX + "n", "1")).commit(request_id=own),
+        lambda client, own: client.batch([Set(PREFIX + "n", "1")], request_id=own),
+        lambda client, own: client.batch([Set(PREFIX + "n", "1", request_id=own)]),
+    ],
+)
+def test_a_request_id_without_an_anchor(client, write):
+    """It looks like a key for idempotency, but a call in the next minute would be another write."""
+    write(client, None)
+    with pytest.warns(UserWarning, match="without an anchor"):
+        write(client, b"%d" % id(write))

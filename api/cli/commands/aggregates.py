@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 from ..declarations import Commands, argument, option
 from ..errors import print_note
+from ..index_hints import warnings_as_notes
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, show_table, write_stdout
 from ..parsers import RecordCommand
@@ -67,7 +68,7 @@ def aggregate_records(
     """
     from ..views.aggregates import aggregate_json, aggregate_plain, aggregate_table
 
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         result = client.aggregate(
             columns.measures(),
             filter=wanted,

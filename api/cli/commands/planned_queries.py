@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
+from ..index_hints import warnings_as_notes
 from ..options import ClientOptions
 from ..output import count_text, number_view
 from ..parsers import RecordCommand
@@ -58,7 +59,7 @@ def query_records(
     """
     if count and (explain or any(shown)):
         raise UsageError("--count can't be combined with --order-by, --limit, --page-token, --field or --explain")
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         results: Query[Record | bytes] = client.query(
             wanted,
             prefix=os.fsencode(prefix or ""),

@@ -25,6 +25,8 @@ class AsyncResults(AsyncIterator[Item]):
         self._ahead: list[Item] = []
         """The first result, if `exists` has read it and the program has not."""
         self._token_of_ahead: str | None = None
+        self._explain_none: Callable[[], Awaitable[None]] | None = None
+        """Is called if there turn out to be no results, and may warn."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._pages}>"
@@ -114,6 +116,7 @@ class AsyncResults(AsyncIterator[Item]):
             return [self._ahead.pop()]
         if not self._fetched:
             if (page := await self._fetch()) is None:
+                await self._end()
                 return None
             self._fetched.extend(page)
         rest = list(self._fetched)
@@ -123,6 +126,10 @@ class AsyncResults(AsyncIterator[Item]):
         self._has_results |= bool(rest)
         return rest
 
+    async def _end(self) -> None:
+        if self._explain_none is not None and not self._has_results:
+            await self._explain_none()
+
     async def __anext__(self) -> Item:
         if self._ahead:
             return self._ahead.pop()
@@ -130,6 +137,7 @@ class AsyncResults(AsyncIterator[Item]):
             while not self._fetched:
                 page = await self._fetch()
                 if page is None:
+                    await self._end()
                     raise StopAsyncIteration
                 self._fetched.extend(page)
             result: Item = self._fetched.popleft()

@@ -39,6 +39,8 @@ class AsyncQuery(AsyncResults[Item]):
             page: QueryResponse = await self._send(request, lambda response: response)
             count += page.count
             if not page.next_page_token:
+                if not count:
+                    await self._end()
                 return count
             request.page_token = page.next_page_token
 

@@ -766,11 +766,14 @@ class Client:
         request = query_request(criteria_of(filter, prefix, hash_tag, allow_scan), order_by, fields)
         pages = QueryPages(query=request, page_size=page_size, limit=limit, consistency=consistency)
         timeout_s = self._core.call_timeout_s(timeout)
-        return Query(
+        results: Query[Record] = Query(
             pages=pages,
             page_token=page_token,
             send=lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)),
         )
+        if request.criteria.filter and not page_token and limit != 0:
+            results._explain_none = lambda: self._explain_no_records(request.criteria.filter, request.criteria.prefix)
+        return results
 
     def aggregate(
         self,
@@ -794,12 +797,17 @@ class Client:
         InvalidRequest if there are more groups than `groups_max`, by default 10,000.
         """
         from ..._internal.aggregates.notation import NamedAggregation
+        from .._core.numeric_texts import warn_of_ordered_texts
         from .._core.query_pages import criteria_of
         from .aggregates import fetch_aggregate
 
         named = NamedAggregation.parse(measures, group_by, skip_invalid=skip_invalid)
         criteria = criteria_of(filter, prefix, hash_tag, allow_scan)
-        return fetch_aggregate(self, criteria, named, groups_max, timeout)
+        aggregate = fetch_aggregate(self, criteria, named, groups_max, timeout)
+        warn_of_ordered_texts(named, aggregate)
+        if criteria.filter and not aggregate.total.count:
+            self._explain_no_records(criteria.filter, criteria.prefix)
+        return aggregate
 
     @cached_property
     def _suspicions(self) -> "Suspicions":
@@ -818,6 +826,18 @@ class Client:
                     f"the query finds nothing, because {name!r} in its conditions is no declared index and has no "
                     "entries. A condition names an index, not a field: declare an index on the field"
                 )
+
+    def _explain_no_records(self, filter: str, prefix: bytes) -> None:
+        """Warns if a filter that has matched nothing compares a number with a field that has numbers as text."""
+        from ..._internal.filters.parsing import parse_filter
+        from .._core.hints import PROBE_TIMEOUT_S
+        from .._core.numeric_texts import SAMPLE_RECORDS, compared_with_numbers, warn_of_compared_texts
+
+        compared = sorted(compared_with_numbers(parse_filter(filter).root))
+        if paths := [each for each in compared if self._suspicions.take("numeric text", (prefix, each))]:
+            with suppress(RingholdError):  # the query has succeeded, and must not fail for a warning
+                sample = self.scan(prefix=prefix, limit=SAMPLE_RECORDS, timeout=PROBE_TIMEOUT_S)._next_page()
+                warn_of_compared_texts(paths, [each.value for each in sample or ()])
 
     def _is_no_index(self, name: str, timeout_s: float) -> bool:
         """False if that is not known: the query has succeeded, and must not fail for a warning."""

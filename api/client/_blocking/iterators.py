@@ -26,6 +26,8 @@ class Results(Iterator[Item]):
         self._ahead: list[Item] = []
         """The first result, if `exists` has read it and the program has not."""
         self._token_of_ahead: str | None = None
+        self._explain_none: Callable[[], None] | None = None
+        """Is called if there turn out to be no results, and may warn."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._pages}>"
@@ -115,6 +117,7 @@ class Results(Iterator[Item]):
             return [self._ahead.pop()]
         if not self._fetched:
             if (page := self._fetch()) is None:
+                self._end()
                 return None
             self._fetched.extend(page)
         rest = list(self._fetched)
@@ -124,6 +127,10 @@ class Results(Iterator[Item]):
         self._has_results |= bool(rest)
         return rest
 
+    def _end(self) -> None:
+        if self._explain_none is not None and not self._has_results:
+            self._explain_none()
+
     def __next__(self) -> Item:
         if self._ahead:
             return self._ahead.pop()
@@ -131,6 +138,7 @@ class Results(Iterator[Item]):
             while not self._fetched:
                 page = self._fetch()
                 if page is None:
+                    self._end()
                     raise StopIteration
                 self._fetched.extend(page)
             result: Item = self._fetched.popleft()

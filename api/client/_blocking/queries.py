@@ -40,6 +40,8 @@ class Query(Results[Item]):
             page: QueryResponse = self._send(request, lambda response: response)
             count += page.count
             if not page.next_page_token:
+                if not count:
+                    self._end()
                 return count
             request.page_token = page.next_page_token
 

@@ -129,6 +129,8 @@ class ClientCore:
         patch._fill(request)
         fill_condition(request, patch.if_absent, patch.if_present, patch.if_version)
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(patch.request_id)
+        if patch.request_id and not patch.anchor:
+            warn_of_missing_anchor()
         return PreviousRecordCall(
             self._context, request.key, timeout_s, request, wire.patched_record, request_id, check_anchor(patch.anchor)
         )
@@ -141,6 +143,8 @@ class ClientCore:
         parse: Callable[[Any], Any] = wire.version_or_number
         if with_previous is not False and check_bool("return_previous", with_previous):
             request.return_previous, kind, parse = True, PreviousRecordCall, wire.with_previous
+        if request_id and not anchor:
+            warn_of_missing_anchor()
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(request_id)
         return kind(self._context, request.key, timeout_s, request, parse, request_id, check_anchor(anchor))
 
@@ -157,6 +161,8 @@ class ClientCore:
             from .decimal_comparisons import DecimalTransactionCall, decimal_relations
 
             kind = DecimalTransactionCall if decimal_relations(request) else MutationCall
+        if request_id and not anchor:
+            warn_of_missing_anchor()
         call = kind(
             self._context, keys[0], timeout_s, request, parse, self._request_id(request_id), check_anchor(anchor)
         )
@@ -186,9 +192,14 @@ class ClientCore:
         return ResolveCall(self._context, request.key, self.call_timeout_s(timeout), request, wire.resolution_of)
 
     def batch(self, operations: Iterable[Operation], request_id: bytes | None, timeout: Duration | None) -> SplitBatch:
+        checked = check_operations(operations)
+        for each in checked:
+            if (request_id or getattr(each, "request_id", None)) and isinstance(each, Mutation) and not each.anchor:
+                warn_of_missing_anchor()
+                break
         return SplitBatch(
             context=self._context,
-            operations=check_operations(operations),
+            operations=checked,
             timeout_s=self.call_timeout_s(timeout),
             request_id=self._request_id(request_id),
         )
@@ -288,3 +299,13 @@ class ClientCore:
         return (request_id is not None and check_request_id(request_id)) or self._context.rng.randbytes(
             REQUEST_ID_BYTES
         )
+
+
+def warn_of_missing_anchor() -> None:
+    """The client must know the anchor to resolve a lost write, so it can't leave the choice to a gateway."""
+    from .hints import warn_program  # a program without warnings starts faster
+
+    warn_program(
+        "a request_id without an anchor does not keep another call from counting again: give the request_id and the "
+        "anchor of InDoubt, or record the id with if_absent in a transaction"
+    )

@@ -8,7 +8,7 @@ from typing import Any, Literal, TypeAlias
 
 PACKAGE = __name__.partition(".")[0]
 
-Suspicion: TypeAlias = Literal["condition", "dotted name", "unique index"]
+Suspicion: TypeAlias = Literal["condition", "dotted name", "numeric text", "unique index"]
 
 SUBJECTS_MAX = 256
 """Of one kind of suspicion. A program may have any number of names, and must not pay a request for each."""
