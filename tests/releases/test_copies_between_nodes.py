@@ -7,7 +7,7 @@ from itertools import count
 from threading import Event
 
 import pytest
-from support.nodes import metrics_of, node_processes, running_nodes, wait_until
+from support.nodes import found_with, metrics_of, node_processes, running_nodes, wait_until
 from support.relay import relay_to
 from support.releases import FORMAT_4
 
@@ -79,6 +79,7 @@ def check_copy(source, target, records):
 def test_a_replica_is_copied_between_this_release_and_the_last(tmp_path, releases):
     """While a client writes."""
     source, target = source_and_target(tmp_path)
+    found_with(FORMAT_4, source)
     source.release, target.release = releases
     with running_nodes([source]), ExitStack() as stack:
         with writing(source, large_records=4) as records:

@@ -25,6 +25,7 @@ def start_as(release, node):
 def test_the_release_opens_a_long_log_and_catches_up_from_one(tmp_path):
     leader, keeper, absent = nodes = node_processes(tmp_path, 3, ["--partitions", "1"])
     values = {f"key/{number}": bytes([number]) * 100_000 for number in range(100)}
+    absent.release = FORMAT_4  # as a founder, it keeps the cluster at its level
     with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
         assert absent.terminate() == 0
         for key, value in values.items():

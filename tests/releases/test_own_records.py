@@ -4,7 +4,7 @@ import sqlite3
 from contextlib import closing
 
 import pytest
-from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
+from support.nodes import found_with, node_processes, run_ringhold, running_nodes, wait_until
 from support.releases import FORMAT_4
 
 from ringhold import Client
@@ -26,6 +26,7 @@ def valid_tallies(node):
 @pytest.mark.long
 def test_the_release_finds_no_damage_and_its_writes_are_counted(tmp_path):
     (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "4", "--engine", "sqlite"])
+    found_with(FORMAT_4, node)
     with running_nodes(nodes), Client([node.grpc], timeout=60) as client:
         client.admin.set_quota("q/", 1_000)
         for turn, (following, saved_bytes) in enumerate([(FORMAT_4, 10), (None, 0), (None, 30)], 1):

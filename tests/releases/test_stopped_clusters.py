@@ -71,7 +71,7 @@ def test_format_3_is_served_before_and_after_the_level_is_raised(source, engine,
     nodes, token = cluster.nodes(3), tmp_path / "token"
     token.write_text(cluster.notes["tokens"]["root"])
     with running_nodes(nodes), cluster.client(nodes) as client:
-        for level in (2, 3):
+        for level in (2, 4):
             assert client.admin.status().feature_level == level
             cluster.assert_is_served(nodes)
             assert [match.key for match in client.find("by_tag", ("b", 50))] == [b"member/%d" % n for n in range(4)]

@@ -218,12 +218,12 @@ class Activity:
 
 
 class PreviousLevel(Activity):
-    """The nodes have the release before this one. With `raised_level`, they are upgraded, and later the level."""
+    """The nodes have version 0.2.0. With `raised_level`, they are upgraded, and later the level."""
 
     def __init__(self, cluster: MixedCluster) -> None:
         super().__init__(cluster)
         self._releases = cluster.simulator.machines[0].environment.releases
-        self._releases.choose = lambda _: FEATURE_LEVEL - 1
+        self._releases.choose = lambda _: 2
         self._raising: asyncio.Future[None] | None = None
         check_levels_of_entries(cluster.simulator)
 

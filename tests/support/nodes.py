@@ -237,3 +237,11 @@ def run_ringhold(*arguments: str) -> "subprocess.CompletedProcess[str]":
         timeout=60,
         check=False,
     )
+
+
+def found_with(release: Release, node: NodeProcess) -> None:
+    """Leaves a stopped node whose cluster has the feature level of an earlier release."""
+    node.release = release
+    with running_nodes([node]):
+        assert node.terminate() == 0
+    node.release = None
