@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from ...ring.hashing import hashed_part
 from .._internal.access_rules import AccessOperation, Right
 from .._internal.arguments import to_bytes
-from .._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL
+from .._internal.indexes.index_definitions import FIRST_RULES, level_of_rules
 from .._internal.restore_positions import RestorePosition, position_in, position_key
 from ..client import Client, DeclaredIndex
 from ..errors import Reason, format_key
@@ -247,9 +247,9 @@ class RestorePlanner:
         for index in archived:
             if self._to_prefix or not index.prefix.startswith(self._prefix):
                 continue
-            if index.rules > FIRST_RULES and level < LATEST_RULES_LEVEL:
+            if index.rules > FIRST_RULES and level < (needed := level_of_rules(index.rules)):
                 raise RestoreRefused(
-                    f"the indexes of the backup need feature level {LATEST_RULES_LEVEL}: run `ringhold cluster upgrade`"
+                    f"the indexes of the backup need feature level {needed}: run `ringhold cluster upgrade`"
                 )
             differs = f"the cluster has another index {index.name} than the backup"
             if index.name not in present or stands_for(present[index.name], index):

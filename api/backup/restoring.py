@@ -11,7 +11,7 @@ from hashlib import sha256
 from threading import Lock
 
 from .._internal.access_rules import User
-from .._internal.indexes.index_definitions import LATEST_RULES
+from .._internal.indexes.index_definitions import why_outdated
 from .._internal.wire.changes import OPERATIONS_MAX
 from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
@@ -163,7 +163,7 @@ class BackupRestorer:
 
     def _rules_of(self, index: ArchivedIndex) -> int:
         """An index that the cluster has keeps its rules, which may be later ones, also by a rebuild since the plan."""
-        if index.rules == LATEST_RULES:  # saves listing a thousand indexes for each of them
+        if not why_outdated(definition_of(index)):  # saves listing a thousand indexes for each of them
             return index.rules
         for present in self._patience.call(self._client.list_indexes):
             if present.name == index.name and stands_for(present, index):

@@ -22,7 +22,7 @@ from ...ring.hashing import hashed_part
 from ...ring.topology import Topology
 from ..runtime.slices import with_pauses
 from ..statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
-from ..statemachine.levels import owner_at
+from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import CHECK, EDIT, Command, encode_operation
 from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
 from .mutations import checked_ttl, refusal_of, requested_edits
@@ -96,6 +96,7 @@ class MatchPatches:
         check_criteria(criteria, topology, limits)
         wanted = parse_filter(criteria.filter or "{}").text
         recheck = self._recheck(request, wanted)
+        check_enabled(encode_operation(recheck.kind, b"any", recheck.operand), topology.feature_level)
         await _refuse_filter_notation(request.edits.merge)
         identity = [wanted.encode(), criteria.prefix, criteria.hash_tag, recheck.operand, b"%d" % topology.partitions]
         # Outcomes belong to their user. Another one would not find them, and patch the keys of a token again.

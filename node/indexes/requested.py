@@ -2,10 +2,18 @@
 
 from dataclasses import replace
 
-from ...api._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, LATEST_RULES_LEVEL, IndexDefinition
+from ...api._internal.indexes.index_definitions import (
+    FIRST_RULES,
+    LATEST_RULES,
+    LATEST_RULES_LEVEL,
+    POSITION_RULES,
+    IndexDefinition,
+    level_of_rules,
+)
 from ...api._internal.indexes.index_derivation import check_defaults
 from ...api._internal.indexes.index_fields import invalid_definition
 from ...api._internal.indexes.selections import requested_definition
+from ...api._internal.values.paths import VALUES_LEVEL
 from ...api.proto.ringhold.v1 import indexes_pb2
 from ..statemachine.levels import not_enabled
 
@@ -34,10 +42,12 @@ def new_definition(sent: indexes_pb2.IndexDefinition, feature_level: int) -> Ind
     if sent.rules != FIRST_RULES:  # a restore brings back whatever version 0.2.0 has accepted
         for field in wanted.fields:
             field.check_notation()
-    if feature_level >= LATEST_RULES_LEVEL:
+    if not sent.rules and wanted.has_positions and feature_level >= VALUES_LEVEL:
+        return replace(wanted, rules=POSITION_RULES)
+    if feature_level >= level_of_rules(wanted.rules):
         return wanted
     if sent.rules > FIRST_RULES or wanted.needs_latest_rules:
-        raise not_enabled(LATEST_RULES_LEVEL, feature_level)
+        raise not_enabled(level_of_rules(wanted.rules), feature_level)
     return replace(wanted, rules=FIRST_RULES)
 
 

@@ -59,7 +59,7 @@ def new_successor(current: CatalogEntry, wanted: IndexDefinition, index_id: int)
 
 def keeps_positions(old: IndexDefinition, new: IndexDefinition) -> bool:
     """Whether pages that begin in the old index and end in the new one find each record that both have."""
-    if old.rules != new.rules and old.may_share_arrays:  # the rules combine the fields of an array differently
+    if old.rules != new.rules and (old.may_share_arrays or old.has_positions):  # they read arrays differently
         return False
     return (old.prefix, old.fields, old.filter) == (new.prefix, new.fields, new.filter)
 

@@ -6,9 +6,11 @@ level in its row of `OPCODES`. See docs/operate/upgrade.md.
 """
 
 from ...api._internal.access_rules import Permissions
+from ...api._internal.values.paths import VALUES_LEVEL, has_escapes
 from ...api.errors import Reason, RingholdError, error_for
 from ...ring.topology import FEATURE_LEVEL
-from .operations import CONDITIONAL, OPCODES, parse_operations
+from .operations import COMPARE_FIELD, CONDITIONAL, EDIT, OPCODES, PATCH, PATCH_KINDS, parse_operations, split_operation
+from .patches import decode_edited, decode_relation, decode_requested
 
 OWNER_LEVEL = 2
 """From this level on, the commands of clients have an owner."""
@@ -60,9 +62,27 @@ def check_enabled(operations: bytes, feature_level: int) -> None:
     The gateway calls this, not the leader, which may run the release that lacks the operation.
     """
     if feature_level < FEATURE_LEVEL:
-        needed = max((OPCODES[kind & ~CONDITIONAL].level for kind, _, _ in parse_operations(operations)), default=1)
+        needed = max((_level_of(kind, rest) for kind, _, rest in parse_operations(operations)), default=1)
         if needed > feature_level:
             raise not_enabled(needed, feature_level)
+
+
+def _level_of(kind: int, rest: bytes) -> int:
+    opcode = kind & ~CONDITIONAL
+    if kind in PATCH_KINDS and _needs_values_level(opcode, split_operation(kind, rest)[2]):
+        return VALUES_LEVEL
+    return OPCODES[opcode].level
+
+
+def _needs_values_level(opcode: int, requested: bytes) -> bool:
+    """Whether a leader of version 0.3.0 would compute another result. Replicas would agree, but on a wrong one."""
+    if opcode == EDIT:
+        return any(each.needs_values_level for each in decode_edited(requested)[1].edits)
+    if b"\\" not in requested:
+        return False
+    if opcode == PATCH:
+        return any(map(has_escapes, decode_requested(requested)[1]))
+    return opcode == COMPARE_FIELD and has_escapes(decode_relation(requested)[0])
 
 
 def not_enabled(needed: int, feature_level: int) -> RingholdError:

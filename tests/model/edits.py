@@ -11,12 +11,12 @@ from .reference import MISSING, Refused
 EDITS = (
     *(("append", "t", values) for values in (("a",), ("c", 1), ())),
     *(("add_missing", "t", values) for values in (("a", "c", "c"), (1.0,))),
-    *(("remove", "t", values) for values in (("a",), ("b", 1.0))),
+    *(("remove", "t", values) for values in (("a",), ("b", Decimal("1.0")))),
     ("remove", "o.x", (1,)),
-    ("append", "o.list", (True,)),
+    ("append", r"o.a\.b", (True,)),
     ("remove_where", "t", '{"$gte": "b"}'),
     ("remove_where", "o", '{"x": 2}'),
-    *((name, "n", bound) for name in ("minimum", "maximum") for bound in (1, 2.5)),
+    *((name, "n", bound) for name in ("minimum", "maximum") for bound in (1, "2.5")),
     ("maximum", "u", "ab"),
     ("minimum", "o.x", 0),
     ("add", "m", "0.5"),
@@ -69,6 +69,8 @@ def summed(field: Any, amount: Any) -> Any:
 
 
 def extreme(field: Any, is_beyond: Any, bound: Any) -> Any:
+    if isinstance(bound, str) and NUMBER.fullmatch(bound) and NUMBER.fullmatch(str(field)):
+        bound = float(bound)
     if not isinstance(bound, str):
         kept = str(bound) if isinstance(field, str) else bound
         return kept if is_beyond(bound, number_in(field)) else field

@@ -20,6 +20,7 @@ from .reference import (
     field_at,
     incremented,
     merged,
+    names_in,
     relates,
 )
 from .worlds import INDEX_VALUES, LONG_TTLS_S, SHORT_TTLS_S, Palette, World
@@ -211,7 +212,7 @@ class Patch(Mutation):
             raise Refused("RECORD_NOT_PATCHABLE")
         document = merged(document, document_of(self.merge or b"{}"))
         for name, path, operand in (*(("add", *each) for each in self.add), *self.edits):
-            document = edited(document, name, path.split("."), operand)
+            document = edited(document, name, names_in(path), operand)
         if len(encoded(document)) > model.value_bytes_max:
             raise Refused("RECORD_NOT_PATCHABLE")
         if self.keep_ttl or self.key not in model.records:
@@ -368,7 +369,7 @@ class CompareField:
         dice = palette.dice
         operand = dice.choice((*INDEX_VALUES, None, Decimal(2), Decimal("1.5")))
         relation = dice.choice(["==", "!="] if isinstance(operand, bool | None) else list(RELATIONS))
-        return cls(palette.key(), dice.choice(("u", "u", "n", "t", "o.x")), relation, operand)
+        return cls(palette.key(), dice.choice(("u", "t.0", "n", "t", "o.x")), relation, operand)
 
     def comparison(self) -> Any:
         return ringhold.CompareField(self.key, self.path, self.relation, self.operand)

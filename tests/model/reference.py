@@ -202,9 +202,15 @@ def incremented(value: bytes, by: int) -> int:
     return int(value) + by
 
 
+def names_in(path: str) -> list[str]:
+    return [name.replace("\0", ".") for name in path.replace("\\.", "\0").split(".")]
+
+
 def field_at(value: bytes, path: str) -> Any:
     found: Any = document_of(value)
-    for name in path.split("."):
+    for name in names_in(path):
+        if isinstance(found, list):
+            found = {str(position): each for position, each in enumerate(found)}
         found = found.get(name, MISSING) if isinstance(found, dict) else MISSING
     return found
 

@@ -101,7 +101,7 @@ PARTIAL_DEFINITIONS = (
     Definition(b"", ("tags:caseless",)),
     Definition(b"", ("tags:caseless", "n"), filter='{"city":{"$ne":"b"}}'),
     Definition(b"order/", ("city",), filter='{"n":{"$not":{"$gte":1}}}'),
-    Definition(b"", ("tags", "day:date"), filter='{"day":{"$gte":{"$date":"2024-02-28"}}}'),
+    Definition(b"", ("tags.0", "day:date"), filter='{"day":{"$gte":{"$date":"2024-02-28"}}}'),
 )
 PARTIAL_UNIQUE_DEFINITIONS = {
     "email": Definition(USER_PREFIX, ("email:caseless",), unique=True),
@@ -306,7 +306,9 @@ class DocumentClient(WorkloadClient):
         patch = Patch(key, changes, add={"n": 1}, upsert=upsert)
         if self._has_edits and self._rng.random() < EDIT_CHANCE:
             write.tag = self._rng.choice(TEXTS)
-            patch = replace(patch, remove={"tags": [write.tag]}, add_missing={"tags": [write.tag]})
+            # Only with that feature do tags have capitals.
+            tags = {"tags": [{"$caseless": write.tag} if self._draw.has("partial_indexes") else write.tag]}
+            patch = replace(patch, remove=tags, add_missing=tags)
             if self._draw.has("ttls") and self._rng.random() < 2 * TTL_CHANCE:
                 patch = replace(patch, ttl=self._rng.choice([None, *TTLS_S]), keep_ttl=False)
         return Step(write, patch)

@@ -109,7 +109,9 @@ class Write:
         document = merged(document, {**self.changes, "n": document.get("n", 0) + 1})
         if self.tag is None:
             return document
-        return document | {"tags": [*(each for each in document.get("tags", ()) if each != self.tag), self.tag]}
+        return document | {
+            "tags": [*(each for each in document.get("tags", ()) if str(each).lower() != self.tag), self.tag]
+        }
 
 
 class Change(NamedTuple):

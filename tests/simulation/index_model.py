@@ -75,6 +75,8 @@ def completed(found: Any, path: list[str], options: dict[str, str]) -> Any:
 
 def unwound(found: Any, paths: list[list[str]]) -> list[Any]:
     """A copy for each choice of one element in each array on the paths, like $unwind of MongoDB."""
+    if isinstance(found, list) and all(path and path[0].isdigit() for path in paths):
+        found = {str(position): each for position, each in enumerate(found)}
     if isinstance(found, list):
         return [flat for element in found for flat in unwound(element, paths)] or [None]
     if not isinstance(found, dict):

@@ -195,11 +195,10 @@ def needed_level(group: int, command: bytes) -> int:
     if group == SYSTEM_GROUP and command[:1] not in LEADER_KINDS:
         return decode_change(command).feature_level or OLD_LEVEL
     if command.startswith(INDEX_COMMAND):
-        return (
-            3
-            if any(entry.token_id or entry.has_failed for entry in parse_index_command(command).catalog.entries)
-            else 2
-        )
+        entries = parse_index_command(command).catalog.entries
+        if any(entry.rules == 3 for entry in entries):
+            return 4
+        return 3 if any(entry.token_id or entry.has_failed for entry in entries) else 2
     parsed = parse_command(command)
     if parsed.step is not None:
         decide = parsed.step.decide

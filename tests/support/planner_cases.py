@@ -9,7 +9,7 @@ from typing import Any
 from model import filters
 
 from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.indexes.index_definitions import POSITION_RULES, IndexDefinition
 from ringhold.api._internal.indexes.index_derivation import Deriver, NotIndexable, check_defaults
 from ringhold.api.errors import InvalidRequest
 
@@ -108,6 +108,8 @@ class Cases:
         while True:
             with suppress(InvalidRequest):  # a default that does not fit
                 definition = IndexDefinition.parse(name, prefix, map(self._field, paths))
+                if definition.has_positions:
+                    definition = replace(definition, rules=POSITION_RULES)
                 check_defaults(definition)
                 return definition if own == "{}" else replace(definition, filter=parse_filter(own))
 

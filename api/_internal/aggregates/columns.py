@@ -138,13 +138,22 @@ class ColumnReader:
         return (yield from self._follow(members, field, depth))
 
     def _within_array(self, array: bytes, field: IndexField, depth: int) -> Sliced[bytes]:
-        """As in MongoDB, the array of what its objects have. One that is too large to be used stays as it is."""
+        """The array of what its objects have, or else the element at a position. A large one stays as it is."""
         if len(array) > PIECE_BYTES:
             return array
         elements = _decode_elements(array)
         yield len(array) + CELL_WORK * len(elements) + RECORD_WORK
+        step = field.steps[depth]
+        if (position := step.position) is not None and not self._has_member(elements, step.name, depth):
+            as_object = {step.name: elements[position]} if position < len(elements) else {}
+            return (yield from self._within_objects([msgspec.json.encode(as_object)], field, depth))[0]
         texts = yield from self._within_objects(map(bytes, elements), field, depth)
         return b"[%b]" % b",".join(filter(None, texts))
+
+    def _has_member(self, elements: Sequence[Raw], name: str, depth: int) -> bool:
+        members = self._members[depth]
+        objects = (text for text in map(bytes, elements) if text.startswith(b"{"))
+        return any(map(members.getters[name], map(members.decode, objects)))
 
 
 def _masked_object(value: bytes) -> Sliced[bytes]:

@@ -11,6 +11,7 @@ from ..filters.documents import decoded
 from ..indexes.conversions import Conversion, convert_text, day_of
 from ..indexes.time_zones import TimeZone
 from ..slicing import finished
+from ..values.comparisons import day_in
 from .aggregations import Field, Period
 
 VALUE_BYTES_MAX = 1_024
@@ -77,11 +78,7 @@ def _local_day(text: str, field: Field) -> date:
         return day
     moment = convert_text(text, Conversion.DATETIME, field.stored.zone)
     assert isinstance(moment, datetime)
-    zone = field.stored.zone or UTC_ZONE
-    standard = moment.astimezone(UTC).replace(tzinfo=None) + zone.offset
-    if zone.saving and zone.localized(standard + zone.saving) == moment:
-        return (standard + zone.saving).date()
-    return standard.date()
+    return day_in(field.stored.zone or UTC_ZONE, moment)
 
 
 def first_day(day: date, period: Period) -> date:

@@ -3,15 +3,16 @@
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
-from datetime import date
+from datetime import date, datetime
 from decimal import Decimal
 from typing import Any
+from uuid import UUID
 
 from ...proto.ringhold.v1 import kv_pb2
 from ..arguments import Duration, check_bool, check_str, to_bytes, to_ttl_ms, wrong_type
 from ..filters.parsing import filter_text
-from .edits import EditKind
-from .json_values import digits_of, encode_json
+from .edits import CONVERTING_KINDS, NAMED_KINDS, EditKind, kind_for
+from .json_values import digits_of, encode_json, to_json_types
 
 EXAMPLES = {
     EditKind.ADD: '{"total": 5}',
@@ -38,7 +39,7 @@ def given_edits(arguments: Mapping[str, Any]) -> Iterator[tuple[EditKind, str, A
 
     The paths are sorted, because all attempts must have the same fingerprint (P3).
     """
-    for kind in EditKind:
+    for kind in NAMED_KINDS:
         name = kind.name.lower()
         operands = arguments.get(name)
         if not isinstance(operands, Mapping | None):
@@ -59,7 +60,7 @@ def fill_edits(edits: kv_pb2.Edits, arguments: Mapping[str, Any]) -> None:
 
 
 def add_edit(edits: kv_pb2.Edits, kind: EditKind, path: str, operand: bytes, *, is_strict: bool = False) -> None:
-    edits.fields.add(kind=f"EDIT_KIND_{kind.name}", path=path, operand=operand, strict=is_strict)
+    edits.fields.add(kind=f"EDIT_KIND_{kind_for(kind, operand).name}", path=path, operand=operand, strict=is_strict)
 
 
 def fill_new_ttl(edits: kv_pb2.Edits, ttl: Duration | None, keep_ttl: bool) -> None:
@@ -73,7 +74,8 @@ def operand_text(kind: EditKind, name: str, operand: Any) -> bytes:
     if kind is EditKind.REMOVE_WHERE:
         return to_bytes(name, filter_text(operand))
     if kind in LIST_KINDS:
-        values = [each.text if isinstance(each, JsonText) else encode_json(each) for each in operand]
+        form = _compared_form if kind in CONVERTING_KINDS else to_json_types
+        values = [each.text if isinstance(each, JsonText) else encode_json(each, form) for each in operand]
         return b"[%b]" % b",".join(sorted(values) if isinstance(operand, AbstractSet) else values)
     if isinstance(operand, str):
         return encode_json(operand)
@@ -82,3 +84,13 @@ def operand_text(kind: EditKind, name: str, operand: Any) -> bytes:
     if isinstance(operand, bool) or not isinstance(operand, int | float | Decimal | date | Mapping):
         raise wrong_type(name, "a number, a str, a datetime or a date", operand)
     return to_bytes(name, filter_text({"": operand})).removeprefix(b'{"":').removesuffix(b"}")
+
+
+def _compared_form(value: object) -> Any:
+    """The operand of a filter, with the text that `set` stores. What no filter can compare stays that text."""
+    stored = to_json_types(value)
+    if isinstance(value, Decimal) and not value.is_nan():
+        return {"$numberDecimal": stored}
+    if isinstance(value, date) and not (isinstance(value, datetime) and value.utcoffset() is None):
+        return {"$date": stored}
+    return {"$uuid": stored} if isinstance(value, UUID) else stored

@@ -4,8 +4,7 @@ They mean what MongoDB's operators do, but a field of another type is an error. 
 """
 
 import json
-from collections.abc import Callable, Hashable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from decimal import Decimal
 from enum import IntEnum
 from typing import Any
@@ -22,7 +21,10 @@ from ..indexes.conversions import Conversion, convert_text
 from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
 from ..slicing import NEEDS_MEMORY, Sliced
+from ..values.comparisons import converted
+from ..values.paths import has_escapes, names_of
 from .json_texts import DEPTH_MAX, has_many_values, is_strict, is_too_deep, masked, unmasked
+from .lists import OPERAND_BYTES_MAX, Lists, has_converting, joined, text_in, type_of
 from .merge_patch import (
     NUMBER_LIMITS,
     PATH_LIMITS,
@@ -34,23 +36,16 @@ from .merge_patch import (
 )
 
 EDITS_MAX = 64
-BOUND_BYTES_MAX = 4 * KIB
 FILTERS_BYTES_MAX = 4 * KIB
 """Of all filters of a patch together. Nodes parse them without a pause."""
 
-ELEMENT_WORK_BYTES = 64
-"""The work of each element of a list that is searched. A test by a filter counts as at least so much more."""
-FILTER_WORK_BYTES = 128
 EDIT_WORK_BYTES = 2 * KIB
 PARSED_FILTER_WORK_FACTOR = 256
 """The work of checking an edit, and each byte of its filter."""
-ELEMENTS_PER_PAUSE = 256
 
 LOGICAL_OPERATORS = ("$and", "$or", "$nor")
 
-_decode_elements = msgspec.json.Decoder(list[Raw]).decode
 _decode_members = msgspec.json.Decoder(dict[str, Raw]).decode
-_TYPES = {b'"': "text", b"[": "list", b"{": "object", b"t": "bool", b"f": "bool", b"n": "null"}
 
 
 class EditKind(IntEnum):
@@ -63,6 +58,19 @@ class EditKind(IntEnum):
     ADD_MISSING = 5
     MINIMUM = 6
     MAXIMUM = 7
+    REMOVE_CONVERTED = 8
+    ADD_MISSING_CONVERTED = 9
+
+
+CONVERTING_KINDS = {EditKind.REMOVE: EditKind.REMOVE_CONVERTED, EditKind.ADD_MISSING: EditKind.ADD_MISSING_CONVERTED}
+"""They have their own numbers, so that a node of version 0.3.0 refuses an operand that it would take for an object."""
+PLAIN_KINDS = {converting: plain for plain, converting in CONVERTING_KINDS.items()}
+NAMED_KINDS = tuple(kind for kind in EditKind if kind not in PLAIN_KINDS)
+"""Those that are arguments of a patch."""
+
+
+def kind_for(named: EditKind, operand: bytes) -> EditKind:
+    return CONVERTING_KINDS[named] if named in CONVERTING_KINDS and has_converting(operand) else named
 
 
 class Edit(msgspec.Struct, frozen=True, array_like=True):
@@ -74,12 +82,28 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
     is_strict: bool = False
 
     @property
+    def named_kind(self) -> EditKind:
+        return PLAIN_KINDS.get(self.kind, self.kind)
+
+    @property
+    def bounds_by_amount(self) -> bool:
+        """Whether a minimum or maximum has a text that `add` reads as a number. A strict one is for a model's `str`."""
+        if self.kind not in (EditKind.MINIMUM, EditKind.MAXIMUM) or self.is_strict:
+            return False
+        operand = self.operand.strip()
+        return type_of(operand) == "text" and number_in(operand) is not None
+
+    @property
+    def needs_values_level(self) -> bool:
+        return has_escapes(self.path) or self.kind in PLAIN_KINDS or self.bounds_by_amount
+
+    @property
     def label(self) -> str:
-        return f"{self.kind.name.lower()} of {format_key(self.path.encode())}"
+        return f"{self.named_kind.name.lower()} of {format_key(self.path.encode())}"
 
     @property
     def skips_missing_field(self) -> bool:
-        return self.kind in (EditKind.REMOVE, EditKind.REMOVE_WHERE) and not self.is_strict
+        return self.named_kind in (EditKind.REMOVE, EditKind.REMOVE_WHERE) and not self.is_strict
 
     def edited(self, stored: bytes | None, patcher: Patcher, *, is_masked: bool) -> Sliced[bytes]:
         """See `FieldEdit`. The edit must have passed `check_edits`."""
@@ -95,19 +119,21 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
             raise NotPatchable("it is not a list")
         if self.kind is not EditKind.APPEND and has_many_values(stored or b"", operand):
             yield NEEDS_MEMORY
-        lists = Lists(patcher)
+        lists = Lists(patcher, is_masked=is_masked)
         if self.kind is EditKind.REMOVE_WHERE:
-            return (yield from lists.without_matches(stored or b"[]", operand, is_masked=is_masked))
+            elements = yield from patcher.elements(stored or b"[]")
+            return (yield from lists.without_matches(elements, *element_filter(operand)))
         if is_masked:
             operand = yield from masked(operand)
         if self.kind is EditKind.APPEND:
             patcher.spend(len(operand))
-            return _joined([inner for each in (stored or b"[]", operand) if (inner := each[1:-1].strip())])
-        elements = yield from lists.identified(stored or b"[]")
-        values = yield from lists.identified(operand)
-        if self.is_strict and len({_type_of(text) for text, _ in (*elements, *values)}) > 1:
+            return joined([inner for each in (stored or b"[]", operand) if (inner := each[1:-1].strip())])
+        elements = yield from patcher.elements(stored or b"[]")
+        values = yield from lists.values((yield from patcher.elements(operand)), converts=self.kind in PLAIN_KINDS)
+        if self.is_strict and len({*map(type_of, elements), *(type_of(each.text) for each in values)}) > 1:
             raise NotPatchable("the list has elements of another type")
-        return _without(elements, values) if self.kind is EditKind.REMOVE else _with_missing(elements, values)
+        search = lists.without if self.named_kind is EditKind.REMOVE else lists.with_missing
+        return (yield from search(elements, values))
 
 
 def check_edits(edits: Sequence[Edit]) -> None:
@@ -118,7 +144,7 @@ def check_edits(edits: Sequence[Edit]) -> None:
         if not is_valid_path(edit.path):
             raise _invalid(f"{format_key(edit.path.encode())} is not a path like tags or cart.items, of {PATH_LIMITS}")
         # The record must stay within the depth that later patches and indexes can read.
-        if is_too_deep(b"[" * (edit.path.count(".") + 1) + edit.operand):
+        if is_too_deep(b"[" * len(names_of(edit.path)) + edit.operand):
             raise _invalid(f"{edit.label} would nest the record more than {DEPTH_MAX} levels deep")
         if not is_strict(edit.operand):
             raise _invalid(f"{edit.label}: the operand is not valid JSON in UTF-8")
@@ -162,8 +188,8 @@ def _check_operand(edit: Edit, operand: bytes) -> None:
 def _added(stored: bytes | None, amount: bytes, *, is_strict: bool) -> bytes:
     if stored is None:
         stored = b'"0"' if amount.startswith(b'"') else b"0"
-    elif is_strict and _type_of(stored) != _type_of(amount):
-        raise NotPatchable(f"it is not a {_type_of(amount)}")
+    elif is_strict and type_of(stored) != type_of(amount):
+        raise NotPatchable(f"it is not a {type_of(amount)}")
     number = number_in(amount)
     assert number is not None, "the edit was not checked"
     return summed(stored, number)
@@ -184,12 +210,12 @@ class Bound(msgspec.Struct, frozen=True):
 def bound_of(edit: Edit) -> Bound:
     """Raises InvalidRequest. The operand must be valid JSON."""
     operand = edit.operand.strip()
-    if len(operand) > BOUND_BYTES_MAX:
-        raise _invalid(f"the operand of {edit.label} has at most {BOUND_BYTES_MAX} bytes")
+    if len(operand) > OPERAND_BYTES_MAX:
+        raise _invalid(f"the operand of {edit.label} has at most {OPERAND_BYTES_MAX} bytes")
     if operand.startswith(b'"'):
-        return Bound(json.loads(operand), operand, _text_in, "a text")
+        return Bound(json.loads(operand), operand, text_in, "a text")
     members = _decode_members(operand) if operand.startswith(b"{") else {}
-    texts = {name: _text_in(bytes(each)) for name, each in members.items()}
+    texts = {name: text_in(bytes(each)) for name, each in members.items()}
     if texts.keys() == {"$numberDecimal"} and texts["$numberDecimal"] is not None:
         operand = bytes(members["$numberDecimal"])
     if (number := number_in(operand)) is not None:
@@ -209,10 +235,7 @@ def _bound_in_time(moment: str, zone: TimeZone | None) -> Bound:
     conversion = Conversion.DATE if is_day else Conversion.DATETIME
 
     def read(field: bytes) -> Any:
-        if len(field) <= CONVERTED_CHARACTERS_MAX and (text := _text_in(field)) is not None:
-            with suppress(InvalidRequest):  # the caller says what was expected
-                return convert_text(text, conversion, zone)
-        return None
+        return converted(conversion, zone, text_in(field)) if len(field) <= CONVERTED_CHARACTERS_MAX else None
 
     expected = "a date" if is_day else "a datetime" if zone else "a datetime with an offset"
     return Bound(convert_text(moment, conversion, zone), msgspec.json.encode(moment), read, expected)
@@ -223,11 +246,13 @@ def _extreme(edit: Edit, stored: bytes | None) -> bytes:
     bound = bound_of(edit)
     if stored is None:
         return bound.text
+    if edit.bounds_by_amount and number_in(stored) is not None:
+        bound = Bound(number_in(bound.text), bound.text, number_in, "a number")
     present = bound.read(stored)
     if present is None:
         raise NotPatchable(f"it is not {bound.expected}")
-    if edit.is_strict and _type_of(stored) != _type_of(bound.text):
-        raise NotPatchable(f"it is not a {_type_of(bound.text)}")
+    if edit.is_strict and type_of(stored) != type_of(bound.text):
+        raise NotPatchable(f"it is not a {type_of(bound.text)}")
     if present <= bound.value if edit.kind is EditKind.MINIMUM else present >= bound.value:
         return stored
     if not isinstance(present, Decimal):
@@ -244,115 +269,6 @@ def element_filter(operand: bytes) -> tuple[Filter, bool]:
     first = next(iter(_decode_members(operand)), "")
     is_of_element = first.startswith("$") and first not in LOGICAL_OPERATORS
     return parse_filter((b'{"element":%b}' % operand if is_of_element else operand).decode()), is_of_element
-
-
-class Lists:
-    """Searches lists in strict JSON, at the expense of a `Patcher`. Its methods raise TooMuchWork."""
-
-    def __init__(self, patcher: Patcher) -> None:
-        self._patcher = patcher
-        self._visited = 0
-
-    def without_matches(self, text: bytes, operand: bytes, *, is_masked: bool) -> Sliced[bytes]:
-        condition, is_of_element = element_filter(operand)
-        kept = []
-        for element in (yield from self._elements(text)):
-            if is_of_element or element.startswith(b"{"):
-                document = unmasked(element) if is_masked else element
-                self._patcher.spend(FILTER_WORK_BYTES)
-                test = condition.matches_sliced(b'{"element":%b}' % document if is_of_element else document)
-                if (yield from self._patcher.charged(test)):
-                    continue
-            kept.append(element)
-        return _joined(kept)
-
-    def identified(self, text: bytes) -> Sliced[list[tuple[bytes, Hashable]]]:
-        """Each element of a list with its `_identity`."""
-        pairs = []
-        for element in (yield from self._elements(text)):
-            identity = yield from self._identity(element)
-            pairs.append((element, identity))
-        return pairs
-
-    def _identity(self, text: bytes) -> Sliced[Hashable]:
-        """Equal for equal values: numbers count by their value, and objects whatever the order of their members.
-
-        Numbers become bytes, too, because a client could choose numbers that all have the same hash.
-        """
-        self._visited += 1
-        if self._visited % ELEMENTS_PER_PAUSE == 0:
-            yield ELEMENTS_PER_PAUSE * ELEMENT_WORK_BYTES * 4  # it takes longer than the limit charges
-        match _type_of(text):
-            case "list":
-                return tuple(identity for _, identity in (yield from self.identified(text)))
-            case "object":
-                members = yield from self._patcher.members(text)
-                self._patcher.spend(len(members) * ELEMENT_WORK_BYTES)
-                pairs = []
-                for name, member in members.items():
-                    assert isinstance(member, Raw)
-                    identity = yield from self._identity(bytes(member))
-                    pairs.append((name, identity))
-                return frozenset(pairs)
-            case "text":
-                return _text_in(text)
-            case "number":
-                return _canonical_number(text)
-        return text
-
-    def _elements(self, text: bytes) -> Sliced[list[bytes]]:
-        # Paid before the list is taken apart, which can't pause. Commas in elements only make the estimate too high.
-        self._patcher.spend(len(text) + (text.count(b",") + 1) * ELEMENT_WORK_BYTES)
-        elements = list(map(bytes, _decode_elements(text)))
-        yield self._patcher.take_work()
-        return elements
-
-
-def _canonical_number(text: bytes) -> bytes:
-    """The same for all spellings of a number.
-
-    >>> {_canonical_number(each) for each in (b"100", b"1e2", b"100.00", b"0.1E+3")}, _canonical_number(b"-0.0")
-    ({b'1e3'}, b'0')
-    """
-    mantissa, _, exponent = text.lower().partition(b"e")
-    whole, _, fraction = mantissa.removeprefix(b"-").partition(b".")
-    digits = (whole + fraction).lstrip(b"0")
-    if not digits:
-        return b"0"
-    if len(exponent) > 20:  # no index or filter reads such a number, and `int` may refuse its exponent
-        return text
-    sign = b"-" if text.startswith(b"-") else b""
-    return b"%b%be%d" % (sign, digits.rstrip(b"0"), len(digits) - len(fraction) + int(exponent or b"0"))
-
-
-def _without(elements: Sequence[tuple[bytes, Hashable]], values: Sequence[tuple[bytes, Hashable]]) -> bytes:
-    unwanted = {identity for _, identity in values}
-    return _joined([text for text, identity in elements if identity not in unwanted])
-
-
-def _with_missing(elements: Sequence[tuple[bytes, Hashable]], values: Sequence[tuple[bytes, Hashable]]) -> bytes:
-    texts = [text for text, _ in elements]
-    present = {identity for _, identity in elements}
-    for text, identity in values:
-        if identity not in present:
-            present.add(identity)
-            texts.append(text)
-    return _joined(texts)
-
-
-def _joined(elements: Sequence[bytes]) -> bytes:
-    return b"[%b]" % b",".join(elements)
-
-
-def _type_of(text: bytes) -> str:
-    return _TYPES.get(text[:1], "number")
-
-
-def _text_in(field: bytes) -> str | None:
-    """`json` also reads a lone surrogate."""
-    if not field.startswith(b'"'):
-        return None
-    return str(json.loads(field)) if b"\\" in field else field[1:-1].decode()
 
 
 def _invalid(message: str) -> InvalidRequest:

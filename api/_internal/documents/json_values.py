@@ -1,6 +1,7 @@
 """Writes the objects of a program as JSON, for the codec "json" and for patches."""
 
 import json
+from collections.abc import Callable
 from datetime import date, time
 from decimal import Decimal
 from typing import Any
@@ -10,17 +11,17 @@ import msgspec
 from ..arguments import to_bytes, wrong_type
 
 
-def encode_json(value: object) -> bytes:
-    """Raises TypeError for an object that has no JSON form, and ValueError for a float that has none."""
-    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=to_json_types)
-    return to_bytes("value", text)
-
-
 def to_json_types(value: object) -> Any:
     """The form of a value that `json` does not know. Numbers of type Decimal are strings, which keeps their digits."""
     if isinstance(value, bytes | bytearray | memoryview):  # probably JSON already, which must not become base64
         raise wrong_type("a value in JSON", "a str", value)
     return msgspec.to_builtins(value, str_keys=True, enc_hook=dumped_model)
+
+
+def encode_json(value: object, form: Callable[[object], Any] = to_json_types) -> bytes:
+    """Raises TypeError for an object that has no JSON form, and ValueError for a float that has none."""
+    text = json.dumps(value, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=form)
+    return to_bytes("value", text)
 
 
 def dumped_model(value: Any) -> Any:

@@ -13,12 +13,13 @@ from msgspec import Raw
 
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import MIB
-from ..slicing import Result, Sliced, Surcharge, finished
-from ..values.paths import PATH_BYTES_MAX
+from ..slicing import NEEDS_MEMORY, Result, Sliced, Surcharge, finished
+from ..values.paths import PATH_BYTES_MAX, names_of, position_of
 from .json_texts import (
     DEPTH_MAX,
     BrokenJson,
     begins_like_object,
+    has_many_values,
     is_strict,
     is_too_deep,
     masked,
@@ -38,6 +39,8 @@ WORK_BYTES_MAX = 8 * MIB
 MEMBER_WORK_BYTES = 16
 CHANGE_WORK_BYTES = 256
 """Work is counted in bytes that are parsed. Each member of an object and each changed field count as so many more."""
+ELEMENT_WORK_BYTES = 64
+"""The work of each element of a list that is searched."""
 
 Members: TypeAlias = dict[str, "Raw | Members"]
 
@@ -48,6 +51,7 @@ _EXACT = decimal.Context(
     Emax=EXPONENT_MAX,
     traps=[decimal.Inexact, decimal.Subnormal, decimal.InvalidOperation],
 )
+_decode_elements = msgspec.json.Decoder(list[Raw]).decode
 _NULL, _ZERO = Raw(b"null"), Raw(b"0")
 
 
@@ -96,7 +100,11 @@ def check_patch(merge: bytes, add: Mapping[str, str]) -> None:
 
 
 def is_valid_path(path: str) -> bool:
-    return len(path.encode()) <= PATH_BYTES_MAX and path.count(".") < DEPTH_MAX and all(path.split("."))
+    """Unlike a query, a patch can reach a name with any character."""
+    if len(path.encode()) > PATH_BYTES_MAX:
+        return False
+    names = names_of(path)
+    return len(names) <= DEPTH_MAX and all(names)
 
 
 class Patcher:
@@ -144,13 +152,22 @@ class Patcher:
             lax = yield from self._masked_if_lax(value)
         except NotPatchable:
             return None
-        first, *inner = (path if lax is None else masked_path(path)).split(".")
+        first, *inner = names_of(path if lax is None else masked_path(path))
         member = (yield from self.members(lax or value)).get(first)
         for name in inner:
-            member = ((yield from self._object(member)) or {}).get(name)
+            member = yield from self._within(member, name)
         if not isinstance(member, Raw):
             return None
         return bytes(member) if lax is None else unmasked(bytes(member))
+
+    def _within(self, member: "Raw | Members | None", name: str) -> "Sliced[Raw | Members | None]":
+        position = position_of(name)
+        if position is None or not isinstance(member, Raw) or memoryview(member)[0] != ord("["):
+            return ((yield from self._object(member)) or {}).get(name)
+        if has_many_values(member):
+            yield NEEDS_MEMORY
+        elements = yield from self.elements(bytes(member))
+        return Raw(elements[position]) if position < len(elements) else None
 
     def _masked_if_lax(self, value: bytes) -> Sliced[bytes | None]:
         """None if a stored value is an object in strict JSON. Raises NotPatchable if it is no object at all."""
@@ -179,7 +196,7 @@ class Patcher:
                 target[name] = change
 
     def _add(self, target: Members, path: str, number: str) -> Sliced[None]:
-        *outer, last = path.split(".")
+        *outer, last = names_of(path)
         self.spend((len(outer) + 4) * CHANGE_WORK_BYTES)
         for name in outer:
             inner = yield from self._object(target.get(name, {}))
@@ -195,7 +212,7 @@ class Patcher:
             raise NotPatchable(f"nothing can be added to {_shown(path)}: {error}") from None
 
     def _edit(self, target: Members, edit: FieldEdit, *, is_masked: bool) -> Sliced[None]:
-        *outer, last = (masked_path(edit.path) if is_masked else edit.path).split(".")
+        *outer, last = names_of(masked_path(edit.path) if is_masked else edit.path)
         self.spend((len(outer) + 4) * CHANGE_WORK_BYTES)
         for name in outer:
             if name not in target and edit.skips_missing_field:
@@ -227,6 +244,13 @@ class Patcher:
         self.spend(len(members) * MEMBER_WORK_BYTES)
         yield self.take_work()
         return members
+
+    def elements(self, text: bytes) -> Sliced[list[bytes]]:
+        # Paid before the list is taken apart, which can't pause. Commas in elements only make the estimate too high.
+        self.spend(len(text) + (text.count(b",") + 1) * ELEMENT_WORK_BYTES)
+        elements = list(map(bytes, _decode_elements(text)))
+        yield self.take_work()
+        return elements
 
     def charged(self, steps: Sliced[Result]) -> Sliced[Result]:
         """Runs a computation whose work counts towards the limit. Raises TooMuchWork."""

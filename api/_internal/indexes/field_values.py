@@ -20,7 +20,7 @@ from ..documents.json_texts import unmasked
 from ..slicing import Sliced
 from .caseless import FOLDING_WORK_FACTOR
 from .conversions import FIRST_FORMATS, Conversion, caseless_value, convert_text
-from .index_definitions import FIRST_RULES, IndexDefinition
+from .index_definitions import FIRST_RULES, POSITION_RULES, IndexDefinition
 from .index_fields import IndexField
 from .index_values import encode_index_value
 
@@ -107,6 +107,13 @@ class IndexPaths:
         # A record that lacks an object also lacks the fields in it, so their defaults count.
         return Lookup(positions, b"{}" if any(each.default is not None for each in inner) else b"null")
 
+    def array_positions(self, places: Iterable[int], depth: int) -> dict[int, int]:
+        """By their places, the elements that some fields name in an array to which `depth` names have led."""
+        if self.definition.rules < POSITION_RULES:
+            return {}
+        steps = [(place, step) for place in places for step in self.definition.fields[place].steps[depth : depth + 1]]
+        return {place: step.position for place, step in steps if step.position is not None}
+
     def single_row(self, members: Sequence[Raw]) -> Row | None:
         """The most common case without a `PathWalk`: short values of an unmasked record, in no array."""
         row = []
@@ -181,7 +188,9 @@ class PathWalk:
         waiting = [(text, depth)]
         while waiting:
             text, depth = waiting.pop()
-            if text[0] == _ARRAY:
+            if text[0] == _ARRAY and paths.array_positions(places, depth):
+                rows |= dict.fromkeys((yield from self._rows_by_position(text, places, depth)))
+            elif text[0] == _ARRAY:
                 elements = self._elements_of(text, places)
                 waiting += [(bytes(element), depth) for element in reversed(elements)]
                 if not elements and paths.definition.rules > FIRST_RULES:  # null, also beside elements with values
@@ -204,6 +213,48 @@ class PathWalk:
         if places[0] == 0:  # a row without a first value has no entry, so it must not count for a limit
             return [row for row in rows if row[0] is not None]
         return list(rows) or [(None,) * len(places)]
+
+    def _rows_by_position(self, array: bytes, places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:
+        """As in a filter, a number names an element of the array, and also a member of each of its objects."""
+        paths = self._paths
+        positions = paths.array_positions(places, depth)
+        elements = list(map(bytes, self._elements_of(array, places)))
+        yield 2 * len(array) + len(elements) * ELEMENT_WORK_BYTES
+        is_name = yield from self._has_member(elements, [paths.lookups[place][depth] for place in positions], depth)
+        groups: dict[tuple[int, bytes], tuple[int, ...]] = {}
+        for place, position in positions.items():
+            lookup, *inner = paths.lookups[place][depth:]
+            text = elements[position] if position < len(elements) else lookup.fallback
+            if is_name and (position >= len(elements) or (text[0] == _OBJECT and not inner)):
+                text = b"null"  # the member is meant, so this is no reason for a default or a refusal
+            groups[position, text] = (*groups.get((position, text), ()), place)
+        parts = {}
+        for (_, text), group in groups.items():
+            parts[group] = yield from self._rows_of_member(text, group, depth + 1)
+        by_name = (yield from self._rows_of_each(elements, places, depth)) if is_name else []
+        if is_name and all(value is None for rows in parts.values() for row in rows for value in row):
+            return by_name
+        if others := tuple(place for place in places if place not in positions):
+            parts[others] = yield from self._rows_of_each(elements or [b"null"], others, depth)
+        rows = self._combined(parts)
+        yield len(rows) * ELEMENT_WORK_BYTES
+        return by_name + rows
+
+    def _has_member(self, elements: Sequence[bytes], lookups: Sequence[Lookup], depth: int) -> Sliced[bool]:
+        for element in elements:
+            if element[0] == _OBJECT:
+                members = self._paths.readers[depth].read(element)
+                yield len(element) + ELEMENT_WORK_BYTES
+                if any(members[each.positions[0]] is not _MISSING for each in lookups):
+                    return True
+        return False
+
+    def _rows_of_each(self, elements: Sequence[bytes], places: tuple[int, ...], depth: int) -> Sliced[list[Row]]:
+        rows: dict[Row, None] = {}
+        for element in elements:
+            rows |= dict.fromkeys((yield from self._rows_of_member(element, places, depth)))
+            yield ELEMENT_WORK_BYTES
+        return list(rows)
 
     def _row_at_end(self, text: bytes, places: tuple[int, ...], depth: int) -> Row:
         """A longer path finds nothing in the value at which another one ends."""

@@ -10,6 +10,7 @@ from math import ceil
 from typing import TYPE_CHECKING, Self
 
 from ...errors import InvalidRequest, Reason, format_key
+from ..values.paths import VALUES_LEVEL
 from .index_fields import IndexField, invalid_definition
 from .prefix_table import PrefixTable
 
@@ -32,6 +33,11 @@ LATEST_RULES = 2
 """The versions of the rules of derivation. A definition keeps its version, or its stored entries would be wrong."""
 LATEST_RULES_LEVEL = 3
 """The feature level from which all nodes know the latest rules."""
+POSITION_RULES = 3
+"""As the latest rules, but a number in a path is also a position in an array. They need VALUES_LEVEL.
+
+Only an index with such a path gets them, so that all others need no rebuild, and version 0.3.0 can restore them.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +77,8 @@ class IndexDefinition:
             raise invalid_definition(f"an index has 1 to {FIELDS_MAX} fields")
         if len(set(self.fields)) < len(self.fields):
             raise invalid_definition(f"index {format_key(self.name.encode())} has a field twice")
-        if not FIRST_RULES <= self.rules <= LATEST_RULES:
-            raise invalid_definition(f"this release knows the rules {FIRST_RULES} to {LATEST_RULES} of indexes")
+        if not FIRST_RULES <= self.rules <= POSITION_RULES:
+            raise invalid_definition(f"this release knows the rules {FIRST_RULES} to {POSITION_RULES} of indexes")
         if self.rules == FIRST_RULES and self.needs_latest_rules:
             features = "filters, caseless fields, defaults, earlier names, zones and escapes"
             raise invalid_definition(f"{features} need the rules {LATEST_RULES}")
@@ -85,6 +91,10 @@ class IndexDefinition:
     @property
     def needs_latest_rules(self) -> bool:
         return self.filter is not None or any(each.needs_latest_rules for each in self.fields)
+
+    @property
+    def has_positions(self) -> bool:
+        return any(each.has_positions for each in self.fields)
 
     @property
     def may_share_arrays(self) -> bool:
@@ -104,6 +114,11 @@ class IndexDefinition:
         """Creates a definition from fields such as "customer" and "created:datetime"."""
         texts = [text for _, text in zip(range(FIELDS_MAX + 1), fields, strict=False)]
         return cls(name, prefix, tuple(map(IndexField.parse, texts)), unique, rules, filter=index_filter(filter_text))
+
+
+def level_of_rules(rules: int) -> int:
+    """The feature level that rules after the first need."""
+    return VALUES_LEVEL if rules == POSITION_RULES else LATEST_RULES_LEVEL
 
 
 def index_filter(text: str) -> "Filter | None":
@@ -130,9 +145,11 @@ def why_outdated(definition: IndexDefinition) -> list[str]:
 
     The list is empty if the index has these rules. Whether an answer does differ depends on the records.
     """
-    if definition.rules == LATEST_RULES:
-        return []
-    reasons = ["misses records with NaN, Infinity, a lone surrogate or a byte order mark"]
-    if definition.may_share_arrays:
-        reasons.append("combines the fields of different objects in one array")
+    reasons = []
+    if definition.rules == FIRST_RULES:
+        reasons.append("misses records with NaN, Infinity, a lone surrogate or a byte order mark")
+        if definition.may_share_arrays:
+            reasons.append("combines the fields of different objects in one array")
+    if definition.rules < POSITION_RULES and definition.has_positions:
+        reasons.append(f"reads no position in an array, which needs feature level {VALUES_LEVEL}")
     return reasons

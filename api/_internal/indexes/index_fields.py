@@ -10,7 +10,16 @@ from typing import Self
 
 from ...errors import InvalidRequest, Reason
 from ..documents.json_texts import is_strict, is_too_deep
-from ..values.paths import NAME, PATH, PATH_BYTES_MAX, unescaped, why_no_path, why_other_notation, written_names
+from ..values.paths import (
+    NAME,
+    PATH,
+    PATH_BYTES_MAX,
+    position_of,
+    unescaped,
+    why_no_path,
+    why_other_notation,
+    written_names,
+)
 from .conversions import Conversion
 from .time_zones import TimeZone
 
@@ -34,6 +43,11 @@ class PathStep:
     def member_names(self) -> tuple[str, ...]:
         """The names as records have them, in the order in which they are tried."""
         return tuple(map(unescaped, (self.name, *self.earlier)))
+
+    @property
+    def position(self) -> int | None:
+        """The element that it names in an array. Only a member of an object can have had another name."""
+        return None if self.earlier else position_of(self.name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,6 +118,11 @@ class IndexField:
     def is_typed(self) -> bool:
         """Whether all values have the type of the conversion."""
         return self.conversion is not None and not self.is_caseless
+
+    @property
+    def has_positions(self) -> bool:
+        """The first name is none, because a record is an object."""
+        return any(step.position is not None for step in self.steps[1:])
 
     @property
     def has_substitutes(self) -> bool:

@@ -2,7 +2,7 @@
 
 import operator
 from bisect import bisect_left
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -161,6 +161,34 @@ def reading_of(operand: Operand) -> Reading:
     return _as_text if isinstance(operand.value, str) else as_number
 
 
+def identity_for(operand: Operand, value: Any) -> Hashable:
+    """The same for all values that equal one operand of this kind. None for a value that equals none.
+
+    Numbers and UUIDs become bytes, because a client could choose some that all have the same hash.
+    """
+    found: Hashable = reading_of(operand)(value)
+    if isinstance(found, int | Decimal):
+        return number_identity(str(Decimal(found)).encode())
+    return found.bytes if isinstance(found, UUID) else found
+
+
+def number_identity(text: bytes) -> bytes:
+    """The same for all spellings of a number.
+
+    >>> {number_identity(each) for each in (b"100", b"1e2", b"100.00", b"0.1E+3")}, number_identity(b"-0.0")
+    ({b'1e3'}, b'0')
+    """
+    mantissa, _, exponent = text.lower().partition(b"e")
+    whole, _, fraction = mantissa.removeprefix(b"-").partition(b".")
+    digits = (whole + fraction).lstrip(b"0")
+    if not digits:
+        return b"0"
+    if len(exponent) > 20:  # no index or filter reads such a number, and `int` may refuse its exponent
+        return text
+    sign = b"-" if text.startswith(b"-") else b""
+    return b"%b%be%d" % (sign, digits.rstrip(b"0"), len(digits) - len(fraction) + int(exponent or b"0"))
+
+
 def converted(conversion: Conversion, zone: TimeZone | None, value: Any) -> Any:
     """What an index with this conversion makes of a text. None for what it would refuse, and for any other type."""
     if type(value) is not str:
@@ -211,12 +239,17 @@ def _as_day(zone: TimeZone, value: Any) -> date | None:
     if moment is None:
         return None
     try:
-        day = (moment.astimezone(UTC) + zone.offset).date()
-        # While clocks are changed, the zone's usual offset is an hour off.
-        if zone.changes and moment >= start_of_day(day, zone, 1):
-            return day + timedelta(days=1)
-        if zone.changes and moment < start_of_day(day, zone):
-            return day - timedelta(days=1)
+        return day_in(zone, moment)
     except OverflowError:  # before the year 1 or after 9999
         return moment.date()
+
+
+def day_in(zone: TimeZone, moment: datetime) -> date:
+    """The day that a time is on. Raises OverflowError."""
+    day = (moment.astimezone(UTC) + zone.offset).date()
+    # While clocks are changed, the zone's usual offset is an hour off.
+    if zone.changes and moment >= start_of_day(day, zone, 1):
+        return day + timedelta(days=1)
+    if zone.changes and moment < start_of_day(day, zone):
+        return day - timedelta(days=1)
     return day

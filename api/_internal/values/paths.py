@@ -14,6 +14,9 @@ Path: TypeAlias = tuple[str, ...]
 PATH_BYTES_MAX = 256
 PATH_NAMES_MAX = 16
 
+VALUES_LEVEL = 4
+"""The feature level from which the patches and indexes of all nodes read paths and operands as filters do."""
+
 _ESCAPED = r"[.:\[$*]"
 _ESCAPE = re.compile(rf"\\({_ESCAPED})")
 _SEPARATOR = re.compile(r"(?<!\\)\.")
@@ -58,7 +61,7 @@ def unescaped(name: str) -> str:
 
 
 def has_escapes(path: str) -> bool:
-    """A patch or a CompareField with such a path needs feature level 4."""
+    """A patch or a CompareField with such a path needs VALUES_LEVEL."""
     return _ESCAPE.search(path) is not None
 
 

@@ -5,7 +5,13 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
-from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, why_outdated
+from ..._internal.indexes.index_definitions import (
+    FIRST_RULES,
+    LATEST_RULES,
+    POSITION_RULES,
+    IndexDefinition,
+    why_outdated,
+)
 from ...errors import Conflict, Reason, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
@@ -197,7 +203,7 @@ def rebuilt_index(wanted: DeclaredIndex, index: DeclaredIndex | None) -> Declare
 
 def outdated_text(index: DeclaredIndex) -> str:
     """How the answers of an index can differ from those under the latest rules. Empty if they can't."""
-    if index.rules >= LATEST_RULES or index.state is DeclaredIndexState.DROPPING:
+    if index.rules >= POSITION_RULES or index.state is DeclaredIndexState.DROPPING:
         return ""
     reasons = why_outdated(IndexDefinition.parse(index.name, index.prefix, index.fields, index.unique, index.rules))
     return f"has the rules of an earlier release: it {', and '.join(reasons)}" if reasons else ""

@@ -10,6 +10,7 @@ from ....ring.topology import HEALING_LEVEL
 from ..._internal.access_rules import Right
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL, IndexDefinition
 from ..._internal.indexes.selections import selects_whole_index
+from ..._internal.values.paths import VALUES_LEVEL
 from ..._internal.wire.access import RIGHT_NUMBERS
 from ..._internal.wire.changes import HEALING_OPERATIONS
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
@@ -37,6 +38,7 @@ HARMLESS_FIELDS = frozenset({"stored_format", "infer_types", "floats", "start_at
 HOW_TO_UPGRADE = "upgrade all nodes, then run `ringhold cluster upgrade`"
 EMPTY_PATCH_OF_LEVEL_2 = "a patch needs fields to merge or numbers to add"
 """What a node of version 0.2.0 says to `PatchRequest.edits`, which it does not see."""
+UNKNOWN_EDIT = "an edit has no kind, or one that this version does not know"
 RIGHTS_OF_LEVEL_2 = frozenset({RIGHT_NUMBERS[Right.INDEX], RIGHT_NUMBERS[Right.BACKUP]})
 
 
@@ -101,6 +103,10 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
     if error.reason == Reason.PATCH_INVALID and EMPTY_PATCH_OF_LEVEL_2 in error.message and has_edits(request):
         message = f"this patch needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
+    if error.reason == Reason.PATCH_INVALID and UNKNOWN_EDIT in error.message:
+        message = f"this edit needs feature level {VALUES_LEVEL}, and this node runs an earlier release"
+        details = {"needed_level": str(VALUES_LEVEL)}
+        return error_for(Reason.FEATURE_NOT_ENABLED, f"{message}: {HOW_TO_UPGRADE}", details)
     needing = refused_part(error, request) or refused_change(error, request)
     if needing is None:
         return error

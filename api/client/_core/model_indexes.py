@@ -291,10 +291,8 @@ class ModelIndex:
         return (found.prefix, found.unique, found.filter or "") == (wanted.prefix, wanted.unique, wanted.filter_text)
 
     def is_current(self, found: DeclaredIndex) -> bool:
-        return self.is_served_by(found) and (found.fields, found.rules) == (
-            self.fields_under(LATEST_RULES),
-            LATEST_RULES,
-        )
+        has_fields = found.fields == self.fields_under(LATEST_RULES)
+        return self.is_served_by(found) and has_fields and found.rules >= LATEST_RULES
 
     def check_definition(self, found: DeclaredIndex, latest_rules: int) -> None:
         """Raises ChangeRefused for another index than this one, and warns of one that may miss records.

@@ -82,12 +82,14 @@ class Scope:
     """Conditions that all hold for the record, or for one element of the array at the path `base`.
 
     `absent` and `present` are the whole paths that `$exists` speaks of, here or in a scope around this one.
+    `reads_positions` says that the index does so, which helps only outside of `$elemMatch`.
     """
 
     parts: Sequence[Condition] = ()
     base: Path = ()
     absent: frozenset[Path] = frozenset()
     present: frozenset[Path] = frozenset()
+    reads_positions: bool = False
 
     def within(self, condition: Condition, path: Path = ()) -> "Scope":
         """The scope of a condition in this one, which concerns an element of the array at `path` if that is given."""
@@ -96,7 +98,7 @@ class Scope:
         negated = [each.part for each in parts if isinstance(each, Not)]
         absent = {base + each.path for each in negated if isinstance(each, Exists)}
         present = {base + each.path for each in parts if isinstance(each, Exists)}
-        return Scope(parts, base, self.absent | absent, self.present | present)
+        return Scope(parts, base, self.absent | absent, self.present | present, self.reads_positions and not base)
 
     def has_no_elements(self, path: Path) -> bool:
         return (*path, "0") in self.absent
@@ -155,8 +157,9 @@ def _reads(field: IndexField, path: Path, scope: Scope) -> bool:
             return False
         if any((*parent, preferred) not in scope.absent for preferred in names[: names.index(name)]):
             return False
-        if depth and position_of(name) is not None and not scope.has_no_elements(parent):
-            return False  # to a filter a number is also a position in an array, and to an index it is only a name
+        is_read = scope.reads_positions and step.position is not None
+        if depth and position_of(name) is not None and not is_read and not scope.has_no_elements(parent):
+            return False  # to a filter a number is also a position in an array, and to this index it is only a name
     return True
 
 
@@ -192,6 +195,8 @@ def _of_comparison(field: IndexField, condition: Compare | OneOf | Prefix, scope
     operator = condition.operator if isinstance(condition, Compare) else Operator.EQUAL
     operands = [condition.operand] if isinstance(condition, Compare) else condition.operands
     is_null_stored = not scope.base and not field.has_substitutes  # else a missing field may have a value in the index
+    if scope.reads_positions:  # a filter also finds null in each object of the array that lacks such a name
+        is_null_stored &= _reads(field, condition.path, replace(scope, reads_positions=False))
     if not is_null_stored and any(each.value is None for each in operands):
         return None
     return _of_any([_of_operand(field, operator, each) for each in operands])

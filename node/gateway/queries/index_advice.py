@@ -8,10 +8,10 @@ from dataclasses import replace
 
 from ....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, OneOf, Or, Prefix
 from ....api._internal.indexes.conversions import Conversion
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, IndexDefinition
+from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField, PathStep
 from ....api._internal.slicing import Sliced
-from ....api._internal.values.paths import Path, escaped_name, path_text
+from ....api._internal.values.paths import VALUES_LEVEL, Path, escaped_name, path_text
 from ....api.errors import InvalidRequest, Reason, format_key
 from .field_bounds import ANY_VALUE, Scope, Values, values_of
 from .index_choice import Access, Order, access_to, has_own_filter, own_path
@@ -43,6 +43,7 @@ def needs_index(
         problem = f"no index gives the order by {', '.join(map(str, order.fields))} for this filter"
     else:
         problem = f"no index serves the filter, so the query would read all records under {format_key(prefix)}"
+    root = replace(root, reads_positions=True)  # as a new index does
     remedies = []
     for definition in definitions:
         if remedy := (yield from _remedy(definition, root, order, prefix)):
@@ -71,13 +72,16 @@ def _remedy(definition: IndexDefinition, root: Scope, order: Order, prefix: byte
     is_covering = prefix.startswith(definition.prefix)
     if not is_covering and not definition.prefix.startswith(prefix):
         return ""
-    if (yield from access_to(replace(definition, filter=None), root, order)) is None:
+    rules = POSITION_RULES if definition.has_positions else definition.rules
+    if (yield from access_to(replace(definition, filter=None, rules=rules), root, order)) is None:
         is_in_order = order.fields and order.place_in(definition) == 0 and has_own_filter(definition, root)
         return f"Index {name} is in that order. {_without_value(definition.fields[0])}" if is_in_order else ""
     if not is_covering:
         return f"Index {name} has only the keys under {format_key(definition.prefix)}: give that prefix"
     if definition.rules == FIRST_RULES:
         return f"Index {name} has the rules of version 0.2.0, which skip some records: run `ringhold index rebuild`"
+    if definition.rules < rules and has_own_filter(definition, root):
+        return f"Index {name} reads no position in an array: at feature level {VALUES_LEVEL}, rebuild it"
     if definition.filter is not None:
         return f"Index {name} is partial: it serves if the filter contains {definition.filter.text}"
     return ""
@@ -161,6 +165,8 @@ def advice_on(access: Access, root: Scope) -> str:
     """How a query that an index serves could read less. Empty if nothing is known."""
     place = len(access.selected) - 1
     field = access.definition.fields[place]
+    if field.has_positions:  # the advice would exclude the arrays that the path is meant for
+        return ""
     path = own_path(field)
     arrays = [path_text((*path[:depth], "0")) for depth in range(1, len(path) + 1)]
     narrower = values_of(field, replace(root, absent=root.absent | {(*path[:d], "0") for d in range(1, len(path) + 1)}))

@@ -4,13 +4,14 @@ The rule is stated in docs/guide/filters.md. It uses no statistics, so each gate
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import product, takewhile
 from math import prod
 from typing import NamedTuple
 
 from ....api._internal.filters.conditions import And, Condition, ElementMatch, Or
 from ....api._internal.indexes.conversions import Conversion
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, IndexDefinition
+from ....api._internal.indexes.index_definitions import FIELDS_MAX, POSITION_RULES, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.slicing import Sliced
 from ....api._internal.values.paths import Path
@@ -145,6 +146,8 @@ def access_to(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[
     place = order.place_in(definition)
     if place is None or not has_own_filter(definition, root):
         return None
+    if definition.has_positions:
+        root = replace(root, reads_positions=definition.rules >= POSITION_RULES)
     scopes = [root]
     if any(shared_path(definition, field) for field in definition.fields):
         elements = [root.within(each.condition, each.path) for each in root.parts if isinstance(each, ElementMatch)]

@@ -9,7 +9,7 @@ from msgspec import Meta, Raw, field
 
 from ....api._internal.documents.json_forms import json_bytes, parse_bytes
 from ....api._internal.filters.parsing import invalid_filter
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, LATEST_RULES
+from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES
 from ....api.client._core.declared_indexes import declared_index_of, outdated_text
 from ....api.proto.ringhold.v1 import indexes_pb2
 from ..methods import INDEXES
@@ -26,8 +26,8 @@ STATE_NAMES: Final = {
 FilterJson: TypeAlias = Annotated[Raw, Meta(extra_json_schema={"type": "object"})]
 """Raw, so that no number passes a float."""
 Rules: TypeAlias = (
-    Annotated[int, Meta(ge=FIRST_RULES, le=LATEST_RULES)]
-    | Annotated[float, Meta(ge=FIRST_RULES, le=LATEST_RULES, multiple_of=1)]
+    Annotated[int, Meta(ge=FIRST_RULES, le=POSITION_RULES)]
+    | Annotated[float, Meta(ge=FIRST_RULES, le=POSITION_RULES, multiple_of=1)]
 )
 """In JSON Schema 1.0 is an integer, too."""
 

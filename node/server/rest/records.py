@@ -10,7 +10,8 @@ from urllib.parse import quote
 from aiohttp import HttpVersion11, web
 from msgspec import UNSET, Meta, Raw, UnsetType, defstruct, field
 
-from ....api._internal.documents.edits import EDITS_MAX, EditKind
+from ....api._internal.documents.edit_arguments import add_edit
+from ....api._internal.documents.edits import EDITS_MAX, NAMED_KINDS
 from ....api._internal.documents.json_forms import TypeName, json_bytes, parse_bytes, typed_text
 from ....api._internal.documents.merge_patch import SUMS_MAX
 from ....api._internal.durations import DURATION, NEVER, parse_ttl
@@ -462,10 +463,10 @@ def edits_of(changes: ChangesJson | PatchJson) -> kv_pb2.Edits:
     """The paths are sorted, because all attempts must have the same fingerprint (P3)."""
     new_ttl_ms = None if changes.keep_ttl else milliseconds(changes.ttl_s)
     edits = kv_pb2.Edits(merge=bytes(changes.merge), new_ttl_ms=new_ttl_ms)
-    for kind in EditKind:
+    for kind in NAMED_KINDS:
         operands: dict[str, Raw] = getattr(changes, kind.name.lower())
         for path in sorted(operands):
-            edits.fields.add(kind=f"EDIT_KIND_{kind.name}", path=path, operand=bytes(operands[path]))
+            add_edit(edits, kind, path, bytes(operands[path]))
     return edits
 
 

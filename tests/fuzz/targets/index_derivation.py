@@ -9,7 +9,7 @@ from fuzz.choices import Choices
 
 from ringhold.api._internal.documents.json_texts import BrokenJson, is_too_deep, masked, unmasked
 from ringhold.api._internal.indexes.field_values import ENTRIES_MAX
-from ringhold.api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, IndexDefinition
+from ringhold.api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES, IndexDefinition
 from ringhold.api._internal.indexes.index_derivation import VALUE_BYTES_MAX, Deriver, NotIndexable, check_defaults
 from ringhold.api._internal.indexes.index_fields import split_field_list
 from ringhold.api._internal.slicing import finished
@@ -29,6 +29,8 @@ FIELDS = (
     'x.c:x.was=y:x.default={"c":1}',
     r"a\.b",
     "t:datetime:zone=CET-1CEST,M3.5.0,M10.5.0/3",
+    "b.0.c.1",
+    "b.1.c:default=0",
 )
 PARTIAL = IndexDefinition.parse("i", b"", ["a:caseless", "b.c"], filter_text='{"u": {"$ne": {"$caseless": "É"}}}')
 SAMPLE = {
@@ -51,8 +53,8 @@ def check(data: bytes) -> None:
     check_masking(value)
     check_partial(value)
     with suppress(InvalidRequest, NotIndexable):
-        definition = IndexDefinition.parse("i", b"", fields)
-        assert IndexDefinition.parse("i", b"", map(str, definition.fields)) == definition
+        definition = IndexDefinition.parse("i", b"", fields, rules=POSITION_RULES)
+        assert IndexDefinition.parse("i", b"", map(str, definition.fields), rules=POSITION_RULES) == definition
         split_field_list(",".join(fields), FIELDS_MAX)
         check_defaults(definition)
         entries = Deriver([definition]).entries(b"k", value)

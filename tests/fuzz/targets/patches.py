@@ -37,6 +37,8 @@ LIMITS = Limits()
 KEYS = (b"k", b"l")
 TEXTS = (b"{}", b'{"a":1}', b'{"a":{"b":0.1}}', b'{"a":null}', b'{"a":[{}],"b":1e400}', b'{"\\ud800":1}')
 OPERANDS = (b"[1,{}]", b"0.5", b'"0.5"', b'{"$gt":0}', b'{"$date":"2026-01-31"}', b'{"$numberDecimal":"1"}')
+OPERANDS += (b'[{"$numberDecimal":"1"},{"b":[{"$date":"2026-01-31"}]}]', b'[{"$caseless":"A"},{"$uuid":""}]')
+PATHS = ("a", "a.b", "b", r"a\.b", "a.0", "a\\")
 
 
 def text(choices: Choices) -> bytes:
@@ -52,9 +54,7 @@ def edit(choices: Choices, key: bytes, condition: Condition | None) -> bytes:
     edits = []
     for _ in range(choices.byte() % 3):
         operand = choices.pick(OPERANDS) if choices.byte() % 4 else text(choices)
-        edits.append(
-            Edit(choices.pick(tuple(EditKind)), choices.pick(("a", "a.b", "b")), operand, choices.byte() > 200)
-        )
+        edits.append(Edit(choices.pick(tuple(EditKind)), choices.pick(PATHS), operand, choices.byte() > 200))
     edited = Edited(edits, choices.pick(("", "", '{"a":1}', "{")))
     requested = encode_edited(text(choices), edited, upsert=choices.byte() % 2 == 0, replaces_ttl=choices.byte() > 127)
     return encode_edit(key, requested + choices.octets() if choices.byte() == 255 else requested, condition)
@@ -75,7 +75,7 @@ def operation(choices: Choices) -> bytes:
         case 5 | 6:
             return edit(choices, key, condition)
         case _:
-            paths = [choices.pick(("a", "a.b", "b")) for _ in range(choices.byte() % 3)]
+            paths = [choices.pick(PATHS) for _ in range(choices.byte() % 3)]
             add = {path: choices.text() if choices.byte() % 8 == 7 else "-0.5" for path in paths}
             return encode_patch(key, encode_requested(text(choices), add, upsert=choices.byte() % 2 == 0), condition)
 

@@ -3,12 +3,14 @@
 import json
 from datetime import UTC, date, datetime
 from decimal import Decimal
+from uuid import UUID
 
 import pytest
 
 from ringhold import Conflict, InvalidRequest, Patch
 from ringhold.api._internal.documents.edits import Edit, EditKind
 from ringhold.api._internal.documents.merge_patch import NotPatchable, Patcher
+from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api.client._core.record_changes import patched_value
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
@@ -47,7 +49,15 @@ def field_after(stored: str | None, name: str, operand: object) -> str | None:
         ('"9.50"', "maximum", 10, '"10"'),
         ("9.5", "maximum", Decimal("10.0"), "10.0"),
         (None, "maximum", Decimal("10.0"), '"10.0"'),
-        ('"10"', "maximum", "9", '"9"'),
+        ('"10"', "maximum", "9", '"10"'),
+        ('"20.90"', "minimum", "100.00", '"20.90"'),
+        ("120", "minimum", "100.00", "100.00"),
+        ('"10a"', "maximum", "9", '"9"'),
+        ("[]", "add_missing", [Decimal("1.50"), Decimal("1.5"), NOON], '["1.50","2026-01-31T12:00:00Z"]'),
+        ('[{"p":1.5}]', "add_missing", [{"p": Decimal("1.50")}, {"p": [Decimal(2)]}], '[{"p":1.5},{"p":["2"]}]'),
+        ('["2026-01-31T12:00:00","NaN",1]', "remove", [NOON.replace(tzinfo=None), Decimal("NaN")], "[1]"),
+        ('[{"$date":"2026-01-31"}]', "remove", [{"$date": "2026-01-31"}], "[]"),
+        (None, "remove", [Decimal(1)], None),
         ('"2026-01-31T13:30:00+02:00"', "maximum", NOON, '"2026-01-31T12:00:00+00:00"'),
         ('"2026-01-31T13:30:00+02:00"', "minimum", NOON, '"2026-01-31T13:30:00+02:00"'),
         ('"2026-01-31 11:00"', "maximum", {"$date": "2026-01-31T12:00", "$zone": "UTC"}, '"2026-01-31T12:00"'),
@@ -140,3 +150,38 @@ def test_the_search_of_a_list_is_limited_and_can_pause() -> None:
     for search in ({"remove": {"f": [2]}}, {"remove_where": {"f": {"$gt": 1}}}):
         with pytest.raises(InvalidRequest, match="too large"):
             patched_value(value, Patch("k", **search))
+
+
+def test_a_list_edit_finds_what_a_filter_finds() -> None:
+    """For each pair of an element and an operand, also within an object."""
+    elements = r"""
+        1 1.0 15e-1 "1.50" "+1.5" "1" true null NaN Infinity "inf" -0.0 "Straße" "\ud83d" "\u0000" {} "2026-01-31"
+        "2026-01-31T13:00:00+01:00" "2026-01-31T12:00" "2026-02-01T00:30+01:00" "0000000000000000000000000000000A"
+    """.split()  # noqa: SIM905
+    operands = [1, 1.5, "1", True, None, "\0", {}, NOON, NOON.date(), UUID(int=10), *map(Decimal, ("1.5", "0", "inf"))]
+    operands += [{"$date": "2026-01-31T12:00", "$zone": "UTC"}]
+    pairs = [(element, operand) for element in elements for operand in operands]
+    pairs += [(f'{{"a":[{element}],"b":1}}', {"b": 1, "a": [operand]}) for element, operand in pairs]
+    for element, operand in [*pairs, *((each, {"$caseless": "STRASSE"}) for each in elements)]:
+        stored = f"[{element}]"
+        is_equal = parse_filter(filter_text({"f": operand})).matches(b'{"f":%b}' % stored.encode())
+        assert field_after(stored, "remove", [operand]) == ("[]" if is_equal else stored), operand
+        assert (field_after(stored, "add_missing", [operand]) == stored) == is_equal, (element, operand)
+
+
+def test_converting_values_are_checked_and_limited() -> None:
+    """Many of one kind read the list once, but each further kind counts as work."""
+    with pytest.raises(Conflict, match=r"remove of .* is impossible: \$date 'soon'"):
+        field_after("[]", "remove", [{"$date": "soon"}])
+    stored = json.dumps(list(range(2_100)))
+    assert field_after(stored, "remove", list(map(Decimal, range(2_100)))) == "[]"
+    with pytest.raises(InvalidRequest, match="too large"):
+        field_after(stored, "remove", [{str(number): NOON} for number in range(100)])
+
+
+def test_what_earlier_clients_send_keeps_its_meaning() -> None:
+    """Names with any character, a plain kind with an object, and the strict bound for a model's `str`."""
+    names = ("feed:rss", "DOMAIN\\ann", 'a"b', "row[0]", "*")
+    assert json.loads(patched_value(b"{}", Patch("k", add=dict.fromkeys(names, 1)))) == dict.fromkeys(names, 1)
+    edits = [Edit(EditKind.MAXIMUM, "f", b'"9"', is_strict=True), Edit(EditKind.ADD_MISSING, "g", b'[{"$date":""}]')]
+    assert Patcher().patched(b'{"f":"10"}', b"", {}, edits) == b'{"f":"9","g":[{"$date":""}]}'

@@ -194,3 +194,25 @@ def test_the_rule_of_a_zone_agrees_with_the_database(name, rule):
     first = datetime(2024, 1, 1, tzinfo=ZoneInfo(name))
     for moment in (first + timedelta(minutes=30 * count) for count in range(366 * 48)):
         assert zone.localized(moment.replace(tzinfo=None)).utcoffset() == moment.utcoffset()
+
+
+@pytest.mark.parametrize(
+    ("fields", "a", "second", "third"),
+    [
+        ("a.0", [5, 6], [], [5]),
+        ("a.0", {"0": 5}, [5], [5]),
+        ("a.0", [{"x": 1}], [], REFUSED),
+        ("a.00", [5], [], []),
+        ("a.0:was=x", [5, {"x": 6}], [6], [6]),
+        ("a.2:default=9", [5], [], [9]),
+        ("b a.1", [{"x": 1}, 6], [(1, None)], [(1, 6)]),
+        ("b a.1", [], [(1, None)], [(1, None)]),
+        ("a.0.1 a.0.0", [[5, 6], [7, 8]], [], [(6, 5)]),
+        ("a.0.x a.x", [{"x": 5}, {"x": 6}], [], [(5, 5), (5, 6)]),
+        ("a.0.x", [{"x": 5}, {"0": {"x": 6}}], [6], [6, 5]),
+        ("a.x a.0", [{"0": 5, "x": 1}, {"0": 6, "x": 2}], [(1, 5), (2, 6)], [(1, 5), (2, 6)]),
+    ],
+)
+def test_only_the_third_rules_read_positions(fields, a, second, third):
+    """A member whose name is a number keeps its entries."""
+    assert [values(fields.split(), {"a": a, "b": 1}, rules) for rules in (2, 3)] == [second, third]

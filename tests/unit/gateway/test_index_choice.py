@@ -1,6 +1,7 @@
 """An index serves a filter only if it has an entry within the chosen ranges for each record that matches (P19)."""
 
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 from support.planner_cases import THEMES, Cases, entries_of
@@ -26,6 +27,8 @@ def missed_record(seed, seen):
     """Describes a record that matches a filter, and that the index which is chosen for it would not find."""
     cases = Cases(seed)
     definition = cases.definition("i")
+    if seed % 2:  # as stored by version 0.3.0
+        definition = replace(definition, rules=2)
     deriver = Deriver([definition])
     records = [cases.document() for _ in range(60)]
     for _ in range(12):

@@ -22,6 +22,8 @@ class EditKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     EDIT_KIND_ADD_MISSING: _ClassVar[EditKind]
     EDIT_KIND_MINIMUM: _ClassVar[EditKind]
     EDIT_KIND_MAXIMUM: _ClassVar[EditKind]
+    EDIT_KIND_REMOVE_CONVERTED: _ClassVar[EditKind]
+    EDIT_KIND_ADD_MISSING_CONVERTED: _ClassVar[EditKind]
 
 class ChangeKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -64,6 +66,8 @@ EDIT_KIND_APPEND: EditKind
 EDIT_KIND_ADD_MISSING: EditKind
 EDIT_KIND_MINIMUM: EditKind
 EDIT_KIND_MAXIMUM: EditKind
+EDIT_KIND_REMOVE_CONVERTED: EditKind
+EDIT_KIND_ADD_MISSING_CONVERTED: EditKind
 CHANGE_KIND_UNSPECIFIED: ChangeKind
 CHANGE_KIND_SET: ChangeKind
 CHANGE_KIND_DELETE: ChangeKind

@@ -1,0 +1,69 @@
+"""What 0.3.0 reads in another way waits for feature level 4, and its indexes keep their entries (P14, P15)."""
+
+from decimal import Decimal
+
+import pytest
+from support.nodes import node_processes, run_ringhold, running_nodes
+from support.releases import FORMAT_4
+
+from ringhold import Client, CompareField, DuplicateValue, InvalidRequest, Patch, RaiseFeatureLevel, Unsupported
+
+STORED = {"a.b": 1, "prices": [1.5], "total": "20.90", "laps": [5]}
+REMOVAL = {"remove": {"prices": [Decimal("1.5")]}}
+EDITS = (REMOVAL, {"add": {r"a\.b": 1}}, {"minimum": {"total": "100.00"}})
+
+
+def assert_all_are_refused(client):
+    for edit in EDITS:
+        with pytest.raises(Unsupported, match="feature level 4"):
+            client.patch("list", **edit)
+        with pytest.raises(Unsupported, match="feature level 4"):
+            client.patch_matches({"laps": 5}, allow_scan=True, **edit)
+        with pytest.raises(Unsupported, match="feature level 4"):
+            client.transact().then(Patch("list", **edit, if_present=True)).commit()
+        assert isinstance(client.batch([Patch("list", **edit)])[0], Unsupported)
+    with pytest.raises(Unsupported, match="feature level 4"):
+        client.transact().when(CompareField("list", r"a\.b", "==", 1)).commit()
+    with pytest.raises(Unsupported, match="feature level 4"):
+        client.create_index("third", fields=["laps.0"], rules=3)
+    with pytest.raises(InvalidRequest, match="at feature level 4, rebuild it"):
+        list(client.query({"laps.0": 5}))
+
+
+@pytest.mark.long
+def test_new_meanings_wait_for_the_level(tmp_path):
+    (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "2"])
+    node.release = FORMAT_4
+    with running_nodes(nodes), Client([node.grpc], timeout=60) as client:
+        records = client.with_codec("json")
+        records.set("list", STORED)
+        records.set("object", {"laps": {"0": 7}})
+        client.create_index("lap", fields=["laps.0"], unique=True)
+        with pytest.raises(Unsupported, match="feature level 4"):
+            client.patch("list", **REMOVAL)
+
+        assert node.terminate() == 0
+        node.release = None
+        node.start()
+        node.wait_until_ready()
+        assert_all_are_refused(client)
+        client.patch("list", remove={"prices": [2]}, minimum={"total": Decimal(100)})
+        assert records.get("list").value == STORED
+        assert client.rebuild_index("lap").rules == 2
+
+        client.admin.change(RaiseFeatureLevel())
+        for edit in EDITS:
+            client.patch("list", **edit)
+        assert records.get("list").value == STORED | {"a.b": 2, "prices": []}
+        assert client.create_index("lap", fields=["laps.0"], unique=True).rules == 2
+        assert [match.key for match in client.find("lap")] == [b"object"]
+        assert client.rebuild_index("lap").rules == 3
+
+        where = str(tmp_path / "backups"), "--endpoints", node.grpc
+        assert run_ringhold("backup", "create", *where).returncode == 0
+        client.drop_index("lap")
+        restored = run_ringhold("backup", "restore", *where, "--overwrite", "--yes")
+        assert restored.returncode == 0, restored.stderr
+        assert [each.key for each in client.query({"laps.0": {"$gt": 0}}, order_by="laps.0")] == [b"list", b"object"]
+        with pytest.raises(DuplicateValue):
+            records.set("again", {"laps": [5, 6]})
