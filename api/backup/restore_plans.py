@@ -10,10 +10,11 @@ from ...ring.hashing import hashed_part
 from .._internal.access_rules import AccessOperation, Right
 from .._internal.arguments import to_bytes
 from .._internal.indexes.index_definitions import FIRST_RULES, level_of_rules
+from .._internal.indexes.time_zones import NAMED_ZONES_LEVEL
 from .._internal.restore_positions import RestorePosition, position_in, position_key
 from ..client import Client, DeclaredIndex
 from ..errors import Reason, format_key
-from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, holders_of
+from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, definition_of, holders_of
 from .chains import BackupChain
 from .contents import ArchivedIndex, ArchivedRecord
 from .continuous.moments import time_ms_of
@@ -247,7 +248,8 @@ class RestorePlanner:
         for index in archived:
             if self._to_prefix or not index.prefix.startswith(self._prefix):
                 continue
-            if index.rules > FIRST_RULES and level < (needed := level_of_rules(index.rules)):
+            needed = NAMED_ZONES_LEVEL if definition_of(index).has_named_zone else level_of_rules(index.rules)
+            if index.rules > FIRST_RULES and level < needed:
                 raise RestoreRefused(
                     f"the indexes of the backup need feature level {needed}: run `ringhold cluster upgrade`"
                 )

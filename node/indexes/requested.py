@@ -13,9 +13,11 @@ from ...api._internal.indexes.index_definitions import (
 from ...api._internal.indexes.index_derivation import check_defaults
 from ...api._internal.indexes.index_fields import invalid_definition
 from ...api._internal.indexes.selections import requested_definition
+from ...api._internal.indexes.time_zones import abbreviated
 from ...api._internal.values.paths import VALUES_LEVEL
+from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.v1 import indexes_pb2
-from ..statemachine.levels import not_enabled
+from ..statemachine.levels import check_zones_enabled, not_enabled
 
 
 def sent_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2.IndexDefinition:
@@ -38,6 +40,7 @@ def latest_rules_at(feature_level: int) -> int:
 def new_definition(sent: indexes_pb2.IndexDefinition, feature_level: int) -> IndexDefinition:
     """The definition of an index that is about to be built. Raises InvalidRequest and FEATURE_NOT_ENABLED."""
     wanted = parse_requested(sent)
+    check_zones_enabled(wanted, feature_level)
     check_defaults(wanted)
     if sent.rules != FIRST_RULES:  # a restore brings back whatever version 0.2.0 has accepted
         for field in wanted.fields:
@@ -53,6 +56,16 @@ def new_definition(sent: indexes_pb2.IndexDefinition, feature_level: int) -> Ind
 
 def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition) -> bool:
     """Whether a request repeats an existing definition. A program does that at each start, also after an upgrade."""
-    wanted = parse_requested(sent)
-    is_alike = (wanted.prefix, wanted.fields, wanted.unique) == (existing.prefix, existing.fields, existing.unique)
-    return is_alike and wanted.filter == existing.filter and sent.rules in (0, existing.rules)
+    return _compared(parse_requested(sent)) == _compared(existing) and sent.rules in (0, existing.rules)
+
+
+def _compared(definition: IndexDefinition) -> tuple[object, ...]:
+    texts = (definition.filter_text, *map(str, definition.fields))
+    return definition.prefix, definition.unique, *map(abbreviated, texts)
+
+
+def other_definition(existing: IndexDefinition) -> RingholdError:
+    message = f"index {existing.name!r} has another definition: drop it first, or rebuild it"
+    if existing.has_named_zone:
+        message += ". An update of the database of zones may have changed the transitions of its zone"
+    return error_for(Reason.CHANGE_REFUSED, message)

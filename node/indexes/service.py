@@ -32,7 +32,7 @@ from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
-from .requested import asks_for, latest_rules_at, new_definition, parse_requested, sent_definition
+from .requested import asks_for, latest_rules_at, new_definition, other_definition, parse_requested, sent_definition
 from .rights import (
     check_drop,
     check_may_constrain,
@@ -110,9 +110,7 @@ class IndexService:
             if entry.is_dropped:
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped: try again later")
             if not asks_for(sent, definition_of(entry)):
-                raise error_for(
-                    Reason.CHANGE_REFUSED, f"index {name!r} has another definition: drop it first, or rebuild it"
-                )
+                raise other_definition(definition_of(entry))
             index = describe_with_successor(entry, catalog, copies, user)
             if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
                 return pb2.CreateIndexResponse(index=index)

@@ -5,7 +5,14 @@ diverge. Whatever changes what a replica stores or answers is therefore a new ki
 level in its row of `OPCODES`. See docs/operate/upgrade.md.
 """
 
+import re
+
 from ...api._internal.access_rules import Permissions
+from ...api._internal.aggregates.aggregations import Aggregation
+from ...api._internal.documents.edits import EditKind
+from ...api._internal.filters.parsing import Filter
+from ...api._internal.indexes.index_definitions import IndexDefinition
+from ...api._internal.indexes.time_zones import NAMED_ZONES_LEVEL
 from ...api._internal.values.paths import VALUES_LEVEL, has_escapes
 from ...api.errors import Reason, RingholdError, error_for
 from ...ring.topology import FEATURE_LEVEL
@@ -48,6 +55,9 @@ DIVIDED_RANGES_LEVEL = 3
 POSTPONED_ROWS_LEVEL = 3
 """A replica may write index rows after their records. Earlier releases could not continue from its snapshot."""
 
+_LATER_ZONE = re.compile(rb'"\$zone"\s*+:\s*+"(?!UTC")[A-Z<][^",]*+"')
+"""A name, or a rule without changes."""
+
 
 def owner_at(feature_level: int, user: Permissions | None) -> bytes | None:
     """The `Command.owner` for a request. `user` is None if the cluster has no users."""
@@ -71,7 +81,19 @@ def _level_of(kind: int, rest: bytes) -> int:
     opcode = kind & ~CONDITIONAL
     if kind in PATCH_KINDS and _needs_values_level(opcode, split_operation(kind, rest)[2]):
         return VALUES_LEVEL
+    if opcode in (EDIT, COMPARE_FIELD) and b"$zone" in rest and _has_later_zone(opcode, split_operation(kind, rest)[2]):
+        return NAMED_ZONES_LEVEL
     return OPCODES[opcode].level
+
+
+def _has_later_zone(opcode: int, requested: bytes) -> bool:
+    """A leader of version 0.3.0 refuses such a zone, so a patch by filter would change only some partitions."""
+    if opcode == COMPARE_FIELD:
+        operands = [decode_relation(requested)[2]]
+    else:
+        converting = (EditKind.MINIMUM, EditKind.MAXIMUM, EditKind.REMOVE_WHERE)
+        operands = [each.operand for each in decode_edited(requested)[1].edits if each.kind in converting]
+    return any(map(_LATER_ZONE.search, operands))
 
 
 def _needs_values_level(opcode: int, requested: bytes) -> bool:
@@ -83,6 +105,12 @@ def _needs_values_level(opcode: int, requested: bytes) -> bool:
     if opcode == PATCH:
         return any(map(has_escapes, decode_requested(requested)[1]))
     return opcode == COMPARE_FIELD and has_escapes(decode_relation(requested)[0])
+
+
+def check_zones_enabled(asked: Filter | Aggregation | IndexDefinition, feature_level: int) -> None:
+    """Raises Unsupported (FEATURE_NOT_ENABLED) while some node may be unable to read the transitions of a zone."""
+    if feature_level < NAMED_ZONES_LEVEL and asked.has_named_zone:
+        raise not_enabled(NAMED_ZONES_LEVEL, feature_level)
 
 
 def not_enabled(needed: int, feature_level: int) -> RingholdError:

@@ -56,6 +56,7 @@ from fuzz.targets import (
     usage_calls,
     watch_streams,
     watches_and_ranges,
+    zone_texts,
 )
 
 Check: TypeAlias = Callable[[bytes], None]
@@ -114,4 +115,5 @@ TARGETS: Mapping[str, Check] = {
     "transaction_texts": transaction_texts.check,
     "watch_streams": watch_streams.check,
     "watches_and_ranges": watches_and_ranges.check,
+    "zone_texts": zone_texts.check,
 }

@@ -11,6 +11,14 @@ from ringhold import Client, CompareField, DuplicateValue, InvalidRequest, Patch
 STORED = {"a.b": 1, "prices": [1.5], "total": "20.90", "laps": [5]}
 REMOVAL = {"remove": {"prices": [Decimal("1.5")]}}
 EDITS = (REMOVAL, {"add": {r"a\.b": 1}}, {"minimum": {"total": "100.00"}})
+NOON = {"$date": "2026-01-31T12:00", "$zone": "Europe/Berlin"}
+WITH_ZONES = (
+    lambda client: client.create_index("time", fields=["at:datetime:zone=Europe/Berlin"]),
+    lambda client: list(client.scan(filter={"at": NOON})),
+    lambda client: list(client.query({"at": NOON}, allow_scan=True)),
+    lambda client: client.aggregate({}, group_by="at:day:zone=Europe/Berlin", allow_scan=True),
+    lambda client: client.patch("object", minimum={"at": NOON}),
+)
 
 
 def assert_all_are_refused(client):
@@ -26,6 +34,9 @@ def assert_all_are_refused(client):
         client.transact().when(CompareField("list", r"a\.b", "==", 1)).commit()
     with pytest.raises(Unsupported, match="feature level 4"):
         client.create_index("third", fields=["laps.0"], rules=3)
+    for call in WITH_ZONES:
+        with pytest.raises(Unsupported, match="feature level 4"):
+            call(client)
     with pytest.raises(InvalidRequest, match="at feature level 4, rebuild it"):
         list(client.query({"laps.0": 5}))
 
@@ -41,6 +52,10 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         client.create_index("lap", fields=["laps.0"], unique=True)
         with pytest.raises(Unsupported, match="feature level 4"):
             client.patch("list", **REMOVAL)
+        for call in WITH_ZONES:
+            with pytest.raises(InvalidRequest, match="the zone 'Europe/Berlin"):
+                call(client)
+        assert client.aggregate({}, group_by="at:day:zone=JST-9", allow_scan=True).total.count == 2
 
         assert node.terminate() == 0
         node.release = None
@@ -52,6 +67,8 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         assert client.rebuild_index("lap").rules == 2
 
         client.admin.change(RaiseFeatureLevel())
+        for call in WITH_ZONES:
+            call(client)
         for edit in EDITS:
             client.patch("list", **edit)
         assert records.get("list").value == STORED | {"a.b": 2, "prices": []}

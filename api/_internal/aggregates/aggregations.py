@@ -11,7 +11,8 @@ from google.protobuf.message import DecodeError
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import aggregates_pb2
 from ..indexes.conversions import Conversion
-from ..indexes.index_fields import FIELD_BYTES_MAX, IndexField
+from ..indexes.index_fields import RESOLVED_FIELD_BYTES_MAX, IndexField
+from ..indexes.time_zones import abbreviated
 
 GROUP_FIELDS_MAX = 4
 MEASURES_MAX = 16
@@ -52,7 +53,7 @@ class Field:
         'created:month:zone=+01:00'
         """
         period = None
-        if len(text) <= FIELD_BYTES_MAX and (found := _PERIOD.fullmatch(text)):
+        if len(text) <= RESOLVED_FIELD_BYTES_MAX and (found := _PERIOD.fullmatch(text)):
             period = Period(found[2])
             text = f"{found[1]}:{Conversion.DATETIME}{found[3] or ''}"
         try:
@@ -95,6 +96,10 @@ class Aggregation:
             if measure.function is Function.SUM and measure.field.conversion not in (None, Conversion.NUMBER):
                 raise invalid_aggregate(f"{str(measure.field)!r} is no number, so it has no sum and no average")
 
+    @property
+    def has_named_zone(self) -> bool:
+        return any(each.stored.has_named_zone for each in (*self.group_by, *(each.field for each in self.measures)))
+
     def message(self) -> aggregates_pb2.Aggregation:
         message = aggregates_pb2.Aggregation(group_by=map(str, self.group_by), skip_invalid=self.skip_invalid)
         for each in self.measures:
@@ -123,4 +128,4 @@ def check_sizes(group_fields: int, measures: int) -> None:
 
 
 def invalid_aggregate(message: str) -> InvalidRequest:
-    return InvalidRequest(Reason.QUERY_INVALID, message)
+    return InvalidRequest(Reason.QUERY_INVALID, abbreviated(message))

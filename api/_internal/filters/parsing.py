@@ -22,6 +22,7 @@ from ..documents.json_texts import DEPTH_MAX, is_too_deep
 from ..documents.json_values import to_json_types
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion, convert_text
 from ..indexes.index_fields import parse_zone
+from ..indexes.time_zones import TimeZone
 from ..slicing import Sliced, finished
 from ..values.comparisons import Operand, Operator
 from ..values.paths import Path, names_of, why_no_path, why_other_notation
@@ -34,6 +35,8 @@ CONDITIONS_MAX = 200
 """The operators of a filter, of which each value of `$all` is one."""
 OPERANDS_MAX = 2_000
 """The values of a filter, also those within arrays and objects."""
+NAMED_ZONES_MAX = 8
+"""The different names of zones in a filter. Each may have to be read from a file."""
 
 CONVERSIONS = {
     "$date": Conversion.DATETIME,
@@ -61,6 +64,12 @@ class Filter:
     test: Test = field(compare=False, repr=False)
     """For a caller that has decoded the record already, with all fields that `paths_of(root)` names."""
     test_flat: FlatTest = field(compare=False, repr=False)
+    transitions_bytes: int = field(compare=False, repr=False)
+    """How much of `text` is the transitions of zones with a name."""
+
+    @property
+    def has_named_zone(self) -> bool:
+        return self.transitions_bytes > 0
 
     @property
     def is_empty(self) -> bool:
@@ -120,13 +129,16 @@ def parse_filter(text: str) -> Filter:
 
 def _parse(text: str) -> Filter:
     written = parse_json(text)
-    root = ConditionParser().of_filter(written)
+    parser = ConditionParser()
+    root = parser.of_filter(written)
     canonical = _encode_canonical(written)
     if len(canonical) > FILTER_BYTES_MAX:  # it is what other nodes get
         raise _too_large()
     # Parsing can't pause, so a long filter is compiled only once.
     test_flat = compiled_flat(root) if len(canonical) <= KIB else undecided
-    return Filter(canonical.decode(), root, FieldReader(paths_of(root)), compiled(root), test_flat)
+    return Filter(
+        canonical.decode(), root, FieldReader(paths_of(root)), compiled(root), test_flat, parser.transitions_bytes
+    )
 
 
 # A parsed filter takes up to thirty times the memory of its text.
@@ -177,11 +189,13 @@ def _constant(text: str) -> None:
 
 
 class ConditionParser:
-    """Parses the decoded JSON of one filter, and counts its conditions and operands."""
+    """Parses the decoded JSON of one filter, and counts its conditions and operands. It resolves zones in place."""
 
     def __init__(self) -> None:
         self._conditions = 0
         self._operands = 0
+        self._named_zones: set[str] = set()
+        self.transitions_bytes = 0
 
     def of_filter(self, written: Any) -> Condition:
         if not isinstance(written, dict):
@@ -262,7 +276,11 @@ class ConditionParser:
         if not isinstance(written, dict):
             return Operand(written)
         if not written.keys().isdisjoint(CONVERSIONS):
-            return _converted_operand(written)
+            operand = _converted_operand(written)
+            if operand.zone is not None:
+                written["$zone"] = operand.zone.text
+                self._count_zone(operand.zone)
+            return operand
         if _has_operators(written):
             name = next(name for name in written if name.startswith("$"))
             hint = 'for a field within an object, write a path, as in {"address.zip": {"$gt": 5}}'
@@ -274,6 +292,15 @@ class ConditionParser:
         if (operand := self.operand(written)).conversion is Conversion.CASELESS:
             raise invalid_filter("$caseless can't stand within an array or an object: use $in, $all or a path")
         return operand
+
+    def _count_zone(self, zone: TimeZone) -> None:
+        if zone.history is not None:
+            self.transitions_bytes += zone.transitions_bytes
+            self._named_zones.add(zone.text)
+        if len(self._named_zones) > NAMED_ZONES_MAX:
+            raise invalid_filter(f"a filter names at most {NAMED_ZONES_MAX} different zones")
+        if self.transitions_bytes > FILTER_BYTES_MAX:
+            raise invalid_filter("the filter is too large with the transitions of each $zone: use ranges, or offsets")
 
     def _count_conditions(self, count: int) -> None:
         self._conditions += count

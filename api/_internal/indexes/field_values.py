@@ -23,6 +23,7 @@ from .conversions import FIRST_FORMATS, Conversion, caseless_value, convert_text
 from .index_definitions import FIRST_RULES, POSITION_RULES, IndexDefinition
 from .index_fields import IndexField
 from .index_values import encode_index_value
+from .time_zones import abbreviated
 
 ELEMENTS_MAX = 1_000
 """The elements of all arrays on the path of one field."""
@@ -142,7 +143,7 @@ class IndexPaths:
 
     def refusal(self, places: Iterable[int], problem: str) -> NotIndexable:
         fields = ", ".join(repr(str(self.definition.fields[place])) for place in places)
-        return NotIndexable(f"index {self.definition.name!r}, field {fields}: {problem}")
+        return NotIndexable(f"index {self.definition.name!r}, field {abbreviated(fields)}: {problem}")
 
 
 class PathWalk:

@@ -82,11 +82,18 @@ class IndexDefinition:
         if self.rules == FIRST_RULES and self.needs_latest_rules:
             features = "filters, caseless fields, defaults, earlier names, zones and escapes"
             raise invalid_definition(f"{features} need the rules {LATEST_RULES}")
-        if len(self.filter_text.encode()) > FILTER_BYTES_MAX:
+        if (
+            self.filter is not None
+            and len(self.filter.text.encode()) - self.filter.transitions_bytes > FILTER_BYTES_MAX
+        ):
             raise invalid_definition(f"the filter of an index has at most {FILTER_BYTES_MAX} bytes")
         texts = "".join((self.name, self.filter_text, *map(str, self.fields)))
         size = len(self.prefix) + len(texts.encode(errors="replace"))
         object.__setattr__(self, "places", ceil(size / DEFINITION_BYTES))
+
+    @property
+    def has_named_zone(self) -> bool:
+        return any(each is not None and each.has_named_zone for each in (*self.fields, self.filter))
 
     @property
     def needs_latest_rules(self) -> bool:

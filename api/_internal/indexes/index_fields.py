@@ -21,9 +21,10 @@ from ..values.paths import (
     written_names,
 )
 from .conversions import Conversion
-from .time_zones import TimeZone
+from .time_zones import TRANSITIONS_BYTES_MAX, TimeZone
 
 FIELD_BYTES_MAX = 1_024
+RESOLVED_FIELD_BYTES_MAX = FIELD_BYTES_MAX + TRANSITIONS_BYTES_MAX
 EARLIER_NAMES_MAX = 8
 
 _UNTIL_COLON = re.compile(r"(?:[^:\\]|\\.?)*", re.DOTALL)
@@ -65,8 +66,7 @@ class IndexField:
         >>> IndexField.parse("order.total:number:was=sum:default=0").steps[-1]
         PathStep(name='total', earlier=('sum',), default='0')
         """
-        if len(text.encode(errors="replace")) > FIELD_BYTES_MAX:
-            raise invalid_definition(f"a path has at most {PATH_BYTES_MAX} bytes, and with options {FIELD_BYTES_MAX}")
+        _check_size(text, TRANSITIONS_BYTES_MAX if ":zone=" in text else 0)
         path, rest = _split(_UNTIL_COLON, text)
         field = cls(parse_path(path))
         if rest and not _OPTION.match(rest):
@@ -90,6 +90,10 @@ class IndexField:
             else:
                 zone, rest = _split(_ZONE, rest)
                 field = field.with_zone(zone)
+        if field.zone is None:
+            _check_size(text, 0)
+        else:  # other nodes get the zone in another spelling
+            _check_size(str(field), field.zone.transitions_bytes)
         return field
 
     def __str__(self) -> str:
@@ -129,6 +133,10 @@ class IndexField:
         return any(step.earlier or step.default is not None for step in self.steps)
 
     @property
+    def has_named_zone(self) -> bool:
+        return self.zone is not None and self.zone.history is not None
+
+    @property
     def needs_latest_rules(self) -> bool:
         return self.has_substitutes or self.is_caseless or self.zone is not None or "\\" in self.path
 
@@ -166,6 +174,16 @@ class IndexField:
         return replace(self, zone=parse_zone(text))
 
 
+def _check_size(text: str, transitions_bytes: int) -> None:
+    if len(text.encode(errors="replace")) - transitions_bytes > FIELD_BYTES_MAX:
+        raise invalid_definition(f"a path has at most {PATH_BYTES_MAX} bytes, and with options {FIELD_BYTES_MAX}")
+
+
+def with_resolved_zone(text: str) -> str:
+    """A field as a client sends it."""
+    return str(IndexField.parse(text)) if ":zone=" in text else text
+
+
 def parse_zone(text: str) -> TimeZone:
     try:
         return TimeZone.parse(text)
@@ -196,6 +214,8 @@ def split_field_list(text: str, count_max: int) -> list[str]:
         else:
             fields[-1] += part
         text = text[len(part) : (count_max + 1) * FIELD_BYTES_MAX]
+    if "~" in fields[-1]:  # a field with transitions may be longer, so `parse` would not notice that it is cut
+        _check_size(fields[-1], 0)
     return [each if len(each) > FIELD_BYTES_MAX else each.strip() for each in fields]
 
 

@@ -1,20 +1,44 @@
-"""The zone that a field of an index declares for times without one.
+"""The zone of times without an offset, and of days.
 
-A name such as Europe/Berlin is not accepted. Its meaning is in a database that differs between machines and changes
-with updates, so two nodes could derive different entries (P15). A zone spells out its rule, as the variable TZ does.
+The meaning of a name such as Europe/Berlin is in a database that differs between machines and changes with updates, so
+two nodes could derive different entries (P15). Whoever reads a name first therefore resolves it, and passes on only
+`TimeZone.text`: the name, a tilde and its transitions. Other zones spell out their rule, as the variable TZ does.
 """
 
 import re
 from calendar import monthrange
-from dataclasses import dataclass
-from datetime import date, datetime, timedelta, timezone
-from typing import NamedTuple, Self
+from dataclasses import dataclass, field, replace
+from datetime import UTC, date, datetime, timedelta, timezone
+from functools import lru_cache
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from .zone_histories import ZoneHistory
+
+NAMED_ZONES_LEVEL = 4
+"""The feature level from which all nodes read transitions."""
+
+TRANSITIONS_BYTES_MAX = 3_584
+"""They do not count for the size of a field, or of an index's filter. Those of Gaza, the longest, take about 2,500."""
+
+ZONES_CACHED_MAX = 128
+NAMES_CACHED_MAX = 1_024
+"""More than there are, so that a node reads no file twice."""
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_SECOND = timedelta(seconds=1)
+_FORMS = "a zone is UTC, a name such as Europe/Berlin, an offset (+05:30) or a rule such as CET-1CEST,M3.5.0,M10.5.0/3"
 
 _OFFSET = re.compile(r"[+-](?:[01][0-9]|2[0-3])(?::?[0-5][0-9])?")
 _NAME = r"(?:[A-Za-z]{3,6}|<[-+0-9A-Za-z]{3,6}>)"
 _WEST = r"([+-]?[01]?[0-9](?::[0-5][0-9])?)"
 _CHANGE = r",M([1-9]|1[0-2])\.([1-5])\.([0-6])(?:/(-?[0-9]{1,2}(?::[0-5][0-9])?))?"
 _RULE = re.compile(f"{_NAME}{_WEST}{_NAME}{_WEST}?{_CHANGE}{_CHANGE}")
+_CONSTANT_RULE = re.compile(f"({_NAME}){_WEST}")
+_PLACE = r"[A-Z][-+\w]{0,19}(?:/[A-Z][-+\w]{0,19}){0,2}"
+"""The capitals keep out `localtime` and `right/`, and no dot leads out of the database."""
+_NAMED = re.compile(rf"({_PLACE})(?:~([0-9a-f]{{8}}))?", re.ASCII)
+_RESOLVED = re.compile(rf"({_PLACE})~([-\w]{{9,{TRANSITIONS_BYTES_MAX}}})", re.ASCII)
 
 
 class ClockChange(NamedTuple):
@@ -35,32 +59,67 @@ class ClockChange(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TimeZone:
-    """An `offset` east of UTC. Between the two `changes` of each year, clocks are ahead of it by `saving`."""
+    """An `offset` east of UTC. Between the two `changes` of each year, clocks are ahead of it by `saving`.
+
+    A zone with a name has a `history`, and this rule holds only after it.
+    """
 
     text: str
     offset: timedelta = timedelta()
     saving: timedelta = timedelta()
     changes: tuple[ClockChange, ...] = ()
+    history: "ZoneHistory | None" = field(default=None, compare=False, repr=False)
 
-    @classmethod
-    def parse(cls, text: str) -> Self:
+    @staticmethod
+    def parse(text: str) -> "TimeZone":
         """Raises ValueError."""
         if text == "UTC":
-            return cls(text)
+            return TimeZone(text)
         if _OFFSET.fullmatch(text):
-            return cls(text, _duration(f"{text[:3]}:{text[3:].lstrip(':')}"))
-        if (rule := _RULE.fullmatch(text)) is None:
-            raise ValueError(
-                "a zone is UTC, an offset such as +05:30, or a rule such as CET-1CEST,M3.5.0,M10.5.0/3. Nodes could "
-                "disagree on a name; `tail -1 /usr/share/zoneinfo/Europe/Berlin` prints its rule"
-            )
-        offset = -_duration(rule[1])
-        saving = -_duration(rule[2]) - offset if rule[2] else timedelta(hours=1)
-        changes = tuple(
-            ClockChange(int(month), int(week), int(weekday), _duration(time or "2"))
-            for month, week, weekday, time in (rule.groups()[2:6], rule.groups()[6:])
-        )
-        return cls(text, offset, saving, changes)
+            return TimeZone(text, _duration(f"{text[:3]}:{text[3:].lstrip(':')}"))
+        if (zone := _of_rule(text)) is not None:
+            return zone
+        if resolved := _RESOLVED.fullmatch(text):
+            return _with_transitions(*resolved.groups())
+        if (named := _NAMED.fullmatch(text)) is None:
+            raise ValueError(_FORMS)
+        zone = _resolved(named[1])
+        if named[2] and zone.short_text != text:
+            raise ValueError("the database of zones on this machine has other transitions: give only the name")
+        return zone
+
+    @property
+    def short_text(self) -> str:
+        """With a digest in place of the transitions."""
+        return f"{self.text.partition('~')[0]}~{self.history.digest}" if self.history else self.text
+
+    @property
+    def transitions_bytes(self) -> int:
+        return len(self.text.partition("~")[2])
+
+    @property
+    def shift_max(self) -> timedelta:
+        """No two offsets of the zone are further apart."""
+        offsets = [self.offset, self.offset + self.saving]
+        if self.history:
+            offsets += [min(self.history.offsets_s) * _SECOND, max(self.history.offsets_s) * _SECOND]
+        return max(offsets) - min(offsets)
+
+    def offset_at(self, moment: datetime) -> timedelta:
+        """Raises OverflowError near the years 1 and 9999."""
+        if self.history and (offset_s := self.history.offset_at((moment - _EPOCH) // _SECOND)) is not None:
+            return offset_s * _SECOND
+        if not self.changes:
+            return self.offset
+        start, end = self.changes_in((moment.astimezone(UTC) + self.offset).year)
+        is_saving = start <= moment < end if start < end else not end <= moment < start
+        return self.offset + self.saving if is_saving else self.offset
+
+    def changes_in(self, year: int) -> tuple[datetime, datetime]:
+        """When the saving of the rule starts and ends."""
+        new_year = datetime(year, 1, 1, tzinfo=UTC)
+        start, end = (new_year + (each.since_new_year(year) - self.offset) for each in self.changes)
+        return start, end - self.saving
 
     def localized(self, naive: datetime) -> datetime:
         """A time that occurs twice or never has the offset before the change, as in Python (PEP 495).
@@ -68,6 +127,10 @@ class TimeZone:
         >>> TimeZone.parse("CET-1CEST,M3.5.0,M10.5.0/3").localized(datetime(2026, 7, 1)).isoformat()
         '2026-07-01T00:00:00+02:00'
         """
+        if self.history:
+            local_s = (naive.replace(tzinfo=UTC) - _EPOCH) // _SECOND
+            if (offset_s := self.history.offset_of_local(local_s)) is not None:
+                return naive.replace(tzinfo=timezone(offset_s * _SECOND))
         is_saving = bool(self.changes) and self._is_saving(naive)
         return naive.replace(tzinfo=timezone(self.offset + self.saving if is_saving else self.offset))
 
@@ -78,6 +141,92 @@ class TimeZone:
         end += max(-self.saving, timedelta())
         moment = naive - datetime(naive.year, 1, 1, tzinfo=naive.tzinfo)
         return start <= moment < end if start < end else not end <= moment < start
+
+
+def are_alike(zone: TimeZone | None, other: TimeZone | None) -> bool:
+    """Whether an index with one zone serves a program that names the other. See `ZoneHistory.digest`."""
+    return (zone and zone.short_text) == (other and other.short_text)
+
+
+def abbreviated(text: str) -> str:
+    """A field, a filter or a message with the short text of each zone: for people, and to compare definitions."""
+
+    def short_text(found: re.Match[str]) -> str:
+        try:
+            return _with_transitions(*found.groups()).short_text
+        except ValueError:  # it only looks like a zone
+            return found[0]
+
+    return _RESOLVED.sub(short_text, text) if "~" in text else text
+
+
+def _of_rule(text: str) -> TimeZone | None:
+    """None if it is no rule. One without changes becomes an offset, which nodes of all releases read."""
+    if rule := _CONSTANT_RULE.fullmatch(text):
+        if not (offset := -_duration(rule[2])):
+            return TimeZone("UTC")
+        if rule[1].upper() in ("UTC", "GMT"):
+            raise ValueError("people and the variable TZ give its sign opposite meanings: write +02:00 for the east")
+        return TimeZone(timezone(offset).tzname(None).removeprefix("UTC"), offset)
+    if (rule := _RULE.fullmatch(text)) is None:
+        return None
+    offset = -_duration(rule[1])
+    saving = -_duration(rule[2]) - offset if rule[2] else timedelta(hours=1)
+    changes = tuple(
+        ClockChange(int(month), int(week), int(weekday), _duration(time or "2"))
+        for month, week, weekday, time in (rule.groups()[2:6], rule.groups()[6:])
+    )
+    return TimeZone(text, offset, saving, changes)
+
+
+def _rule_after(history: "ZoneHistory") -> TimeZone:
+    if (rule := _of_rule(history.rule)) is None:
+        raise ValueError(f"its rule {history.rule[:60]!a} is of an unknown form: give an offset")
+    return rule
+
+
+@lru_cache(maxsize=ZONES_CACHED_MAX)
+def _with_transitions(name: str, transitions: str) -> TimeZone:
+    from .zone_histories import ZoneHistory  # a program without names of zones starts faster
+
+    history = ZoneHistory.decode(transitions)
+    return replace(_rule_after(history), text=f"{name}~{transitions}", history=history)
+
+
+@lru_cache(maxsize=NAMES_CACHED_MAX)
+def _resolved(name: str) -> TimeZone:
+    from .zone_histories import read_history
+
+    if (history := read_history(name)) is None:
+        raise ValueError(f"{_FORMS}; a system without such names needs the package tzdata")
+    rule = _rule_after(history)
+    if history.moments_s:
+        history = _shortest(history, rule)
+    return TimeZone.parse(f"{name}~{history.encode()}") if history.moments_s else rule
+
+
+def _shortest(history: "ZoneHistory", rule: TimeZone) -> "ZoneHistory":
+    """The same for all files of a zone, whether they list the changes of its rule until 2037 or not at all.
+
+    It ends with the first few of these changes, so that the rule is never asked about the time at which it began.
+    """
+    listed = list(zip(history.moments_s, history.offsets_s[1:], strict=True))
+    for _ in 3 * rule.changes:  # more than are kept
+        listed.append(_next_change(rule, listed[-1][0]))
+    before = [history.offsets_s[0], *(offset_s for _, offset_s in listed)]
+    kept = [each for each, offset_s in zip(listed, before, strict=False) if each[1] != offset_s]
+    while rule.changes and len(kept) > 3 and kept[-3:] == [_next_change(rule, at) for at, _ in kept[-4:-1]]:
+        kept.pop()
+    offsets_s = (before[0], *(offset_s for _, offset_s in kept))
+    return replace(history, moments_s=tuple(at for at, _ in kept), offsets_s=offsets_s)
+
+
+@lru_cache(maxsize=NAMES_CACHED_MAX)
+def _next_change(rule: TimeZone, after_s: int) -> tuple[int, int]:
+    """Its moment and the offset after it, in seconds."""
+    after = _EPOCH + after_s * _SECOND
+    moment = min(each for year in (after.year, after.year + 1) for each in rule.changes_in(year) if each > after)
+    return (moment - _EPOCH) // _SECOND, rule.offset_at(moment) // _SECOND
 
 
 def _duration(text: str) -> timedelta:

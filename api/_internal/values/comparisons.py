@@ -246,6 +246,8 @@ def _as_day(zone: TimeZone, value: Any) -> date | None:
 
 def day_in(zone: TimeZone, moment: datetime) -> date:
     """The day that a time is on. Raises OverflowError."""
+    if zone.history:
+        return (moment.astimezone(UTC) + zone.offset_at(moment)).date()
     day = (moment.astimezone(UTC) + zone.offset).date()
     # While clocks are changed, the zone's usual offset is an hour off.
     if zone.changes and moment >= start_of_day(day, zone, 1):

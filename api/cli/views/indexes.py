@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from ..._internal.indexes.time_zones import abbreviated
 from ..output import Json, OutputView, borderless_table, count_text, printable, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
@@ -119,7 +120,7 @@ def definitions_view(indexes: Sequence["DeclaredIndex"]) -> OutputView:
                 if each is not None:
                     fields = ", ".join(each.fields) + (" (unique)" if each.unique else "")
                     fields += f" where {printable(each.filter.encode())}" if each.filter else ""
-                    shown.add_row(*map(styled, (label, printable(each.prefix), fields, state_text(each))))
+                    shown.add_row(*map(styled, (label, printable(each.prefix), abbreviated(fields), state_text(each))))
                     failures += failure_lines(each)
         return stacked(shown, *failures, *outdated_lines(indexes))
 

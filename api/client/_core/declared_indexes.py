@@ -12,6 +12,8 @@ from ..._internal.indexes.index_definitions import (
     IndexDefinition,
     why_outdated,
 )
+from ..._internal.indexes.index_fields import with_resolved_zone
+from ..._internal.indexes.time_zones import abbreviated
 from ...errors import Conflict, Reason, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
@@ -156,7 +158,7 @@ def field_texts(fields: Iterable[str]) -> list[str]:
     for text in texts:
         if not isinstance(text, str):
             raise wrong_type("a field", "a str", text)
-    return texts
+    return list(map(with_resolved_zone, texts))
 
 
 def rebuild_request(
@@ -211,7 +213,7 @@ def outdated_text(index: DeclaredIndex) -> str:
 
 def definition_text(fields: Iterable[str], prefix: bytes, *, unique: bool, filter: str | None) -> str:
     matching = f" where {filter}" if filter else ""
-    return f"{'unique ' if unique else ''}{list(fields)} under {format_key(prefix)}{matching}"
+    return abbreviated(f"{'unique ' if unique else ''}{list(fields)} under {format_key(prefix)}{matching}")
 
 
 def not_built(name: str, index: DeclaredIndex | None) -> Conflict:

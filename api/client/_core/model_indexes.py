@@ -16,6 +16,7 @@ from ..._internal.arguments import check_bool, check_str
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, index_filter
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
+from ..._internal.indexes.time_zones import are_alike
 from ..._internal.values.paths import escaped_name
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
@@ -135,7 +136,7 @@ class ModelIndexField:
         converts_alike = other.conversion is written.conversion or (
             self._is_number and other.conversion is Conversion.NUMBER
         )
-        if not converts_alike or other.zone != written.zone or len(other.steps) != len(written.steps):
+        if not converts_alike or not are_alike(other.zone, written.zone) or len(other.steps) != len(written.steps):
             return False
         return all(own.member_names[0] in its.member_names for own, its in zip(written.steps, other.steps, strict=True))
 

@@ -20,6 +20,7 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import KIB, Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology, partition_of_group
+from ...statemachine.levels import check_zones_enabled
 from ...statemachine.queries import AggregateSpec, GroupCount
 from ..records import incomplete_error
 from .coverage import PAGES_GATHERED_MAX, Coverage
@@ -96,6 +97,7 @@ class Aggregates:
             raise too_large(Reason.QUERY_INVALID, "the aggregation", size, AGGREGATION_BYTES_MAX)
         encoded = request.aggregation.SerializeToString()
         aggregation = decode_aggregation(encoded)
+        check_zones_enabled(aggregation, topology.feature_level)
         identity = [criteria.prefix, criteria.hash_tag, parse_filter(criteria.filter or "{}").text.encode(), encoded]
         checksum = page_token.query_checksum("", "aggregate", identity, descending=False)
         progress = Progress()

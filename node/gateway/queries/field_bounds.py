@@ -252,7 +252,7 @@ def _of_time(field: IndexField, operator: Operator, operand: Operand) -> Values:
     if operand.value.year in (date.min.year, date.max.year):
         return ANY_VALUE
     if is_day:
-        margin += abs((zone or UTC_ZONE).saving)
+        margin += (zone or UTC_ZONE).shift_max
         first = start_of_day(operand.value, zone)
         after = start_of_day(operand.value, zone, days_later=1)
     else:

@@ -10,6 +10,7 @@ from ....api._internal.filters.conditions import And, Compare, Condition, Elemen
 from ....api._internal.indexes.conversions import Conversion
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField, PathStep
+from ....api._internal.indexes.time_zones import abbreviated
 from ....api._internal.slicing import Sliced
 from ....api._internal.values.paths import VALUES_LEVEL, Path, escaped_name, path_text
 from ....api.errors import InvalidRequest, Reason, format_key
@@ -61,9 +62,9 @@ def needs_index(
     if not order.fields:
         remedies.append("To read them all, give allow_scan")
     if is_suggested:  # it comes last, so that no full stop is copied with it
-        details["fields"] = json.dumps(list(map(str, fields)), ensure_ascii=False)
+        details["fields"] = abbreviated(json.dumps(list(map(str, fields)), ensure_ascii=False))
         remedies.append(f"To create an index: {_command(fields, prefix)}")
-    return InvalidRequest(Reason.INDEX_NEEDED, ". ".join([problem, *remedies]), details)
+    return InvalidRequest(Reason.INDEX_NEEDED, abbreviated(". ".join([problem, *remedies])), details)
 
 
 def _remedy(definition: IndexDefinition, root: Scope, order: Order, prefix: bytes) -> Sliced[str]:

@@ -13,6 +13,7 @@ from ....api._internal.filters.conditions import And, Condition, ElementMatch, O
 from ....api._internal.indexes.conversions import Conversion
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, POSITION_RULES, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField
+from ....api._internal.indexes.time_zones import are_alike
 from ....api._internal.slicing import Sliced
 from ....api._internal.values.paths import Path
 from ....api.errors import InvalidRequest
@@ -80,7 +81,8 @@ def is_sorted_by(wanted: IndexField, field: IndexField) -> bool:
     """Whether a field of an index has all that an order says of it."""
     conversions = (wanted.conversion,) if wanted.conversion else IMPLIED_CONVERSIONS
     has_steps = wanted.steps == field.steps if wanted.has_substitutes else own_path(wanted) == own_path(field)
-    return has_steps and field.conversion in conversions and wanted.zone in (None, field.zone)
+    has_zone = wanted.zone is None or are_alike(wanted.zone, field.zone)
+    return has_steps and field.conversion in conversions and has_zone
 
 
 class Access(NamedTuple):

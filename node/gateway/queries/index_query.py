@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.indexes.time_zones import abbreviated
 from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import Match, Page
 from ....api.errors import InvalidRequest, Reason
@@ -121,7 +122,7 @@ def explain_gathering(
 
 
 def explain_plan(explanation: kv_pb2.QueryExplanation, plan: Plan, elapsed_s: float) -> None:
-    explanation.fields.extend(map(str, plan.definition.fields) if plan.definition else ())
+    explanation.fields.extend([abbreviated(str(each)) for each in plan.definition.fields] if plan.definition else ())
     explanation.ranges, explanation.partitions = len(plan.spec.ranges) or 1, len(plan.groups)
     explanation.route = explanation.ROUTE_ONE_PARTITION if plan.spec.hash_tag else explanation.ROUTE_ALL_PARTITIONS
     explanation.merge_ms = max(0, 1000 * elapsed_s - explanation.gather_ms)

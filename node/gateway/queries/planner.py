@@ -29,7 +29,7 @@ from ....ring.topology import Topology, group_of_partition
 from ...runtime.slices import with_pauses
 from ...statemachine.assumed_indexes import CatalogDiffers, serving_in
 from ...statemachine.catalog import DROPPING, FAILED, READY
-from ...statemachine.levels import not_enabled
+from ...statemachine.levels import check_zones_enabled, not_enabled
 from ...statemachine.queries import QuerySpec
 from ...storage.keyspace import Bounds, equals_bounds, keys_with_prefix
 from ..records import is_stale
@@ -282,6 +282,7 @@ def check_criteria(criteria: queries_pb2.Criteria, topology: Topology, limits: L
     """Raises InvalidRequest, and Unsupported while some leader may ignore a filter."""
     if topology.feature_level < FILTERS_LEVEL:
         raise not_enabled(FILTERS_LEVEL, topology.feature_level)
+    check_zones_enabled(parse_filter(criteria.filter or "{}"), topology.feature_level)
     if len(criteria.prefix) > limits.key_bytes_max:
         raise too_large(Reason.KEY_TOO_LARGE, "the prefix", len(criteria.prefix), limits.key_bytes_max)
     if b"}" in criteria.hash_tag or len(criteria.hash_tag) > limits.key_bytes_max:

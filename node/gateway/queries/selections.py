@@ -21,6 +21,7 @@ from ....api._internal.indexes.index_values import (
     printed,
     split_fields,
 )
+from ....api._internal.indexes.time_zones import abbreviated
 from ....api._internal.keys import prefix_end
 from ....api.errors import InvalidRequest, Reason, format_key
 from ....api.limits import Limits
@@ -325,4 +326,4 @@ def _number(text: bytes) -> bytes:
 
 
 def invalid(message: str) -> InvalidRequest:
-    return InvalidRequest(Reason.QUERY_INVALID, message)
+    return InvalidRequest(Reason.QUERY_INVALID, abbreviated(message))

@@ -10,6 +10,7 @@ from typing import Final
 from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from ....api._internal.escaping import escaped
+from ....api._internal.indexes.time_zones import abbreviated
 from ....api.cli.index_values import index_value_text
 from ....api.cli.output import count_text, size_text
 from ....api.cli.views import access, changes, cluster, copies, indexes, moves, records
@@ -78,6 +79,7 @@ FILTERS: Final = {
     "rate": lambda rate: f"{rate:,.{int(0 < rate < 10)}f}",
     "safe_line": escaped,
     "sentence": sentence,
+    "short_zones": abbreviated,
     "size": size_text,
     "summary": summary,
     "uptime": cluster.uptime_text,

@@ -141,7 +141,7 @@ def test_a_long_array_is_tested_in_small_steps(beside):
         ('{"a": {"$date": "2026-02-30"}}', "does not exist"),
         ('{"a": {"$date": "0001-01-01T00:00+01:00"}}', "years 1 to 9999"),
         ('{"a": {"$date": "2026-01-31", "$gt": 1}}', "stands alone"),
-        ('{"a": {"$date": "2026-01-31", "$zone": "Europe/Berlin"}}', "a zone is UTC"),
+        ('{"a": {"$date": "2026-01-31", "$zone": "Europe/Atlantis"}}', "a zone is UTC"),
         ('{"a": "\\ud800"}', "surrogate"),
         ('{"a": 1e999999}', "not a number"),
         ('{"a": 12e99999}', "not a number"),  # its canonical text could not be read again

@@ -119,7 +119,7 @@ def test_the_options_of_a_field(field, value, expected):
         ("a:was=b.c", "one name"),
         ("a.b:c.was=d", "no object on the path"),
         ("a:zone=UTC", "after :datetime"),
-        ("a:datetime:zone=Europe/Berlin", "prints its rule"),
+        ("a:datetime:zone=Berlin", "a name such as Europe/Berlin"),
         ("a\\", "is invalid"),
     ],
 )
