@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Self
 from ...errors import InvalidRequest, Reason, format_key
 from ..values.paths import VALUES_LEVEL
 from .index_fields import IndexField, invalid_definition
-from .prefix_table import PrefixTable
 
 if TYPE_CHECKING:
     from ..filters.parsing import Filter
@@ -143,6 +142,8 @@ def crowded_prefix(prefixes: Iterable[tuple[bytes, str]], within: bytes = b"") -
 
     An index and its successor count once.
     """
+    from .prefix_table import PrefixTable  # a client does not need it, and starts faster
+
     table = PrefixTable(each for each in prefixes if each[0].startswith(within) or within.startswith(each[0]))
     return next((each for each in table.prefixes if len({*table.on_key(each)}) > DEFINITIONS_PER_KEY_MAX), None)
 
