@@ -14,7 +14,7 @@ from itertools import chain, repeat
 from msgspec.structs import replace
 
 from ...api._internal.access_rules import Permissions, Right
-from ...api._internal.indexes.selections import SELECTION_LEVEL, selects_whole_index
+from ...api._internal.indexes.selections import SELECTION_LEVEL, check_whole_index
 from ...api._internal.wire import page_token
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.hashing import partition_of
@@ -27,7 +27,6 @@ from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
 from .queries.coverage import Coverage
 from .queries.index_query import index_page
 from .queries.plans import NOTHING, Plan, Planner
-from .queries.selections import invalid
 from .queries.sweep import Sweep, SweepPosition, common_prefixes, selected_entries
 
 
@@ -61,8 +60,7 @@ class MatchDeletes:
         """Raises as an index query. Raises Incomplete if the same request should be repeated."""
         if topology.feature_level < SELECTION_LEVEL:
             raise not_enabled(SELECTION_LEVEL, topology.feature_level)
-        if selects_whole_index(request.query) != request.whole_index:  # often from a variable that was not set
-            raise invalid("give either a value, a prefix or a range that is not empty, or whole_index")
+        check_whole_index(request.query, request.whole_index)
         if request.key_prefix:
             self._coverage.limits.check_key(request.key_prefix)
         query = kv_pb2.GetByIndexRequest()

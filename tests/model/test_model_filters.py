@@ -18,7 +18,8 @@ from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, ModelMismatch
 from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api.client._core.model_filters import model_criteria, stored_filter
+from ringhold.api.client._core.model_filters import stored_filter
+from ringhold.api.client._core.model_selections import PlannedSelection
 from ringhold.api.client._core.model_shards import keys_of
 
 NAIVE = datetime.fromisoformat("2026-01-01T00:00")
@@ -172,7 +173,7 @@ class Home(msgspec.Struct):
 
 
 def test_an_order_by_a_time_that_is_stored_as_a_number_has_all_records():
-    criteria = model_criteria(keys_of(Visit, b"", None), None, "at")
+    criteria = PlannedSelection(keys=keys_of(Visit, b"", None), given=None, order_by="at").criteria()
     assert parse_filter(criteria["filter"]).matches(Visit(at=NAIVE).model_dump_json().encode())
 
 

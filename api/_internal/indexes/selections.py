@@ -2,6 +2,7 @@
 
 from copy import copy
 
+from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import indexes_pb2, kv_pb2
 from .index_values import TYPED_START
 
@@ -45,6 +46,13 @@ def selects_whole_index(query: kv_pb2.GetByIndexRequest) -> bool:
     if first.HasField("range"):
         return not first.range.start and (not first.range.HasField("end") or first.range.end == TYPED_START)
     return first.HasField("prefix") and not first.prefix
+
+
+def check_whole_index(query: kv_pb2.GetByIndexRequest, whole_index: bool) -> None:
+    """A delete must say that it means all: an empty selection often comes from a variable that was not set."""
+    if selects_whole_index(query) != whole_index:
+        message = "give either a value, a prefix or a range that is not empty, or whole_index"
+        raise InvalidRequest(Reason.QUERY_INVALID, message)
 
 
 def has_shares(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bool:

@@ -1,7 +1,9 @@
 """Fetches all pages of an aggregate, and merges them."""
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from ..._internal.aggregates.accumulation import Accumulation
 from ..._internal.aggregates.merging import GROUPS_MAX
 from ..._internal.aggregates.notation import NamedAggregation
 from ..._internal.aggregates.results import Aggregate, Report
@@ -9,6 +11,8 @@ from ..._internal.arguments import Duration, check_int
 from ..._internal.slicing import finished
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
+from ..results import Record
+from .iterators import AsyncResults
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -18,11 +22,31 @@ async def fetch_aggregate(
     client: "AsyncClient", criteria: Criteria, named: NamedAggregation, groups_max: int | None, timeout: Duration | None
 ) -> Aggregate:
     """A page is merged only when it has arrived, and its retry has the same token, so no part counts twice."""
-    if groups_max is not None and check_int("groups_max", groups_max) < 1:
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"groups_max is {groups_max}, it must be at least 1")
-    report = Report(named, groups_max or GROUPS_MAX)
+    report = new_report(named, groups_max)
     request = AggregateRequest(criteria=criteria, aggregation=named.aggregation.message())
     async for page in client._all_pages(request, timeout):
         finished(report.merged.add(page.parts))
         report.examined += page.examined
     return finished(report.aggregate())
+
+
+async def aggregate_in_client(
+    records: AsyncResults[Record],
+    document_of: Callable[[Record], bytes],
+    named: NamedAggregation,
+    groups_max: int | None,
+) -> Aggregate:
+    """Each page is a part, computed by the code of the nodes from the document of each record."""
+    report = new_report(named, groups_max)
+    while (page := await records._next_page()) is not None:
+        accumulation = Accumulation(named.aggregation)
+        finished(accumulation.add(list(map(document_of, page)), [each.key for each in page].__getitem__))
+        finished(report.merged.add([finished(accumulation.part())]))
+    report.examined = records.examined
+    return finished(report.aggregate())
+
+
+def new_report(named: NamedAggregation, groups_max: int | None) -> Report:
+    if groups_max is not None and check_int("groups_max", groups_max) < 1:
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, f"groups_max is {groups_max}, it must be at least 1")
+    return Report(named, groups_max or GROUPS_MAX)

@@ -21,20 +21,22 @@ from ..._internal.arguments import (
     wrong_type,
 )
 from ..._internal.documents.edit_arguments import fill_new_ttl
+from ..._internal.indexes.selections import check_whole_index
 from ...errors import (
     ConditionNotMet,
+    Conflict,
     InvalidRequest,
     KeyNotFound,
     Reason,
     RingholdError,
     format_key,
 )
+from .._core import wire
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import warn_program
-from .._core.match_patches import check_filter, request_without_edits
-from .._core.model_checks import RecordProblem
-from .._core.model_filters import index_advice, model_criteria, stored_filter
+from .._core.match_patches import PatchRun, check_filter, request_without_edits
+from .._core.model_checks import RecordProblem, SelectedEntries
 from .._core.model_indexes import ModelIndex, ModelSelection
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_options import (
@@ -46,6 +48,7 @@ from .._core.model_options import (
     check_options,
 )
 from .._core.model_patches import ModelPatch, PreparedPatch
+from .._core.model_selections import ModelFilter, PlannedSelection
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model
@@ -83,6 +86,7 @@ from ..operations import (
 )
 from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
 from .collection_indexes import AsyncCollectionIndexes
+from .collection_matches import certain_filter, count_tested, count_values, delete_tested, planned, tested
 from .deprecated import add_to_collection
 from .iterators import AsyncResults
 from .match_patches import AsyncMatchPatches
@@ -554,28 +558,61 @@ class AsyncCollection(Generic[Model]):
     ) -> AsyncResults[Any]:
         """Returns the records in the order of their keys, like `AsyncClient.scan`. See `find` for `on_mismatch`."""
         check_on_mismatch(on_mismatch)
-        self._prepare_range(options)
+        wanted = self._take_filter(options)
         self._keys.check_bounds(options.get("after"))
-        if check_bool("keys_only", keys_only):
-            return self._namespace.keys(**options)
         self._namespace._select(options)
-        return self.client.scan(**options)._converted(lambda record: self._fitting(record, on_mismatch))
+        needs_records = not check_bool("keys_only", keys_only) or not wanted.is_plain
+        scan: Callable[..., AsyncResults[Any]] = partial(self.client.scan, keys_only=not needs_records, **options)
+        records = tested(wanted, lambda: scan(**wanted.options()), lambda: scan(**wanted.earlier_options()))
+        if not needs_records:
+            return records._converted(lambda key: key.removeprefix(self.prefix))
+        if keys_only:
+            return records._converted(lambda it: it.key.removeprefix(self.prefix) if wanted.matches(it) else None)
+        return records._converted(lambda record: self._fitting(record, on_mismatch, wanted))
 
     async def count(self, **options: Unpack[RangeOptions]) -> int:
         """Returns the number of records in the collection, or in a `prefix` or a range of its keys."""
-        self._prepare_range(options)
-        return await self._namespace.count(**options)
+        check_options(options, RangeOptions.__optional_keys__)
+        wanted = self._take_filter(options)
+        self._namespace._select(options)
+        count = partial(self.client.count, **options)
+        if wanted.sent is None:
+            return await count()
+        scan = partial(self.client.scan, **options)
+        return await count_tested(wanted, lambda text: count(filter=text), lambda: scan(filter=wanted.sent))
 
     async def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
-        """Removes the records in a `prefix` or a range of keys, and returns their number. prefix="" is all."""
-        self._prepare_range(options)
-        return await self._namespace.delete_range(dry_run=dry_run, **options)
+        """Removes the records in a `prefix` or a range of keys, and returns their number. prefix="" is all.
 
-    def _prepare_range(self, options: RangeOptions) -> None:
-        """Checks the bounds, and turns a filter on objects into one on their records."""
+        Unless the nodes can judge the `filter` alone, each record is loaded and tested. One that may match, but does
+        not fit the model, then raises ModelMismatch.
+        """
+        check_options(options, RangeOptions.__optional_keys__)
+        wanted = self._take_filter(options)
+        if wanted.sent is not None:
+            options["filter"] = wanted.sent
+        if wanted.is_plain:
+            return await self._namespace.delete_range(dry_run=dry_run, **options)
+        wire.delete_range_request(options.get("prefix"), options.get("start"), options.get("end"), dry_run)  # checks
+        self._namespace._select(options)
+        records = self.client.scan(**options)
+        is_meant = partial(self._is_to_be_deleted, wanted, SelectedEntries(self.model, ()))
+        if not dry_run:
+            return await delete_tested(self.client, records, is_meant, options.get("timeout"))
+        count = 0
+        async for record in records:
+            count += is_meant(record, record)
+        return count
+
+    def _is_to_be_deleted(self, wanted: ModelFilter, entries: SelectedEntries, found: Record, present: Record) -> bool:
+        if not wanted.matches(present):
+            return False
+        return entries.stand_for(found.value, load_model(self.model, present.value, present.key))
+
+    def _take_filter(self, options: RangeOptions) -> ModelFilter:
+        """Checks the bounds, and takes the filter out of the options."""
         self._keys.check_bounds(options.get("prefix"), options.get("start"), options.get("end"))
-        if "filter" in options:
-            options["filter"] = stored_filter(self.model, options["filter"])
+        return ModelFilter(model=self.model, given=options.pop("filter", None))
 
     async def watch(
         self,
@@ -599,7 +636,7 @@ class AsyncCollection(Generic[Model]):
         if index is not None:
             if not isinstance(index, tuple) or len(index) != 2:
                 raise wrong_type("index", 'a pair like ("by_city", "Paris")', index)
-            query = await self._checked_query(*index, {"timeout": options.get("timeout")})
+            query, _ = await self._checked_query(*index, {"timeout": options.get("timeout")})
             entry = (query["name"], query["value"])
         watch = await self._namespace.watch(key, prefix=prefix, index=entry, **options)
         return watch._converted(lambda change: self._fitting_change(change, on_mismatch))
@@ -648,12 +685,17 @@ class AsyncCollection(Generic[Model]):
         check_options(options, ModelQueryOptions.__optional_keys__ | {"limit"})
         on_mismatch = check_on_mismatch(options.pop("on_mismatch", None))
         token = options.pop("page_token", None)
+        wanted = ModelFilter(model=self.model, given=options.pop("filter", None))
         query, indexes = self._query(name, value, options)
-        matches = self.client.find(limit=limit, with_records=True, **query)
-        matches._within(self._keys.indexed_prefix, token, lambda match: match)
+
+        def begin(filtered: Mapping[str, Any]) -> AsyncResults[Any]:
+            found = self.client.find(limit=limit, with_records=True, **query, **filtered)
+            return found._within(self._keys.indexed_prefix, token, lambda match: match)
+
+        matches = tested(wanted, lambda: begin(wanted.options()), lambda: begin(wanted.earlier_options()))
         matches._before_each_page(partial(self._indexes.before_query, options.get("timeout")))
         matches._after_empty_page(partial(self._indexes.check_existence, indexes, options.get("timeout")))
-        return matches._converted(lambda match: self._fitting(match.record, on_mismatch))
+        return matches._converted(lambda match: self._fitting(match.record, on_mismatch, wanted))
 
     def query(
         self,
@@ -670,19 +712,50 @@ class AsyncCollection(Generic[Model]):
         """
         check_options(options, PlannedOptions.__optional_keys__)
         check_on_mismatch(on_mismatch)
-        results = self.client.query(**model_criteria(self._keys, filter, order_by), **options)
+        selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by)
+        query = partial(self.client.query, **options)
+        wanted = selection.filter
+        results = tested(
+            wanted,
+            lambda: query(**selection.criteria()),
+            lambda: query(**selection.as_written().criteria()),
+            lambda: query(**selection.earlier_criteria()),
+        )
 
         async def checked(send: Send, request: Any, accept: Callable[[Any], Any]) -> Any:
-            await self._indexes.before_query(options.get("timeout"))
-            try:
+            async def fetch(chosen: PlannedSelection) -> Any:
+                if chosen is not selection and not request.page_token:
+                    request.criteria.filter = chosen.criteria()["filter"]
                 return await send(request, accept)
-            except InvalidRequest as error:
-                if error.reason == Reason.INDEX_NEEDED:
-                    error.add_note(index_advice(self.model, filter, order_by))
-                raise
+
+            await self._indexes.before_query(options.get("timeout"))
+            return await planned(selection, fetch)
+
+        def in_order(record: Record) -> Record[Model] | None:
+            if (found := self._fitting(record, on_mismatch, wanted)) is not None:
+                selection.order.check_next(found.value, record.key)
+            return found
 
         results._sent_through(checked)
-        return results._of_records(lambda record: self._fitting(record, on_mismatch))
+        if not wanted.is_plain:
+            results._count = partial(self._count_planned, selection, options)
+        return results._of_records(in_order)
+
+    def _unordered(self, selection: PlannedSelection, options: Mapping[str, Any]) -> Callable[..., AsyncQuery[Record]]:
+        """Makes queries for stored filters, without a limit."""
+        shared = {name: options[name] for name in ("allow_scan", "consistency", "timeout") if name in options}
+        return lambda text: self.client.query(selection.with_order(text), prefix=selection.prefix, **shared)
+
+    async def _count_planned(self, selection: PlannedSelection, options: Mapping[str, Any]) -> int:
+        query = self._unordered(selection, options)
+
+        async def count(chosen: PlannedSelection) -> int:
+            return await count_tested(
+                chosen.filter, lambda text: query(text).count(), lambda: query(chosen.filter.sent)
+            )
+
+        await self._indexes.before_query(options.get("timeout"))
+        return await planned(selection, count)
 
     async def aggregate(
         self,
@@ -699,33 +772,52 @@ class AsyncCollection(Generic[Model]):
 
         The model gives each field its conversion and its default. In `group_by`, a time can be like "created:month".
         """
-        from ..._internal.aggregates.notation import NamedAggregation
-        from .._core.model_aggregates import resolve_in_model
+        from .._core.model_aggregates import ModelAggregation, has_equal_groups
         from .._core.query_pages import criteria_of
-        from .aggregates import fetch_aggregate
+        from .aggregates import aggregate_in_client, fetch_aggregate
 
-        resolve = partial(resolve_in_model, self.model)
-        named = NamedAggregation.parse(measures, group_by, skip_invalid=skip_invalid, resolve=resolve)
-        criteria = criteria_of(**model_criteria(self._keys, filter), allow_scan=allow_scan)
+        asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)
+        selection = PlannedSelection(keys=self._keys, given=filter)
+        query = self._unordered(selection, {"allow_scan": allow_scan, "timeout": timeout})
+
+        async def compute(chosen: PlannedSelection) -> "Aggregate":
+            wanted = chosen.filter
+            if certain := await certain_filter(wanted.divided(asked.doubts), lambda text: query(text).count()):
+                criteria = criteria_of(certain, selection.prefix, allow_scan=allow_scan)
+                try:
+                    result = await fetch_aggregate(self.client, criteria, asked.stored, groups_max, timeout)
+                    if not has_equal_groups(result):
+                        return result
+                except Conflict as error:
+                    if error.reason != Reason.RECORD_NOT_AGGREGATABLE:  # else the model may still read the value
+                        raise
+            records = query(wanted.sent)._of_records(lambda record: record if wanted.matches(record) else None)
+            return await aggregate_in_client(records, asked.document, asked.loaded, groups_max)
+
         await self._indexes.before_query(timeout)
-        try:
-            return await fetch_aggregate(self.client, criteria, named, groups_max, timeout)
-        except InvalidRequest as error:
-            if error.reason == Reason.INDEX_NEEDED:
-                error.add_note(index_advice(self.model, filter, None))
-            raise
+        return await planned(selection, compute)
 
     async def count_matches(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
     ) -> int:
-        """Returns the number of results that `find` has. The nodes count them, and send no records."""
-        return await self.client.count_matches(**await self._checked_query(name, value, options))
+        """Returns the number of results that `find` has. The nodes count them if they can judge the filter."""
+        query, wanted = await self._checked_query(name, value, options)
+        count = partial(self.client.count_matches, **query)
+        if wanted.is_plain:
+            return await count()
+        return await count_tested(wanted, lambda text: count(filter=text), lambda: self.client.find(**query))
 
     async def count_by_value(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
     ) -> list[ValueCount]:
         """Like `AsyncClient.count_by_value`. The values are those of the index, so an enum appears as its value."""
-        return await self.client.count_by_value(**await self._checked_query(name, value, options))
+        query, wanted = await self._checked_query(name, value, options)
+        if not wanted.is_plain:
+            count = partial(self.client.count_matches, **query)
+            if (certain := await certain_filter(wanted.divided(), lambda text: count(filter=text))) is None:
+                return await count_values(wanted, self.client.find(**query), query["value"])
+            query["filter"] = certain
+        return await self.client.count_by_value(**query)
 
     async def delete_matches(
         self,
@@ -738,11 +830,24 @@ class AsyncCollection(Generic[Model]):
     ) -> int:
         """Removes the records that `find` has, like `AsyncClient.delete_matches`, and returns their number.
 
-        Raises ChangeRefused if an index has the defaults or earlier names of another model.
+        Raises ChangeRefused if an index has the defaults or earlier names of another model. See `delete_range` for
+        records that do not fit.
         """
-        query = await self._checked_query(name, value, options)
+        query, wanted = await self._checked_query(name, value, options)
         await self._indexes.check_for_deleting((name, *(options.get("where") or ())), options.get("timeout"))
-        return await self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
+        others = map(self._indexes.named, options.get("where") or ())
+        selections = [(self._indexes.named(name), query["value"]), *zip(others, query["where"].values(), strict=True)]
+        entries = SelectedEntries(self.model, selections)
+        if wanted.is_plain and entries.is_plain:
+            return await self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
+        check_whole_index(
+            wire.options_request(query["name"], query["value"], {}), check_bool("whole_index", whole_index)
+        )
+        matches = self.client.find(**query)._within(self.prefix, None, lambda match: match)
+        is_meant = partial(self._is_to_be_deleted, wanted, entries)
+        if check_bool("dry_run", dry_run):
+            return len({each.key async for each in matches if is_meant(each.record, each.record)})
+        return await delete_tested(self.client, matches, is_meant, options.get("timeout"))
 
     async def patch_matches(
         self, filter: Filter, changes: Mapping[str, object] | None = None, **options: Unpack[ResumableOptions]
@@ -753,33 +858,38 @@ class AsyncCollection(Generic[Model]):
         write. A record that does not fit the model afterwards refuses the patch with ModelMismatch.
         """
         check_options(options, ResumableOptions.__optional_keys__)
-        criteria = model_criteria(self._keys, check_filter(filter))
+        selection = PlannedSelection(keys=self._keys, given=check_filter(filter))
+        wanted = selection.filter
         given = cast("PatchMatchesOptions", options)
-        request = request_without_edits(criteria["filter"], given, criteria["prefix"])
+        request = request_without_edits(selection.criteria()["filter"], given, selection.prefix)
         patch = ModelPatch(writer=self._writer, changes=changes, amounts=options.get("add"), edits=options)
         keep_ttl = options.get("keep_ttl", True)
         if not patch.paths and keep_ttl:
             raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
-        if self._keys.depend_on(patch.paths) or (edits := patch.edits_for_cluster()) is None:
+        if request.dry_run and not wanted.is_plain:
+            run = PatchRun(given, self.prefix)
+            run.add_page(await self._count_planned(selection, options), [], b"")
+            return run.result()
+        if not wanted.is_plain or self._keys.depend_on(patch.paths) or (edits := patch.edits_for_cluster()) is None:
             request.only_keys = True
         else:
             request.edits.CopyFrom(edits)
             fill_new_ttl(request.edits, options.get("ttl"), keep_ttl)
 
-        def by_model(record: Record) -> bytes:
+        def by_model(record: Record) -> bytes | None:
+            if not wanted.matches(record):
+                return None
             return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
+
+        async def run_pages(chosen: PlannedSelection) -> int:
+            request.criteria.filter = chosen.criteria()["filter"]
+            return await AsyncMatchPatches(
+                client=self.client, request=request, options=given, key_prefix=self.prefix, by_model=by_model
+            ).run()
 
         await self._indexes.before_query(options.get("timeout"))
         await self._before_write()
-        patches = AsyncMatchPatches(
-            client=self.client, request=request, options=given, key_prefix=self.prefix, by_model=by_model
-        )
-        try:
-            return await patches.run()
-        except InvalidRequest as error:
-            if error.reason == Reason.INDEX_NEEDED:
-                error.add_note(index_advice(self.model, filter, None))
-            raise
+        return await planned(selection, run_pages)
 
     async def explain_query(
         self,
@@ -791,7 +901,7 @@ class AsyncCollection(Generic[Model]):
         **options: Unpack[ModelMatchOptions],
     ) -> QueryExplanation:
         """Fetches the first page of `find`, with at most `limit` results, and returns how it was found."""
-        query = await self._checked_query(name, value, options)
+        query, _ = await self._checked_query(name, value, options)
         return await self.client.explain_query(limit=limit, descending=descending, **query)
 
     def _query(
@@ -812,8 +922,6 @@ class AsyncCollection(Generic[Model]):
             "value": own,
             "where": {other.definition.name: selection for other, selection in others.items()},
         }
-        if "filter" in options:
-            query["filter"] = stored_filter(self.model, options["filter"])
         by_path = [
             (path, wanted)
             for each, selection in [(index, own), *others.items()]
@@ -827,17 +935,21 @@ class AsyncCollection(Generic[Model]):
 
     async def _checked_query(
         self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions
-    ) -> dict[str, Any]:
+    ) -> tuple[dict[str, Any], ModelFilter]:
         """Checks the definitions first: another index of the same name would count or delete other records."""
         check_options(options, ModelMatchOptions.__optional_keys__)
+        wanted = ModelFilter(model=self.model, given=options.get("filter"))
         query, indexes = self._query(name, value, options)
         await self._indexes.before_query(options.get("timeout"))
         await self._indexes.check_existence(indexes, options.get("timeout"))
-        return query
+        return query | wanted.options(), wanted
 
-    def _fitting(self, record: Record, on_mismatch: OnMismatch) -> Record[Model] | None:
+    def _fitting(
+        self, record: Record, on_mismatch: OnMismatch, wanted: ModelFilter | None = None
+    ) -> Record[Model] | None:
         try:
-            return self.decoded(record)
+            found = self.decoded(record)
+            return found if wanted is None or wanted.is_plain or wanted.holds_for(found.value, record.key) else None
         except ModelMismatch as error:
             if on_mismatch is None:
                 raise

@@ -26,13 +26,17 @@ class AsyncQuery(AsyncResults[Item]):
         self._request = copy(pages.request)
         self._page_token = page_token
         self._send = send
+        self._count: Callable[[], Awaitable[int]] | None = None
+        """A collection sets it if the nodes can't count alone."""
         pages.begin(page_token)
 
     async def count(self) -> int:
         """Returns the number of all records that match, whatever the order, the limit and the page token.
 
-        The nodes count them page by page, and send no records.
+        The nodes count them page by page, and send no records, unless a collection must test their objects.
         """
+        if self._count is not None:
+            return await self._count()
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
         count = 0
         while True:

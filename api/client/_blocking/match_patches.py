@@ -7,7 +7,6 @@ from itertools import count
 from typing import TYPE_CHECKING
 
 from ..._internal.arguments import Duration
-from ..._internal.filters.parsing import parse_filter
 from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ..._internal.wire.status import from_operation_error
 from ...errors import AccessDenied, ConditionNotMet, InvalidRequest, Reason, RingholdError, error_for
@@ -33,7 +32,10 @@ Refusals = list[tuple[bytes, Exception]]
 
 
 class MatchPatches:
-    """One call of `patch_matches`. A collection gives `by_model`, which makes the new value of a record."""
+    """One call of `patch_matches`. A collection gives `by_model`, which makes the new value of a record.
+
+    That is None for a record that does not match.
+    """
 
     def __init__(
         self,
@@ -42,7 +44,7 @@ class MatchPatches:
         request: PatchMatchesRequest,
         options: PatchMatchesOptions,
         key_prefix: bytes = b"",
-        by_model: Callable[[Record], bytes] | None = None,
+        by_model: Callable[[Record], bytes | None] | None = None,
     ) -> None:
         self._client = client
         self._request = request
@@ -121,12 +123,14 @@ class MatchPatches:
     def _write_for(self, record: Record | None, request_id: bytes, anchor: int) -> Set | ModelMismatch | None:
         """None if the record no longer matches."""
         assert self._by_model is not None
-        if record is None or not parse_filter(self._request.criteria.filter).matches(record.value):
+        if record is None:
             return None
         try:
             value = self._by_model(record)
         except ModelMismatch as error:
             return error
+        if value is None:
+            return None
         ttl, keep_ttl = self._options.get("ttl"), self._options.get("keep_ttl", True)
         return Set(
             record.key, value, record.indexes, request_id, anchor, ttl, keep_ttl=keep_ttl, if_version=record.version

@@ -27,13 +27,17 @@ class Query(Results[Item]):
         self._request = copy(pages.request)
         self._page_token = page_token
         self._send = send
+        self._count: Callable[[], int] | None = None
+        """A collection sets it if the nodes can't count alone."""
         pages.begin(page_token)
 
     def count(self) -> int:
         """Returns the number of all records that match, whatever the order, the limit and the page token.
 
-        The nodes count them page by page, and send no records.
+        The nodes count them page by page, and send no records, unless a collection must test their objects.
         """
+        if self._count is not None:
+            return self._count()
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
         count = 0
         while True:

@@ -4,23 +4,32 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from datetime import date
+from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
 from functools import partial
-from types import NoneType
+from itertools import pairwise
 from typing import Any, Literal, get_args, get_origin
 from uuid import UUID
 
 import msgspec
 
 from ..._internal.aggregates.aggregations import Field, Period
-from ..._internal.aggregates.notation import AVERAGE, Load, unchanged
+from ..._internal.aggregates.notation import AVERAGE, Load, Measures, NamedAggregation, unchanged
+from ..._internal.aggregates.results import Aggregate, report_of
 from ..._internal.indexes.conversions import Conversion
-from .model_indexes import NUMBERS, ModelIndexField, kinds_of
-from .models import ModelField, ModelMismatch, alternatives, element_types, path_choices
+from ..._internal.indexes.index_fields import PathStep
+from ..._internal.values.paths import escaped_name, names_of
+from ...errors import Reason, error_for
+from ..results import Record
+from .model_conditions import as_json, shown_at
+from .model_descriptors import FieldDescriptor, Written, descriptor_at, is_opaque
+from .model_indexes import NUMBERS, ModelIndexField
+from .models import ModelMismatch, load_model
+from .plain_models import loaded_as
 
 _WRITTEN = re.compile(rf"((?:[^:\\]|\\.)*)(?::({'|'.join(Period)})|(:caseless))?(?::zone=(.*))?", re.DOTALL)
+_encode = msgspec.json.Encoder(decimal_format="number").encode
 
 ORDERED = (str, *NUMBERS, date, UUID, Enum)
 """The types whose stored values have the order that a program expects. The text of a timedelta, for one, has not."""
@@ -32,12 +41,12 @@ def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, L
         remedy = f"name only its path, and perhaps :caseless, :zone= or one of :{', :'.join(Period)}"
         raise ModelMismatch(f"the model {model.__name__} decides how the field {written!r} is read: {remedy}", written)
     path, period, caseless, zone = found.groups()
-    field = ModelIndexField(model=model, path=path, zone=zone or declared_zone(model, path), is_caseless=bool(caseless))
-    choices = path_choices(model, path, field.names)
-    kinds = [plain for each in choices[-1] for kind in kinds_of(each) for plain in literal_types(kind)]
+    described = descriptor_at(model, names_of(path))
+    field = ModelIndexField(model=model, path=path, zone=zone or described.zone, is_caseless=bool(caseless))
+    kinds = [plain for kind in described.kinds for plain in literal_types(kind)]
     conversion = field.stored.conversion
     problem = ""
-    if any(is_list(each) for step in choices for each in step):
+    if any(each.is_array for each in described.steps):
         problem = "is a list or lies in one, and an aggregate does not look at the elements of a list"
     elif period and conversion not in (Conversion.DATETIME, Conversion.DATE):
         problem = f"is no date and no datetime, so it has no {period}"
@@ -47,21 +56,70 @@ def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, L
         problem = "is no number, so it has no sum and no average"
     elif operator in ("$min", "$max") and not all(each is Any or is_subclass(each, ORDERED) for each in kinds):
         problem = "has a type whose order the nodes do not know"
+    elif operator != "$count" and any(hasattr(each, "get_secret_value") for each in kinds):
+        problem = "is a secret"
     if problem:
-        raise ModelMismatch(f"{model.__name__}.{path} {problem}", path)
+        raise described.error(problem)
     if period:
         return Field(replace(field.stored, conversion=Conversion.DATETIME), Period(period)), unchanged
-    return Field(field.stored), unchanged if operator == "$count" else loader_of(operator, kinds)
+    return Field(field.stored), unchanged if operator == "$count" or caseless else loader_of(operator, described)
 
 
-def declared_zone(model: Any, path: str) -> str | None:
-    """The zone that an index of the model has for the field."""
-    return next((each.zone for each in getattr(model, "__indexes__", ()) if each.zone and path in each.fields), None)
+class ModelAggregation:
+    """An aggregate in two forms: `stored` for the nodes, and `loaded` for what `document` makes of each object.
+
+    `doubts` are those of `FieldDescriptor`, for each field. Raises ModelMismatch and InvalidRequest.
+    """
+
+    def __init__(self, *, model: type, measures: Measures, group_by: str | Sequence[str], skip_invalid: bool) -> None:
+        self._model = model
+        self._fields: dict[str, FieldDescriptor] = {}
+        self._skip_invalid = skip_invalid
+        self.doubts: list[list[Written] | None] = []
+        parse = partial(NamedAggregation.parse, measures, group_by, skip_invalid=skip_invalid)
+        self.stored = parse(resolve=partial(resolve_in_model, model))
+        self.loaded = parse(resolve=self._resolve_loaded)
+
+    def _resolve_loaded(self, operator: str, written: str) -> tuple[Field, Load]:
+        field, load = resolve_in_model(self._model, operator, written)
+        found = _WRITTEN.fullmatch(written)
+        assert found is not None, "it has been resolved"
+        described = descriptor_at(self._model, names_of(found[1]))
+        self.doubts.append(self._doubts_about(described, field))
+        name = ".".join(described.names)
+        while self._fields.setdefault(name, described) is not described:
+            name += "_"
+        return replace(field, stored=replace(field.stored, steps=(PathStep(escaped_name(name)),))), load
+
+    def _doubts_about(self, described: FieldDescriptor, field: Field) -> list[Written] | None:
+        has_default = any(each.has_default for each in described.steps[-1:])
+        if described.usual_values is None or (has_default and field.stored.steps[-1].default is None):
+            return None
+        if field.stored.is_typed and not self._skip_invalid:  # the nodes refuse a value that they can't convert
+            return described.with_unknown_default()
+        return described.doubts()
+
+    def document(self, record: Record) -> bytes:
+        """For a record that does not fit and may be skipped it is no object, which the accumulation counts.
+
+        Otherwise such a record raises the error that the nodes have for a value which they can't use.
+        """
+        if not self._fields:
+            return b"{}"
+        try:
+            value = load_model(self._model, record.value, record.key)
+        except ModelMismatch as error:
+            if not self._skip_invalid:
+                message = f"{error}. To leave such records out, use a filter or skip_invalid"
+                raise error_for(Reason.RECORD_NOT_AGGREGATABLE, message, {"key": record.key.hex()}) from error
+            return b"null"
+        return _encode({name: shown_json(value, field) for name, field in self._fields.items()})
 
 
-def is_list(field: ModelField) -> bool:
-    plain = [each for each in alternatives(field.annotation) if each not in (NoneType, msgspec.UnsetType)]
-    return plain != element_types(field.annotation)
+def shown_json(value: Any, field: FieldDescriptor) -> Any:
+    """An untyped path may lead through an array, and then has an array of values, as for the nodes."""
+    shown = list(shown_at(value, field.names))
+    return as_json(shown[0] if len(shown) == 1 else shown, field.within)
 
 
 def literal_types(kind: Any) -> list[Any]:
@@ -76,17 +134,32 @@ def may_be_number(kind: Any) -> bool:
     return kind is Any or (is_subclass(kind, NUMBERS) and kind is not bool)
 
 
-def loader_of(operator: str, kinds: Sequence[Any]) -> Load:
+def loader_of(operator: str, field: FieldDescriptor) -> Load:
     """A sum of floats is exact until here, and is rounded once."""
+    kinds = [plain for kind in field.kinds for plain in literal_types(kind)]
+    is_naive = kinds == [datetime] and field.order_conversion is None
+    if is_naive or (len(kinds) == 1 and is_opaque(kinds[0])):
+        return partial(loaded_as, kinds[0], within=field.within)
     if operator not in ("$sum", AVERAGE) and any(is_subclass(each, Enum) for each in kinds):
         return partial(as_member, [each for each in kinds if is_subclass(each, Enum)])
     if not all(is_subclass(each, NUMBERS) and each is not bool for each in kinds):
-        return unchanged
+        return unchanged if operator in ("$sum", AVERAGE) else with_floats
     if any(is_subclass(each, Decimal) for each in kinds):
         return partial(as_number, Decimal)
     if operator == AVERAGE or any(is_subclass(each, float) for each in kinds):
         return partial(as_number, float)
     return partial(as_number, int)
+
+
+def with_floats(value: Any) -> Any:
+    """Without a type that says otherwise, a fraction loads as a float."""
+    return float(value) if isinstance(value, Decimal) else value
+
+
+def has_equal_groups(result: Aggregate) -> bool:
+    """Several stored numbers can load as one float, and the nodes keep them apart."""
+    groups = map(result.by, report_of(result).group_by)
+    return any(type(one.key) is float and one.key == other.key for each in groups for one, other in pairwise(each))
 
 
 def as_number(kind: type, value: Any) -> Any:

@@ -18,6 +18,8 @@ from ...errors import InvalidRequest, format_key
 from ..results import Record
 from .declared_indexes import DeclaredIndex
 from .hints import warn_program
+from .model_conditions import ObjectTests, decoded_filter
+from .model_descriptors import descriptor_at
 from .model_indexes import REBUILD, ModelIndex, ModelIndexField
 from .model_objects import values_at
 from .model_shards import MOVE, CollectionKeys, ShardedKeys
@@ -122,6 +124,35 @@ class MissedRecords:
                 f"queries miss {count} of {self._examined} records that were examined; check() lists all. "
                 f"For example, {self._examples[name]}"
             )
+
+
+class SelectedEntries:
+    """The fields by which a call has selected records in some indexes, and the filters of those indexes."""
+
+    def __init__(self, model: type, selections: Sequence[tuple[ModelIndex, object]]) -> None:
+        self._places = [
+            (index.definition, place, field, descriptor_at(model, tuple(field.names)))
+            for index, selection in selections
+            for place, field in enumerate(index.fields.values())
+            if place < (len(selection) if isinstance(selection, tuple) else 1)
+        ]
+        tests = ObjectTests(model)
+        self._tests = [tests.of_filter(decoded_filter(index.filter)) for index, _ in selections if index.filter]
+        # An index refuses an unusual value, or has it under another type. But it has a missing later field under null.
+        self.is_plain = all(field.doubts() == [] for field, _ in tests.uses) and not any(
+            each.usual_values is None or (place and each.with_unknown_default()) for _, place, _, each in self._places
+        )
+
+    def stand_for(self, found: bytes, value: Any) -> bool:
+        """Whether an object has the entries by which the record `found` was selected. Raises ModelMismatch."""
+        written = unchecked_json(value)
+        for definition, place, field, described in self._places:
+            stored, shown = (stored_values(definition, place, each) for each in (found, written))
+            if any(map(shown.isdisjoint, shown_values(field, value))):
+                raise described.error(f"would select other records than are meant: {WRITTEN_OTHERWISE}")
+            if not stored <= shown or (shown and not stored):
+                return False
+        return all(test(value) for test in self._tests)
 
 
 def misplacement(keys: ShardedKeys, record: Record) -> str | None:

@@ -1,6 +1,8 @@
 """Reads the `__indexes__` of a model, and translates their fields and filters into those of stored records."""
 
-from .model_filters import stored_filter
+from .hints import warn_program
+from .model_descriptors import NotStored
+from .model_filters import earlier_filter, stored_filter
 from .model_indexes import Index, ModelIndex
 from .models import ModelMismatch
 
@@ -15,9 +17,26 @@ def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str,
         if each.name in indexes:
             raise ModelMismatch(f"{model.__name__} declares the index {each.name!r} twice")
         try:
-            filter_text = stored_filter(model, each.filter) or ""
+            text, earlier = filter_texts(model, each)
         except ModelMismatch as error:
             raise ModelMismatch(f"the filter of index {each.name!r}: {error}", error.field) from None
         name = index_prefix + each.name
-        indexes[each.name] = ModelIndex(model=model, declared=each, name=name, prefix=prefix, filter_text=filter_text)
+        indexes[each.name] = ModelIndex(
+            model=model, declared=each, name=name, prefix=prefix, filter_text=text, earlier_filter_text=earlier
+        )
     return indexes
+
+
+def filter_texts(model: type, index: Index) -> tuple[str, str]:
+    """The stored filter of an index, and the one that version 0.3.0 has declared. Its programs must still start."""
+    if index.filter is None:
+        return "", ""
+    earlier = earlier_filter(model, index.filter)
+    try:
+        text = stored_filter(model, index.filter)
+    except NotStored as error:
+        if earlier is None:
+            raise
+        warn_program(f"the filter of index {index.name!r} tests what is stored, and not the objects: {error}")
+        text = earlier
+    return text, earlier or text

@@ -4,8 +4,6 @@ See docs/guide/models.md.
 """
 
 import dataclasses
-from collections.abc import Mapping
-from collections.abc import Set as AbstractSet
 from datetime import date, datetime
 from decimal import Decimal
 from functools import lru_cache
@@ -14,33 +12,28 @@ from typing import Any, Union, get_args, get_origin
 
 import msgspec
 
-from ..._internal.arguments import to_bytes
 from ..._internal.documents.edit_arguments import LIST_KINDS
-from ..._internal.documents.edits import Edit, EditKind, check_edits, element_filter
+from ..._internal.documents.edits import EditKind
 from ..._internal.documents.json_values import encode_json
-from ..._internal.filters.conditions import paths_of
-from ..._internal.filters.parsing import filter_text
-from .model_objects import converted_by_msgspec, is_same, key_text, members
+from ..._internal.values.paths import names_of
+from .model_conditions import ObjectTests
+from .model_descriptors import descriptor_at
+from .model_objects import converted_by_msgspec, is_same, members
 from .models import (
     MODELS_CACHED_MAX,
     NO_DEFAULT,
     ModelField,
     ModelMismatch,
     alternatives,
-    is_model,
     is_pydantic,
     is_pydantic_dataclass,
-    is_root_model,
     mismatch,
-    path_choices,
 )
 from .plain_models import AMOUNT_MAX, plain_json
 
 CONTAINERS = (list, tuple, set, frozenset)
 BOUNDS = (EditKind.MINIMUM, EditKind.MAXIMUM)
 REMOVALS = (EditKind.REMOVE, EditKind.REMOVE_WHERE)
-
-_encode_element = msgspec.json.Encoder(decimal_format="number", enc_hook=str).encode
 
 
 class ModelEdit:
@@ -60,7 +53,7 @@ class ModelEdit:
         container, element = self._list_types()
         self._empty = container()
         if kind is EditKind.REMOVE_WHERE:
-            self._parse_filter(operand)
+            self._matches = ObjectTests(model).of_elements(names_of(path), operand)
         else:
             self._meant = self._converted(self._given, element)
 
@@ -73,13 +66,6 @@ class ModelEdit:
             if container in CONTAINERS and (container is not tuple or arguments[1:] == (...,) or not arguments):
                 return container, arguments[0] if arguments else Any
         raise self._mismatch("the field is no list, set or tuple of any length")
-
-    def _parse_filter(self, given: Any) -> None:
-        text = to_bytes("remove_where", filter_text(given))
-        check_edits([Edit(self.kind, self._path, text)])
-        self._filter, self._is_of_element = element_filter(text.strip())
-        for names in () if self._is_of_element else paths_of(self._filter.root):
-            path_choices(self._model, ".".join((self._path, *names)), (*self._path.split("."), *names))
 
     def _converted(self, values: list[Any], annotation: Any) -> list[Any]:
         owner = self._field.owner
@@ -133,10 +119,6 @@ class ModelEdit:
                 elements.append(given)
         return elements
 
-    def _matches(self, element: Any) -> bool:
-        document = by_python_names({"element": element} if self._is_of_element else element)
-        return isinstance(document, dict) and self._filter.matches(_encode_element(document))
-
     def for_cluster(self) -> bytes | None:
         """The operand of a strict edit with the same result, if the field is on a plain path. Otherwise None."""
         annotation = without_none(self._field.annotation)
@@ -162,15 +144,13 @@ class ModelEdit:
         return text if is_number or self._loads_as_stored(annotation) else None
 
     def _loads_as_stored(self, annotation: Any) -> bool:
-        """Whether two stored values of the right JSON type are equal, and ordered, like what they load as."""
-        strips = getattr(self._field.owner, "model_config", {}).get("str_strip_whitespace")
-        return annotation is int or (annotation is str and not strips)
+        return annotation in (int, str) and descriptor_at(self._model, names_of(self._path)).loads_as_stored
 
 
 def amount_for_cluster(field: ModelField, amount: float | Decimal) -> bytes | None:
     """The operand of a strict sum, if the field is on a plain path and has no constraints. Otherwise None."""
     annotation = without_none(field.annotation)
-    if annotation not in (int, float, Decimal) or not -AMOUNT_MAX <= amount <= AMOUNT_MAX:
+    if annotation not in (int, Decimal) or not -AMOUNT_MAX <= amount <= AMOUNT_MAX:
         return None
     digits = float.__repr__(amount) if isinstance(amount, float) else str(amount)
     # A model writes a Decimal as text, and may round one that it finds as a number.
@@ -197,18 +177,6 @@ def without_none(annotation: Any) -> Any:
 
 def contains(elements: list[Any], value: Any) -> bool:
     return any(is_same(each, value) and isinstance(each, bool) == isinstance(value, bool) for each in elements)
-
-
-def by_python_names(value: Any) -> Any:
-    """An object as dictionaries and lists, for a filter that names fields as the program does."""
-    if is_root_model(type(value)):
-        return by_python_names(value.root)
-    if is_model(type(value)) or isinstance(value, Mapping):
-        named = (members(value) or {}).items()
-        return {key_text(name): by_python_names(each) for name, each in named if each is not msgspec.UNSET}
-    if isinstance(value, list | tuple | AbstractSet):
-        return [by_python_names(each) for each in value]
-    return value
 
 
 @lru_cache(MODELS_CACHED_MAX)

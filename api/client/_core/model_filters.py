@@ -1,126 +1,60 @@
 """Translates a filter on the objects of a model into one on its stored records. See docs/guide/filters.md.
 
-The result matches a record if the given filter matches the object that the record loads as: it follows aliases, earlier
-names and defaults. It also says which fields are no arrays, because only then can an index use two bounds of a range.
-Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
+The result is right for what the model writes, and follows aliases, earlier names and known defaults. For other
+records, model_selections.py widens it. It also says which fields are no arrays, because only then can an index use two
+bounds of a range. Functions raise ModelMismatch, NotStored, and InvalidRequest for a filter that is none.
 """
 
-import json
-import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, TypeAlias
+from datetime import date
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
 
 import msgspec
 
 from ..._internal.arguments import wrong_type
-from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
-from ..._internal.filters.parsing import invalid_filter, parse_filter, parse_json
-from ..._internal.indexes.index_definitions import FIELDS_MAX
-from ..operations import AnyOf, Filter, OrderBy
-from .model_operands import Default, ModelPath, Step, model_path
-from .model_shards import CollectionKeys, ShardedKeys, tagged
-from .query_pages import order_fields
+from ..._internal.filters.parsing import invalid_filter, parse_filter
+from ..operations import Filter
+from .model_conditions import LISTS, ORDERS, decoded_filter, has_operators, limited_depth, tests_the_element
+from .model_descriptors import ABSENT, PRESENT, Default, FieldDescriptor, Step, Written, descriptor_of
+from .model_operands import meant_by, meant_prefix, stored_operand, untyped
+from .models import ModelMismatch
 
-Written: TypeAlias = dict[str, Any]
-"""A filter, or the operators of one field, as decoded JSON."""
-
-BOUNDS = frozenset({"$lt", "$lte", "$gt", "$gte"})
-LISTS = frozenset({"$in", "$nin", "$all"})
+BOUNDS = frozenset(ORDERS)
 OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
-ABSENT = {"$exists": False}
-PRESENT = {"$exists": True}
 
-_ORDER_FIELD = re.compile(r"([-+]?)((?:[^:\\]|\\.)*)(.*)", re.DOTALL)
 _encode = msgspec.json.Encoder(decimal_format="number").encode
 
 
-def stored_filter(model: type, given: Filter | None) -> str | None:
-    """The filter that the client takes for one in the terms of a model."""
-    return None if given is None else _text_of(_translated(model, given))
+def stored_filter(model: type, given: Filter) -> str:
+    return text_of(_translated(Translation(model), given))
 
 
-def model_criteria(keys: CollectionKeys, given: Filter | None, order_by: OrderBy | None = None) -> dict[str, Any]:
-    """The `filter` and the `prefix` for a planned query of a collection, and its `order_by` if it has one.
-
-    With one value for the shard key, the prefix is that of its shard.
-    """
-    model = keys.model
-    parts = [] if given is None else [_translated(model, given)]
-    order = []
-    for place, text in enumerate(order_fields(order_by)):
-        found = _ORDER_FIELD.fullmatch(text)
-        assert found is not None, "the pattern matches any text"
-        sign, path, options = found.groups()
-        field = model_path(model, path)
-        order.append(f"{sign or '+'}{field.stored}{options}")
-        is_first_of_index = any(each.fields[0].partition(":")[0] == path for each in getattr(model, "__indexes__", ()))
-        # Such an index lacks the records without a value, and the model has none of those.
-        if not place and is_first_of_index and (operators := field.all_values()):
-            parts.append(Translation(model).of_steps((), field.steps, operators))
-    prefix = keys.indexed_prefix
-    if isinstance(keys, ShardedKeys) and isinstance(tag := keys.hash_tag(None, selected_values(given)), bytes):
-        prefix = keys.root + tagged(tag, b"")
-    return {"filter": _text_of(_all_of(parts)), "prefix": prefix} | ({"order_by": order} if order else {})
-
-
-def selected_values(given: Filter | None) -> Iterator[tuple[str, object]]:
-    """The paths that a filter requires to have some values, with these. `CollectionKeys.hash_tag` takes them."""
-    for name, condition in _decoded(given or {}).items():
-        if name == "$and":
-            for part in condition:
-                yield from selected_values(part)
-        elif not _has_operators(condition):
-            yield name, condition
-        elif "$eq" in condition or "$in" in condition:
-            yield name, condition["$eq"] if "$eq" in condition else AnyOf(*condition["$in"])
-
-
-def index_advice(model: type, given: Filter | None, order_by: OrderBy | None) -> str:
-    """What to do in the terms of a model if no index serves a query."""
-    last = [text.lstrip("+-") for text in order_fields(order_by)]
-    ranges = [name for name, each in _decoded(given or {}).items() if _has_operators(each) and BOUNDS & set(each)]
-    equal = [path for path, value in selected_values(given) if value is not None and not path.startswith("$")]
-    last = last or ranges[:1]
-    fields = (*[path for path in dict.fromkeys(equal) if path not in last][: FIELDS_MAX - len(last)], *last)
-    if not fields or any(each.fields == fields for each in getattr(model, "__indexes__", ())):
-        return f"If {model.__name__} declares an index for this query, call ensure_indexes() first."
-    name = "_".join(["by", *(re.sub(r"\W+", "_", each) for each in fields)])
-    declared = f"Index({', '.join(map(json.dumps, (name, *fields)))})"
-    return f"For a collection, add {declared} to {model.__name__}.__indexes__, and call ensure_indexes()."
-
-
-def _translated(model: type, given: Filter) -> Written:
+def earlier_filter(model: type, given: Filter, *further: Written) -> str | None:
+    """The translation of version 0.3.0, which its page tokens and partial indexes have. None if it had none."""
     try:
-        translated: Written = Translation(model).of_filter(_decoded(given))
-    except RecursionError:
-        raise invalid_filter("the filter is nested too deeply") from None
+        written = _translated(EarlierTranslation(model), given)
+    except ModelMismatch:
+        return None
+    return text_of(all_of([written, *further]) if further else written)
+
+
+def _translated(translation: "Translation", given: Filter) -> Written:
+    with limited_depth():
+        translated: Written = translation.of_filter(decoded_filter(given))
     return translated
 
 
-def _decoded(given: Filter) -> Mapping[str, Any]:
-    if isinstance(given, str):
-        decoded: Written = parse_json(parse_filter(given).text)
-        return decoded
-    if not isinstance(given, Mapping):
-        raise wrong_type("filter", "a dict or its JSON text", given)
-    return given
-
-
-def _text_of(written: Written) -> str:
+def text_of(written: Written) -> str:
     try:
         return parse_filter(_encode(written).decode()).text
     except UnicodeEncodeError:
         raise invalid_filter("the filter has a lone surrogate") from None
 
 
-def _has_operators(condition: object) -> bool:
-    if not isinstance(condition, Mapping) or not condition.keys().isdisjoint(EXTENDED_JSON):
-        return False
-    return any(str(name).startswith("$") for name in condition)
-
-
-def _all_of(parts: Sequence[Written]) -> Written:
+def all_of(parts: Sequence[Written]) -> Written:
     """Without a level of `$and` where it is not needed, because the depth and the size of a filter are limited."""
     joined: Written = {}
     others = []
@@ -146,7 +80,7 @@ def _holds_without(steps: Sequence[Step], operators: Written) -> bool:
     if first.default is Default.OF_FIELDS and rest:
         return _holds_without(rest, operators)
     if isinstance(first.default, Default):
-        return _holds(steps, operators, {} if first.default is Default.NONE else {_member(first): {}})
+        return _holds(steps, operators, {_member(first): {}} if first.has_default else {})
     return _holds(steps, operators, {_member(first): first.default})
 
 
@@ -160,7 +94,7 @@ def _has_other_sources(steps: Sequence[Step], operators: Written) -> bool:
         if len(step.names) > 1:
             return True
         rest = steps[depth:]
-        if step.default is not Default.NONE and _holds_without(rest, operators) != _holds(rest, operators, {}):
+        if step.has_default and _holds_without(rest, operators) != _holds(rest, operators, {}):
             return True
     return False
 
@@ -173,7 +107,7 @@ class Translation:
     """
 
     model: type
-    array: ModelPath | None = None
+    array: FieldDescriptor | None = None
     is_negated: bool = False
 
     def of_filter(self, given: Any) -> Any:
@@ -190,32 +124,48 @@ class Translation:
                 parts.append({name: list(map(inner.of_filter, condition))})
             else:
                 parts.append({name: None})
-        return _all_of(parts)
+        return all_of(parts)
 
     def _of_field(self, path: str, condition: Any) -> Written:
-        field = model_path(self.model, f"{self.array.path}.{path}" if self.array else path)
+        field = descriptor_of(self.model, f"{self.array.path}.{path}" if self.array else path)
+        field.check_is_stored()
         steps = field.steps[len(self.array.steps) if self.array else 0 :]
-        operators = self._operators(field, condition if _has_operators(condition) else {"$eq": condition})
+        operators = self._operators(field, condition if has_operators(condition) else {"$eq": condition})
         parents = self._no_arrays([each.names[0] for each in steps[:-1]], steps[:-1])
-        return _all_of([self.of_steps((), steps, operators), parents])
+        return all_of([self.of_steps((), steps, operators), parents])
 
-    def _operators(self, field: ModelPath, given: Mapping[str, Any]) -> Written:
-        return {name: self._argument(field, name, argument) for name, argument in given.items()}
+    def _operators(self, field: FieldDescriptor, given: Mapping[str, Any]) -> Written:
+        operators = {name: self._argument(field, name, argument) for name, argument in given.items()}
+        return self._of_existence(field, operators) if operators.get("$exists") in (True, False) else operators
 
-    def _argument(self, field: ModelPath, name: str, given: Any) -> Any:
-        if name in BOUNDS or name in ("$eq", "$ne"):
-            return field.operand(given, is_bound=name in BOUNDS)
+    def _of_existence(self, field: FieldDescriptor, operators: Written) -> Written:
+        if not field.is_missing_if_none:
+            return operators
+        name = "$ne" if operators.pop("$exists") else "$eq"
+        parents = field.steps[len(self.array.steps) if self.array else 0 : -1]
+        if operators.get(name) is not None or field.may_hold_none or any(each.is_array for each in parents):
+            raise field.not_stored("is None if it is null or missing, which $exists tells apart: compare it with None")
+        return {**operators, name: None}
+
+    def _operand(self, field: FieldDescriptor, name: str, given: Any) -> Any:
+        meant = meant_prefix(field, given) if name == "$prefix" else meant_by(field, given)
+        return stored_operand(field, meant, is_bound=name in BOUNDS)
+
+    def _argument(self, field: FieldDescriptor, name: str, given: Any) -> Any:
+        if name in BOUNDS or name in ("$eq", "$ne", "$prefix"):
+            return self._operand(field, name, given)
         if name in LISTS and isinstance(given, list | tuple | set | frozenset):
             listed = sorted(given, key=repr) if isinstance(given, set | frozenset) else given
-            return [self._operators(field, each) if _has_operators(each) else field.operand(each) for each in listed]
-        if name == "$prefix":
-            return field.prefix(given)
-        if name == "$not" and _has_operators(given):
+            return [
+                self._operators(field, each) if has_operators(each) else self._operand(field, name, each)
+                for each in listed
+            ]
+        if name == "$not" and has_operators(given):
             return replace(self, is_negated=True)._operators(field, given)
         if name == "$elemMatch" and isinstance(given, Mapping):
             if not field.may_be_array:
                 raise field.error("is no list, so it has no elements")
-            if any(str(each).startswith("$") and each not in ("$and", "$or", "$nor") for each in given):
+            if tests_the_element(given):
                 return self._operators(field, given)
             return replace(self, array=field).of_filter(given)
         return given if isinstance(given, int | str) else None
@@ -235,7 +185,7 @@ class Translation:
             return {".".join(names): operators, **no_arrays}
         parent = ".".join(name for name, _ in taken)
         if taken and taken[-1][1].is_array and not steps[0].is_position:
-            return _all_of([self._in_elements(parent, steps, name, each) for name, each in operators.items()])
+            return all_of([self._in_elements(parent, steps, name, each) for name, each in operators.items()])
         step = steps[0]
         holds_if_missing = _holds(steps, operators, {})
         branches = []
@@ -243,13 +193,13 @@ class Translation:
         for name in step.names:
             path = f"{parent}.{name}" if parent else name
             found = self.of_steps([*taken, (name, step)], steps[1:], operators)
-            branches.append(_all_of([absent, {path: PRESENT} if holds_if_missing else {}, found]))
+            branches.append(all_of([absent, {path: PRESENT} if holds_if_missing else {}, found]))
             absent = {**absent, path: ABSENT}
         holds_by_default = _holds_without(steps, operators)
         if holds_by_default and (holds_if_missing or not taken):
             branches.append(absent)
         elif holds_by_default:
-            branches.append(_all_of([absent, self._is_object(taken, step)]))
+            branches.append(all_of([absent, self._is_object(taken, step)]))
         elif holds_if_missing and taken:
             branches.append({parent: ABSENT if taken[-1][1].is_position else None})
         return {"$or": branches}
@@ -269,8 +219,22 @@ class Translation:
         if name == "$exists" and not argument:
             return {"$nor": [negated._in_elements(array, steps, name, True)]}
         if name == "$not":
-            return {"$nor": [_all_of([negated._in_elements(array, steps, *each) for each in argument.items()])]}
+            return {"$nor": [all_of([negated._in_elements(array, steps, *each) for each in argument.items()])]}
         if name == "$all" and argument:
-            each_one = [each if _has_operators(each) else {"$eq": each} for each in argument]
-            return _all_of([self._in_elements(array, steps, *item) for each in each_one for item in each.items()])
+            each_one = [each if has_operators(each) else {"$eq": each} for each in argument]
+            return all_of([self._in_elements(array, steps, *item) for each in each_one for item in each.items()])
         return {array: {"$elemMatch": self.of_steps((), steps, {name: argument})}}
+
+
+class EarlierTranslation(Translation):
+    """Version 0.3.0 has sent `$exists`, and the operands of a field with a serializer, as they were given."""
+
+    def _of_existence(self, field: FieldDescriptor, operators: Written) -> Written:
+        return operators
+
+    def _operand(self, field: FieldDescriptor, name: str, given: Any) -> Any:
+        if not field.has_serializer:
+            return super()._operand(field, name, given)
+        if isinstance(given, date | UUID | Decimal):
+            raise field.not_stored("has a serializer")
+        return untyped(given)

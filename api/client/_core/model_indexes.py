@@ -259,8 +259,19 @@ def fits(value: object, kind: Any) -> bool:
 class ModelIndex:
     """An index of a model, with its `definition` in the cluster. Raises ModelMismatch and InvalidRequest."""
 
-    def __init__(self, *, model: type, declared: Index, name: str, prefix: bytes, filter_text: str = "") -> None:
-        """`filter_text` is the filter of `declared` in the terms of stored records."""
+    def __init__(
+        self,
+        *,
+        model: type,
+        declared: Index,
+        name: str,
+        prefix: bytes,
+        filter_text: str = "",
+        earlier_filter_text: str = "",
+    ) -> None:
+        """`filter_text` is the filter of `declared` in the terms of stored records. Version 0.3.0 had the other."""
+        self.filter = declared.filter
+        self._earlier_filter_text = earlier_filter_text
         self._label = f"index {declared.name!r} of {model.__name__}"
         paths = [each.removesuffix(CASELESS) for each in declared.fields]
         try:
@@ -312,6 +323,8 @@ class ModelIndex:
             effect = "It can be wrong for records that lack a field, or have an earlier name or a number as text"
         elif is_alike and found.fields == tuple(each.text_of_0_2 for each in self.fields.values()):
             effect = "Version 0.2.0 has declared it with a path that the records do not have, so it misses them"
+        elif found.filter == self._earlier_filter_text and self.is_served_by(replace(found, filter=wanted.filter_text)):
+            effect = "Version 0.3.0 has declared it with a filter that tests what is stored, and not the objects"
         else:
             remedy = "Rename the index in the model, give the collection an index_prefix, or drop the existing index"
             if found.prefix == wanted.prefix:

@@ -1,311 +1,231 @@
-"""A path of a filter as a model has it, and the operands that it takes. Methods raise ModelMismatch."""
+"""What an operand of a filter means for a field, and the JSON that means the same to the nodes.
+
+Functions raise ModelMismatch for an operand that does not fit, and NotStored for one that only the client can compare.
+"""
 
 import json
-from collections.abc import Collection, Mapping, Sequence
+import math
+from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import lru_cache
-from types import NoneType
-from typing import Any, get_args, get_origin
+from typing import Any, get_origin
 from uuid import UUID
 
-import msgspec
-from typing_extensions import is_typeddict
-
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
-from ..._internal.filters.parsing import filter_text, parse_field_path, parse_json
+from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_filter, parse_json
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of
 from ..._internal.indexes.index_fields import parse_zone
-from ..._internal.values.paths import escaped_name, position_of
+from ..._internal.values.comparisons import equality_test
+from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
-from .model_indexes import INDEXED_AS_THEY_ARE, NUMBERS, conversion_of, fits, is_number, kinds_of, may_omit_default
-from .model_paths import (
-    constant_default,
-    declaration_of,
-    is_built_from_defaults,
-    may_replace_default,
-    names_read,
-    reads_numbers_from_text,
-)
-from .model_shards import choices_of
-from .models import (
-    NO_DEFAULT,
-    ModelField,
-    ModelMismatch,
-    alternatives,
-    element_types,
-    has_serializer,
-    is_mapping,
-    is_model,
-    is_pydantic,
-    is_root_model,
-    model_fields,
-    path_choices,
-)
+from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_opaque
+from .model_indexes import NUMBERS, conversion_of, fits
+from .models import ModelMismatch, is_mapping
 from .plain_models import json_form, loaded_as
-
-PATHS_CACHED_MAX = 4_096
-EMPTY_FACTORIES = (list, set, frozenset, tuple, dict)
-
-
-class Default(Enum):
-    NONE = "a record that lacks the field shows None, or something that is not always the same"
-    OF_FIELDS = "an object with the defaults of its own fields"
 
 
 @dataclass(frozen=True, slots=True)
-class Step:
-    """One name of a path in a record. `names` have escapes, and the model reads the first of them that is there.
+class Notation:
+    """An operand that says by itself how it is compared, as `{"$caseless": "a"}` does, and all of an untyped field."""
 
-    `default` is JSON. A record that has the object around the step also has its member `sibling`, if that is not empty.
-    """
-
-    names: tuple[str, ...]
-    default: Any = Default.NONE
-    sibling: str = ""
-    is_array: bool = False
-    is_single: bool = False
-    """Whether the value is certainly no array, and has no member named 0."""
-    has_value: bool = False
-    """Whether each object of the model shows a value there that is in its record, or is the default."""
-    is_position: bool = False
+    written: Any
 
 
-def is_array(kind: Any) -> bool:
-    container = get_origin(kind) or kind
-    is_collection = isinstance(container, type) and issubclass(container, Collection)
-    return is_collection and not issubclass(container, str | bytes | bytearray | Mapping)
+@dataclass(frozen=True, slots=True)
+class Serialized:
+    """An operand that is no value of its field, but may be what the field's serializer writes."""
+
+    written: Any
 
 
-def is_set(kind: Any) -> bool:
-    return is_array(kind) and issubclass(get_origin(kind) or kind, AbstractSet)
+def meant_by(field: FieldDescriptor, given: Any) -> Any:
+    """A value of the field, a list of these, None, or one of the two classes above. An enum stands as its value."""
+    try:
+        return _typed(field, given)
+    except ModelMismatch:
+        if not field.has_serializer or isinstance(given, date | UUID | Decimal | Enum):
+            raise
+    return Serialized(untyped(given))
 
 
-def has_many_forms(kind: Any) -> bool:
-    """Whether equal objects can be stored as different JSON: with other names, without a default, as 1.0 and 1.00."""
-    if is_mapping(kind):
-        return any(each not in (str, int, float, bool, Any) for each in get_args(kind))
-    return is_model(kind) or is_typeddict(kind)
-
-
-def is_opaque(kind: Any) -> bool:
-    """Whether only the library of the model knows how values of a class are written, as for URLs and durations."""
-    is_class = isinstance(kind, type) and kind not in (Any, object) and not is_mapping(kind)
-    return is_class and not issubclass(kind, (*INDEXED_AS_THEY_ARE, Enum)) and kind.__name__ != "EmailStr"
-
-
-@lru_cache(PATHS_CACHED_MAX)
-def model_path(model: type, path: str) -> "ModelPath":
-    return ModelPath(model, path)
-
-
-class ModelPath:
-    """A dotted path with the names of Python. A number after an array is a position. `steps` are the stored names."""
-
-    def __init__(self, model: type, path: str) -> None:
-        self.path = path
-        self._label = f"{model.__name__}.{path}"
-        self.steps: list[Step] = []
-        names: list[str] = []
-        choices: list[list[ModelField]] = []
-        self._within: Any = None
-        for name in parse_field_path(path):
-            if position_of(name) is not None and self.steps and self.steps[-1].is_array:
-                self.steps.append(Step((name,), is_position=True, is_array=self._has_nested_arrays(choices[-1])))
-                continue
-            names.append(name)
-            choices = path_choices(model, path, names)
-            owner = choices[-1][-1].owner
-            self._within = owner if is_pydantic(owner) else self._within
-            if choices[-1][-1].stored_name:  # the root of a RootModel has no name
-                self.steps.append(self._step(choices))
-        self._fields = [field for each in choices for field in each]
-        self._last = choices[-1]
-        self._kinds = [kind for each in self._last for kind in kinds_of(each)]
-        if not self.steps or any(each.is_excluded for each in self._fields):
-            raise self.error("is not stored under a name, so no filter can test it")
-        self._has_serializer = any(map(has_serializer, self._fields))
-        self._is_any = not self._kinds or Any in self._kinds
-        is_numeric = bool(self._kinds) and all(map(is_number, self._kinds))
-        self._has_number_texts = Decimal in self._classes() or (is_numeric and reads_numbers_from_text(self._fields))
-        has_timestamps = getattr(self._within, "model_config", {}).get("ser_json_temporal", "iso8601") != "iso8601"
-        self._has_timestamps = has_timestamps and any(issubclass(each, date) for each in self._classes())
-        declared = getattr(model, "__indexes__", ())
-        self._zone = next((each.zone for each in declared if each.zone and path in each.fields), None)
-
-    def _step(self, choices: Sequence[Sequence[ModelField]]) -> Step:
-        """As an index does, it follows only the names and defaults that are the same for each member of a union."""
-        fields = [each[-1] for each in choices]
-        field = fields[-1]
-        if len({each.stored_name for each in choices[-1]}) > 1:
-            raise self.error("has another name in each member of a union")
-        allowed = [kind for each in choices[-1] for kind in alternatives(each.annotation)]
-        kinds = [kind for kind in allowed if kind not in (NoneType, msgspec.UnsetType)]
-        is_certain = all(len(element_types(each.annotation)) == 1 for each in fields[:-1])
-        is_free = any(each is Any or each is object or is_mapping(each) or has_serializer(field) for each in kinds)
-        siblings = model_fields(field.owner, self._within).values() if field.default is not NO_DEFAULT else ()
-        required = [each.stored_name for each in siblings if each.is_required and not each.other_names]
-        default = self._default(field) if is_certain and not may_replace_default(fields) else Default.NONE
-        if not is_certain and any(map(may_omit_default, choices[-1])):
-            raise self.error("is not stored if it has its default (omit_defaults), and a union has no common default")
-        return Step(
-            names=tuple(map(escaped_name, names_read(field) if is_certain else [field.stored_name])),
-            default=default,
-            has_value=is_certain and kinds == allowed and (field.is_required or default is not Default.NONE),
-            sibling=escaped_name(required[0]) if required and is_certain else "",
-            is_array=any(map(is_array, kinds)),
-            is_single=not is_free and not any(is_array(each) or is_root_model(each) for each in kinds),
-        )
-
-    def _default(self, field: ModelField) -> Any:
-        if is_built_from_defaults(field):
-            return Default.OF_FIELDS
-        factory = getattr(declaration_of(field), "default_factory", None)
-        default = factory() if factory in EMPTY_FACTORIES else constant_default(field)
-        is_unknown = default is None or default is msgspec.UNSET or hasattr(default, "get_secret_value")
-        if is_unknown or has_serializer(field):
-            return Default.NONE
-        try:
-            return json_form(default, self._within)
-        except (TypeError, ValueError):
-            return Default.NONE
-
-    @staticmethod
-    def _has_nested_arrays(fields: Sequence[ModelField]) -> bool:
-        arrays = [kind for each in fields for kind in alternatives(each.annotation) if is_array(kind)]
-        inner = [kind for each in arrays for part in getattr(each, "__args__", ()) for kind in alternatives(part)]
-        return any(map(is_array, inner))
-
-    @property
-    def stored(self) -> str:
-        """The path as the model writes it."""
-        return ".".join(step.names[0] for step in self.steps)
-
-    @property
-    def may_be_array(self) -> bool:
-        return not self.steps[-1].is_single
-
-    def all_values(self) -> dict[str, Any] | None:
-        """Operators that each record of the model meets, with a value that an index has. None if there are none."""
-        if not all(step.has_value and step.is_single for step in self.steps):
-            return None
-        kinds = {int} if self._has_timestamps else self._classes()
-        if all(issubclass(each, str | date | UUID) for each in kinds):
-            return {"$gte": ""}
-        if kinds == {bool}:
-            return {"$in": [False, True]}
-        if all(each in NUMBERS and not self._may_be_nan(each) for each in kinds):
-            return {"$gte": {"$numberDecimal": "-Infinity"}}
+def _typed(field: FieldDescriptor, given: Any) -> Any:
+    value = given.value if isinstance(given, Enum) else given
+    if value is None:
         return None
+    if field.is_untyped:
+        return Notation(untyped(value))
+    if isinstance(value, Mapping) and not value.keys().isdisjoint(EXTENDED_JSON):
+        return Notation(_extended(field, value))
+    if (isinstance(value, list | tuple) and field.may_be_array) or (isinstance(value, AbstractSet) and field.is_set):
+        return [_typed(field, each) for each in value]
+    value = _parsed(field, value)
+    is_day = type(value) is date and datetime in field.kinds and not field.has_timestamps
+    if not is_day and not any(_is_of(kind, value) for kind in field.kinds):
+        if any(map(has_many_forms, field.kinds)):
+            raise field.error("is an object: give one of its class, or compare its fields")
+        expected = " or ".join(str(each) if get_origin(each) else each.__name__ for each in field.kinds)
+        raise field.error(f"has the type {expected}, so it can't be {given!r}")
+    if isinstance(value, float | Decimal) and Decimal(value).is_nan():
+        raise invalid_filter("NaN is no operand of a filter")
+    return value
 
-    def _classes(self) -> set[type]:
-        """Those of the values, also for an enum or a literal."""
-        return {each if isinstance(each, type) else type(each) for kind in self._kinds for each in choices_of(kind)}
 
-    def _may_be_nan(self, kind: type) -> bool:
-        """A write refuses a NaN that would be stored as null. No index has one that is stored."""
-        config = getattr(self._within, "model_config", {})
-        if kind is float:
-            return bool(config.get("ser_json_inf_nan", "null") != "null")
-        allowed = [config.get("allow_inf_nan"), "allow_inf_nan=True" in repr(self._last[-1].annotation)]
-        return kind is Decimal and (self._within is None or any(allowed))
+def _is_of(kind: Any, value: Any) -> bool:
+    if is_mapping(kind):
+        return isinstance(value, Mapping)
+    return isinstance(value, kind) if has_many_forms(kind) else fits(value, kind)
 
-    def prefix(self, given: Any) -> Any:
-        kinds = self._classes()
-        if not self._has_serializer and all(conversion_of(each) or each in (*NUMBERS, bool) for each in kinds):
-            raise self.error("is no text, so it has no prefix")
-        return given
 
-    def operand(self, given: Any, *, is_bound: bool = False) -> Any:
-        """The JSON for a value that the field is compared with. A Decimal in it is a plain number."""
-        value = given.value if isinstance(given, Enum) else given
-        if value is None:
-            return None
-        if self._is_any or self._has_serializer:
-            return self._as_stored(value)
-        if isinstance(value, Mapping) and not value.keys().isdisjoint(EXTENDED_JSON):
-            return self._extended(value)
-        if isinstance(value, list | tuple) and self.may_be_array:
-            return self._whole_array(value)
-        value = self._parsed(value)
-        is_day = type(value) is date and datetime in self._kinds and not self._has_timestamps
-        if not is_day and not any(fits(value, kind) for kind in self._kinds if self._compares(kind, value)):
-            if any(map(has_many_forms, self._kinds)):
-                raise self.error("is an object, which records can store in several ways: compare its fields")
-            expected = " or ".join(str(each) if get_origin(each) else each.__name__ for each in self._kinds)
-            raise self.error(f"has the type {expected}, so it can't be {given!r}")
-        if isinstance(value, str | bool):
-            return value
-        if isinstance(value, NUMBERS):
-            number = Decimal(repr(value)) if isinstance(value, float) else Decimal(value)
-            return {"$numberDecimal": str(number)} if self._has_number_texts or not number.is_finite() else number
-        return self._of_object(value, is_bound=is_bound)
+def untyped(value: Any) -> Any:
+    """The operand as a client without the model sends it."""
+    return parse_json(filter_text({"operand": value}))["operand"]
 
-    @staticmethod
-    def _compares(kind: Any, value: Any) -> bool:
-        if is_mapping(kind):
-            return isinstance(value, Mapping) and not (value and has_many_forms(kind))
-        return not has_many_forms(kind)
 
-    def _whole_array(self, values: Sequence[Any]) -> list[Any]:
-        if len(values) > 1 and any(is_set(kind) for each in self._last for kind in alternatives(each.annotation)):
-            raise self.error("is a set, which is stored in any order: use $all or $in")
-        return [self.operand(each) for each in values]
+def is_text(field: FieldDescriptor) -> bool:
+    return not all(conversion_of(each) or each in (*NUMBERS, bool) for each in field.classes)
 
-    def _as_stored(self, value: Any) -> Any:
-        """The model does not say how the field is written, so the operand must."""
-        if self._has_serializer and isinstance(value, date | UUID | Decimal):
-            raise self.error(f"has a serializer: compare it with what that writes, not with {value!r}")
-        return parse_json(filter_text({"operand": value}))["operand"]
 
-    def _extended(self, written: Mapping[str, Any]) -> Any:
-        conversion = next(EXTENDED_JSON[name] for name in written if name in EXTENDED_JSON)
-        kinds = {Conversion.DATETIME: (date,), Conversion.NUMBER: NUMBERS, Conversion.UUID: (UUID,)}.get(conversion)
-        if kinds is None:  # a way to compare texts
-            return dict(self.prefix(written))
-        if self._has_timestamps:
-            raise self.error(f"is stored as a number: compare it with an object of its type, not with {dict(written)}")
-        if not any(isinstance(each, type) and issubclass(each, (str, *kinds)) for each in self._kinds):
-            raise self.error(f"is no {conversion}, so it can't be {json.dumps(dict(written))}")
-        return {"$zone": self._zone, **written} if self._zone and conversion is Conversion.DATETIME else dict(written)
+def meant_prefix(field: FieldDescriptor, given: Any) -> Notation | Serialized:
+    if is_text(field):
+        return Notation(untyped(given))
+    if field.has_serializer:
+        return Serialized(untyped(given))
+    raise field.error("is no text, so it has no prefix")
 
-    def _parsed(self, value: Any) -> Any:
-        """As a query of an index, it takes the text of a date, a UUID or a Decimal, and the JSON of other classes."""
-        kind, *others = self._kinds
-        if not others and is_opaque(kind) and not has_many_forms(kind) and not isinstance(value, kind):
-            try:
-                return loaded_as(kind, value, self._within)
-            except (TypeError, ValueError):
-                raise self.error(f"has the type {kind.__name__}, so it can't be {value!r}") from None
-        conversions = set(map(conversion_of, self._kinds))
-        if not isinstance(value, str) or len(conversions) > 1 or (conversion := conversions.pop()) is None:
-            return value
+
+def _extended(field: FieldDescriptor, written: Mapping[str, Any]) -> Written:
+    conversion = next(EXTENDED_JSON[name] for name in written if name in EXTENDED_JSON)
+    kinds = {Conversion.DATETIME: (date,), Conversion.NUMBER: NUMBERS, Conversion.UUID: (UUID,)}.get(conversion)
+    if kinds is None:
+        if not is_text(field):
+            raise field.error("is no text, so it has no case")
+        return dict(written)
+    if field.has_timestamps:
+        raise field.error(f"is stored as a number: compare it with an object of its type, not with {dict(written)}")
+    if not any(isinstance(each, type) and issubclass(each, (str, *kinds)) for each in field.kinds):
+        raise field.error(f"is no {conversion}, so it can't be {json.dumps(dict(written))}")
+    return {"$zone": field.zone, **written} if field.zone and conversion is Conversion.DATETIME else dict(written)
+
+
+def _parsed(field: FieldDescriptor, value: Any) -> Any:
+    """As a query of an index, it takes the text of a date, a UUID or a Decimal, and the JSON of other classes."""
+    kind, *others = field.kinds
+    is_loadable = has_many_forms(kind) if is_mapping(kind) else is_opaque(kind) and not isinstance(value, kind)
+    if not others and is_loadable:
         try:
-            day = day_of(value) if conversion is Conversion.DATETIME else None
-            return day or convert_text(value, conversion, parse_zone(self._zone) if self._zone else None)
-        except InvalidRequest as error:
-            raise self.error(f"can't be {value!r}: {error.message}") from None
-
-    def _of_object(self, value: Any, *, is_bound: bool) -> Any:
-        try:
-            written = json_form(value, self._within)
+            return loaded_as(kind, value, field.within)
         except (TypeError, ValueError):
-            raise self.error(f"can't be {value!r}, which has no form in JSON") from None
-        if isinstance(value, UUID):
-            return {"$uuid": str(value)}
-        if isinstance(value, date) and isinstance(written, str):
-            if isinstance(value, datetime) and value.utcoffset() is None and not self._zone:
-                example = json.dumps({"$date": value.isoformat(), "$zone": "UTC"})
-                raise self.error(f"is compared with a time without a zone: give it one, or write {example}")
-            return {"$date": value.isoformat(), **({"$zone": self._zone} if self._zone else {})}
-        if hasattr(value, "get_secret_value"):
-            raise self.error("is a secret, which the model does not write as it is")
-        if is_bound and not isinstance(written, int | float):
-            raise self.error(f"is stored in another order than that of {type(value).__name__}, so it has no range")
-        return written
+            remedy = ": compare its fields" if has_many_forms(kind) else ""
+            raise field.error(f"has the type {kind.__name__}, so it can't be {value!r}{remedy}") from None
+    conversions = set(map(conversion_of, field.kinds))
+    if not isinstance(value, str) or len(conversions) > 1 or (conversion := conversions.pop()) is None:
+        return value
+    try:
+        day = day_of(value) if conversion is Conversion.DATETIME else None
+        return day or convert_text(value, conversion, parse_zone(field.zone) if field.zone else None)
+    except InvalidRequest as error:
+        raise field.error(f"can't be {value!r}: {error.message}") from None
 
-    def error(self, problem: str) -> ModelMismatch:
-        return ModelMismatch(f"{self._label} {problem}", self.path)
+
+def stored_operand(field: FieldDescriptor, meant: Any, *, is_bound: bool = False) -> Any:
+    """The JSON that finds what the model writes for a value. A Decimal in it is a plain number."""
+    if isinstance(meant, Serialized):
+        return meant.written
+    usual = _usual_operand(field, meant, is_bound=is_bound)
+    if not field.is_written_by_code or field.is_untyped:
+        return usual
+    is_one_value = not (is_bound or isinstance(meant, Notation | list))
+    is_day = type(meant) is date and datetime in field.kinds
+    if all(_is_written_as_usual(field, each) for each in ([meant] if is_one_value and not is_day else field.samples)):
+        return usual
+    # Equal Decimals and equal datetimes have many spellings, and a serializer may keep them apart.
+    if is_one_value and field.classes.isdisjoint({Decimal, datetime}):
+        written = field.written(meant)
+        if meant is not None and isinstance(written, str | int | Decimal):
+            return written
+    raise field.not_stored("has a serializer, and the nodes can't compare what that writes")
+
+
+def _is_written_as_usual(field: FieldDescriptor, value: Any) -> bool:
+    """Without a validator to undo it, a serializer that keeps the type of the JSON also changes what is loaded."""
+    written = field.written(value)
+    if written is MISSING:
+        return not field.is_read_by_code
+    usual = _usual_operand(field, value, is_bound=False)
+    is_same_type = type(written) is type(usual) or {type(written), type(usual)} == {int, Decimal}
+    if is_same_type and not field.is_read_by_code:
+        return True
+    return equality_test([ConditionParser().operand(usual)])(written)
+
+
+def _usual_operand(field: FieldDescriptor, meant: Any, *, is_bound: bool) -> Any:
+    if isinstance(meant, Notation):
+        return meant.written
+    if meant is None or isinstance(meant, str | bool):
+        return meant
+    if isinstance(meant, list):
+        if len(meant) > 1 and field.is_set:
+            raise field.not_stored("is a set, which is stored in any order: use $all or $in")
+        return [_usual_operand(field, each, is_bound=False) for each in meant]
+    if isinstance(meant, NUMBERS):
+        return _number_operand(field, meant)
+    if has_many_forms(type(meant)) or (isinstance(meant, Mapping) and meant and any(map(has_many_forms, field.kinds))):
+        raise field.not_stored("is an object, which records can store in several ways: compare its fields")
+    return _object_operand(field, meant, is_bound=is_bound)
+
+
+def _number_operand(field: FieldDescriptor, value: float | Decimal) -> Any:
+    number = Decimal(float.__repr__(value)) if isinstance(value, float) else Decimal(value)
+    return {"$numberDecimal": str(number)} if field.has_number_texts or not number.is_finite() else number
+
+
+def _object_operand(field: FieldDescriptor, value: Any, *, is_bound: bool) -> Any:
+    try:
+        written = json_form(value, field.within)
+    except (TypeError, ValueError):
+        raise field.error(f"can't be {value!r}, which has no form in JSON") from None
+    if isinstance(value, UUID):
+        return {"$uuid": str(value)}
+    if isinstance(value, date) and isinstance(written, str):
+        if isinstance(value, datetime) and value.utcoffset() is None and not field.zone:
+            raise field.not_stored("is compared with a time without a zone: give one to the time or to the index")
+        return time_operand(field, value)
+    if hasattr(value, "get_secret_value"):
+        raise field.not_stored("is a secret, which the model does not write as it is")
+    if is_bound and not isinstance(written, int | float):
+        raise field.not_stored(f"is stored in another order than that of {type(value).__name__}, so it has no range")
+    return written
+
+
+def time_operand(field: FieldDescriptor, value: date) -> Written:
+    return {"$date": value.isoformat(), **({"$zone": field.zone} if field.zone else {})}
+
+
+def doubts_about(field: FieldDescriptor, meant: Any) -> list[Written] | None:
+    """Like `FieldDescriptor.doubts`, for the further records that the nodes may compare wrongly with one operand."""
+    value = meant.written if isinstance(meant, Notation) else meant
+    if isinstance(meant, Notation) and isinstance(value, dict) and not value.keys().isdisjoint(EXTENDED_JSON):
+        value = ConditionParser().operand(value).value
+    if isinstance(value, date) and field.kinds == [date] and field.within is not None:
+        return _midnights_near(field, value)
+    if isinstance(value, list | Mapping) and value:
+        return [] if field.classes == {str} and not field.is_set else None
+    is_rounded = field.is_untyped or float in field.classes or (Decimal in field.classes and field.within is not None)
+    if not is_rounded or isinstance(value, bool) or not isinstance(value, NUMBERS):
+        return []
+    # 0.10000000000000001 loads as the float 0.1, and the nodes compare all of its digits.
+    nearest = float(Decimal(value))
+    low, high = (_number_operand(field, math.nextafter(nearest, each)) for each in (-math.inf, math.inf))
+    near = {"$gt": low, "$lt": high, "$ne": _number_operand(field, nearest)}
+    return [*field.with_value(near), *(field.with_value({"$elemMatch": near}) if field.is_untyped else ())]
+
+
+def _midnights_near(field: FieldDescriptor, day: date) -> list[Written] | None:
+    """pydantic takes the midnight of any zone for its date, and in UTC that may be on the day before."""
+    if isinstance(day, datetime) or day.year == date.max.year:
+        return None
+    first, second, third = (str(day + timedelta(days)) for days in range(3))
+    return field.with_value({"$gt": first, "$lt": third, "$ne": second})

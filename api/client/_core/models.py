@@ -171,9 +171,7 @@ def element_types(annotation: Any) -> list[Any]:
     """Like `alternatives`, without None, and with the elements in place of an array."""
     found = []
     for kind in alternatives(annotation):
-        container = get_origin(kind) or kind
-        is_array = isinstance(container, type) and issubclass(container, Collection)
-        if is_array and not issubclass(container, str | bytes | bytearray | Mapping):
+        if is_array(kind):
             found += [each for inner in get_args(kind) or [Any] if inner is not ... for each in element_types(inner)]
         elif kind not in (NoneType, msgspec.UnsetType):
             found.append(kind)
@@ -200,6 +198,12 @@ def annotation_parts(annotation: Any) -> list[Any]:
             parts.append(each)
             waiting += get_args(each) if isinstance(get_origin(each), type) else ()
     return parts
+
+
+def is_array(kind: Any) -> bool:
+    container = get_origin(kind) or kind
+    is_collection = isinstance(container, type) and issubclass(container, Collection)
+    return is_collection and not issubclass(container, str | bytes | bytearray | Mapping)
 
 
 def is_mapping(kind: Any) -> bool:

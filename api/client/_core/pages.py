@@ -11,7 +11,7 @@ The token of a previous page has another format, and the position of the first r
 in the opposite direction from there.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from functools import cache
 from itertools import dropwhile
@@ -77,6 +77,9 @@ class Pages:
         self._left = limit
         self._page_size = page_size
         self._key_prefix = b""
+        self.keeps: Callable[[Any], bool] | None = None
+        """A test of the client. An item that fails it does not count for the limit."""
+        self._has_dropped = False
         self._last_page_token = b""
         """The node's token with which the last page was fetched."""
         self._first: Position | None = None
@@ -128,7 +131,8 @@ class Pages:
         if self._is_complete:
             return None
         query = self._query
-        if self._left is None or self._key_prefix or (self._first is not None and not self._is_start_exact):
+        may_drop = self._key_prefix or self._has_dropped
+        if self._left is None or may_drop or (self._first is not None and not self._is_start_exact):
             query.limit = self._page_size
         else:
             # Going back, it also reads the item at `_front`, and one that shows whether there are more.
@@ -219,6 +223,10 @@ class Pages:
     def _wanted(self, items: list[Any]) -> list[Any]:
         if self._key_prefix:
             items = [each for each in items if each.key.startswith(self._key_prefix)]
+        if self.keeps is not None:
+            kept = list(filter(self.keeps, items))
+            self._has_dropped |= len(kept) < len(items)
+            items = kept
         if (first := self._first) is None:
             return items
         is_before = first.__lt__ if self._is_descending() else first.__gt__

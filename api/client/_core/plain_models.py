@@ -112,13 +112,16 @@ def is_of_library(defined: Any) -> bool:
 
 
 def is_plain_sum(field: ModelField, amount: float | Decimal) -> bool:
-    """The number has no constraints, and if a record lacks it, it is 0 for the model as for the cluster."""
+    """The number has no constraints, and if a record lacks it, it is 0 for the model as for the cluster.
+
+    The cluster adds exactly, so it would give a float more digits than the model shows.
+    """
     starts_at_zero = field.is_required or (type(field.default) in (int, float) and field.default == 0)
-    return field.annotation in (int, float) and starts_at_zero and -AMOUNT_MAX <= amount <= AMOUNT_MAX
+    return field.annotation is int and starts_at_zero and -AMOUNT_MAX <= amount <= AMOUNT_MAX
 
 
 def plain_json(field: ModelField, value: object) -> bytes | None:
-    """The JSON of a new value of a field on a plain path. None unless a merge patch with it loads as that value.
+    """The JSON of a new value of a field on a plain path. None unless a merge patch with it stores that value.
 
     In a merge patch null removes a field, and an object is merged with the stored one.
     """
@@ -126,7 +129,7 @@ def plain_json(field: ModelField, value: object) -> bytes | None:
         meant, text, found = (round_trip_by_pydantic if is_pydantic(field.owner) else round_trip)(field, value)
     except (TypeError, ValueError, RecursionError):  # the patch of the loaded object names the problem
         return None
-    if not is_same(meant, found) or text.startswith(b"{") or (text == b"null" and field.default is not None):
+    if not is_same(meant, found) or text.startswith((b"{", b"null")):
         return None
     return text
 

@@ -63,7 +63,9 @@ class QueryPages(Pages):
     def explaining(self, request: queries_pb2.QueryRequest) -> "QueryPages":
         """The pages of the same query from its beginning, which end with the limit or else with one page's size."""
         limit = self._options["limit"] or self._options["page_size"]
-        return QueryPages(query=request, **{**self._options, "limit": limit, "explain": True})
+        pages = QueryPages(query=request, **{**self._options, "limit": limit, "explain": True})
+        pages.keeps = self.keeps
+        return pages
 
     def _subject(self) -> str:
         return "a query"
@@ -74,7 +76,8 @@ class QueryPages(Pages):
         self._query.page_token = self._query.page_token or page.first_page_token
         self._first_page_token = page.first_page_token
         if page.HasField("explanation"):
-            explained = wire.result_of(QueryExplanation, page.explanation, matches=len(items), examined=page.examined)
+            matches = len(items) if self.keeps is None else sum(map(self.keeps, items))
+            explained = wire.result_of(QueryExplanation, page.explanation, matches=matches, examined=page.examined)
             self.explanation = added(self.explanation, explained) if self.explanation else explained
         return items
 

@@ -1,0 +1,308 @@
+"""Tests a filter on loaded objects. That is what a filter of a collection means (P21), and the nodes only save work.
+
+Functions raise ModelMismatch, and InvalidRequest for a filter that is none. A test raises ModelMismatch where Python
+could not compare two values.
+"""
+
+import operator
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from contextlib import contextmanager
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import partial
+from typing import Any, TypeAlias
+
+import msgspec
+
+from ..._internal.arguments import wrong_type
+from ..._internal.filters.conditions import And, Compare, Condition, ElementMatch, Exists, Not, OneOf, Or, Prefix
+from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
+from ..._internal.filters.parsing import ConditionParser, invalid_filter, parse_filter, parse_json
+from ..._internal.values.comparisons import Operator, equality_test, order_test, prefix_test
+from ..._internal.values.paths import MISSING, Path, position_of
+from ..operations import Filter
+from .model_descriptors import FieldDescriptor, Written, descriptor_at
+from .model_objects import SCALARS, SEQUENCES, is_same, key_text, members
+from .model_operands import Notation, Serialized, meant_by, meant_prefix, time_operand
+from .models import is_model, is_root_model, model_fields
+from .plain_models import json_form
+
+Test: TypeAlias = Callable[[Any], bool]
+
+LOGICAL = ("$and", "$or", "$nor")
+LISTS = frozenset({"$in", "$nin", "$all"})
+ORDERS = {"$lt": operator.lt, "$lte": operator.le, "$gt": operator.gt, "$gte": operator.ge}
+ARRAYS = (*SEQUENCES, set, frozenset)
+_HASHED = (str, int, float, Decimal)
+
+
+@contextmanager
+def limited_depth() -> Iterator[None]:
+    try:
+        yield
+    except RecursionError:
+        raise invalid_filter("the filter is nested too deeply") from None
+
+
+def decoded_filter(given: Filter) -> Mapping[str, Any]:
+    if isinstance(given, str):
+        decoded: Written = parse_json(parse_filter(given).text)
+        return decoded
+    if not isinstance(given, Mapping):
+        raise wrong_type("filter", "a dict or its JSON text", given)
+    return given
+
+
+def has_operators(condition: object) -> bool:
+    if not isinstance(condition, Mapping) or not condition.keys().isdisjoint(EXTENDED_JSON):
+        return False
+    return any(str(name).startswith("$") for name in condition)
+
+
+def tests_the_element(given: Mapping[str, Any]) -> bool:
+    """Whether a condition on the elements of a list has operators, and not the names of their fields."""
+    return any(str(each).startswith("$") and each not in LOGICAL for each in given)
+
+
+class Outline:
+    """Replaces each operand by its place in `operands`, so that the nodes' parser reads a filter with any objects."""
+
+    def __init__(self) -> None:
+        self.operands: list[Any] = []
+
+    def of_filter(self, given: Any) -> Any:
+        if not isinstance(given, Mapping):
+            return None
+        outline: Written = {}
+        for name, condition in given.items():
+            if not isinstance(name, str):
+                raise wrong_type("a name in a filter", "a str", name)
+            if not name.startswith("$"):
+                outline[name] = self.of_field(condition)
+            else:
+                outline[name] = list(map(self.of_filter, condition)) if isinstance(condition, list | tuple) else None
+        return outline
+
+    def of_field(self, given: Any) -> Any:
+        if has_operators(given):
+            return {str(name): self._argument(name, each) for name, each in given.items()}
+        self.operands.append(given)
+        return str(len(self.operands) - 1)
+
+    def _argument(self, name: str, given: Any) -> Any:
+        if name in LISTS:
+            listed = sorted(given, key=repr) if isinstance(given, AbstractSet) else given
+            return list(map(self.of_field, listed)) if isinstance(listed, list | tuple) else None
+        if name == "$elemMatch" and isinstance(given, Mapping) and not tests_the_element(given):
+            return self.of_filter(given)
+        if name == "$elemMatch" and not has_operators(given):
+            return None
+        if name in ORDERS and (given is None or isinstance(given, (bool, *ARRAYS))):
+            return None
+        return given if name == "$exists" else self.of_field(given)
+
+
+class ObjectTests:
+    """Makes tests of the objects of a model. `uses` has each field that they read, with each of its operands."""
+
+    def __init__(self, model: type) -> None:
+        self._model = model
+        self._outline = Outline()
+        self.uses: list[tuple[FieldDescriptor, Any]] = []
+
+    def of_filter(self, given: Any, base: Path = ()) -> Test:
+        with limited_depth():
+            return self._compiled(ConditionParser().of_filter(self._outline.of_filter(given)), base)
+
+    def of_elements(self, names: Path, given: Filter) -> Test:
+        """The test of `remove_where`, for an element of the list with these names."""
+        with limited_depth():
+            written = parse_json(given) if isinstance(given, str) else decoded_filter(given)
+            if isinstance(written, Mapping) and tests_the_element(written):
+                condition = ConditionParser().of_field((), self._outline.of_field(written))
+                return self._compiled(condition, names)
+            return partial(_holds_in_object, self.of_filter(written, names))
+
+    def _compiled(self, condition: Condition, base: Path, *, with_elements: bool = True) -> Test:
+        if isinstance(condition, And | Or):
+            parts = [self._compiled(each, base, with_elements=with_elements) for each in condition.parts]
+            return partial(all_hold if isinstance(condition, And) else any_holds, parts)
+        if isinstance(condition, Not):
+            negated = self._compiled(condition.part, base, with_elements=with_elements)
+            return lambda value: not negated(value)
+        path = condition.path
+        field = descriptor_at(self._model, base + path)
+        self.uses.append((field, None))
+        if isinstance(condition, Exists):
+            absent = None if path and field.is_missing_if_none else MISSING
+            return lambda value: any(it is not MISSING and it is not absent for it in shown_at(value, path))
+        if isinstance(condition, ElementMatch):
+            test = self._of_array(field, condition)
+        else:
+            test = self._comparison(field, condition)
+            test = partial(_holds_for_it_or_an_element, test) if with_elements else test
+        return lambda value: any(map(test, shown_at(value, path)))
+
+    def _of_array(self, field: FieldDescriptor, condition: ElementMatch) -> Test:
+        if not field.may_be_array:
+            raise field.error("is no list, so it has no elements")
+        inner = self._compiled(condition.condition, field.names, with_elements=condition.of_objects)
+        test = partial(_holds_in_object, inner) if condition.of_objects else inner
+        return lambda value: isinstance(value, ARRAYS) and any(map(test, value))
+
+    def _comparison(self, field: FieldDescriptor, condition: Compare | OneOf | Prefix) -> Test:
+        places = condition.operands if isinstance(condition, OneOf) else (condition.operand,)
+        read = meant_prefix if isinstance(condition, Prefix) else meant_by
+        meant = [read(field, self._outline.operands[int(each.value)]) for each in places]
+        self.uses += [(field, each) for each in meant]
+        if isinstance(condition, Prefix):
+            return _notation_test(field, "$prefix", meant[0])
+        if isinstance(condition, Compare) and condition.operator is not Operator.EQUAL:
+            return _relation_test(field, condition.operator, meant[0])
+        hashed = frozenset(comparable(each) for each in meant if type(each) in _HASHED)
+        others = [_relation_test(field, Operator.EQUAL, each) for each in meant if type(each) not in _HASHED]
+        return partial(any_holds, [partial(_is_among, hashed), *others])
+
+
+def all_hold(tests: Sequence[Test], value: Any) -> bool:
+    return all(test(value) for test in tests)
+
+
+def any_holds(tests: Sequence[Test], value: Any) -> bool:
+    return any(test(value) for test in tests)
+
+
+def _holds_in_object(test: Test, element: Any) -> bool:
+    return members(element) is not None and test(element)
+
+
+def _holds_for_it_or_an_element(test: Test, value: Any) -> bool:
+    return test(value) or (isinstance(value, ARRAYS) and any(map(test, value)))
+
+
+def shown_at(value: Any, path: Path) -> Iterator[Any]:
+    """What an object has at a path, or MISSING. On the way, an array stands for each of its objects.
+
+    >>> list(shown_at({"a": [{"b": 1}, 2, {"b": [3]}]}, ("a", "b"))), list(shown_at([4, 5], ("1",)))
+    ([1, [3]], [5])
+    """
+    if not path:
+        yield MISSING if value is msgspec.UNSET else value
+    elif isinstance(value, SEQUENCES) and (position := position_of(path[0])) is not None:
+        yield from shown_at(value[position] if position < len(value) else MISSING, path[1:])
+    elif isinstance(value, ARRAYS):
+        for each in value:
+            if is_model(type(each)) or isinstance(each, Mapping):
+                yield from shown_at(each, path)
+    elif is_model(type(value)) and path[0] in model_fields(type(value)):
+        yield from shown_at(getattr(value, path[0], MISSING), path[1:])
+    else:
+        named = (members(value) or {}).items()
+        yield from shown_at(next((each for name, each in named if key_text(name) == path[0]), MISSING), path[1:])
+
+
+def comparable(value: Any) -> Any:
+    """An enum stands for its value, and a float for the digits that it is written with."""
+    while type(value) not in SCALARS and is_root_model(type(value)):
+        value = value.root
+    if isinstance(value, Enum):
+        value = None if value is MISSING else value.value
+    return Decimal(float.__repr__(value)) if isinstance(value, float) else value
+
+
+def is_nan(value: Any) -> bool:
+    return isinstance(value, Decimal) and value.is_nan()
+
+
+def as_json(value: Any, within: Any) -> Any:
+    """The decoded JSON of a loaded value, with the names of Python and without serializers."""
+    value = comparable(value)
+    if value is None or type(value) in (str, int, bool, Decimal):
+        return value
+    if isinstance(value, ARRAYS):
+        return [as_json(each, within) for each in value]
+    if (named := members(value)) is not None:
+        return {key_text(name): as_json(each, within) for name, each in named.items() if each is not msgspec.UNSET}
+    return value.isoformat() if isinstance(value, date) else comparable(json_form(value, within))
+
+
+def _is_among(wanted: frozenset[Any], shown: Any) -> bool:
+    value = comparable(shown)
+    return isinstance(value, _HASHED) and not isinstance(value, bool) and not is_nan(value) and value in wanted
+
+
+def _relation_test(field: FieldDescriptor, relation: str, meant: Any) -> Test:
+    if isinstance(meant, Notation | Serialized):
+        return _notation_test(field, relation, meant)
+    if isinstance(meant, list):
+        return partial(_is_same_array, [_relation_test(field, relation, each) for each in meant])
+    if isinstance(meant, date) and (field.zone or not isinstance(meant, datetime)):
+        test = _notation_test(field, relation, Notation(time_operand(field, meant)))
+        return lambda value: isinstance(comparable(value), date) and test(value)
+    return partial(_is_related, field, relation, comparable(meant))
+
+
+def _is_same_array(tests: Sequence[Test], value: Any) -> bool:
+    if isinstance(value, AbstractSet):
+        return all(any(map(test, value)) for test in tests) and all(any_holds(tests, each) for each in value)
+    return isinstance(value, SEQUENCES) and len(value) == len(tests) and all(map(operator.call, tests, value))
+
+
+def _is_related(field: FieldDescriptor, relation: str, meant: Any, shown: Any) -> bool:
+    """As for the nodes, a value of another type is neither equal nor ordered."""
+    value = comparable(shown)
+    if isinstance(value, bool) != isinstance(meant, bool) or is_nan(value):
+        return False
+    if isinstance(value, datetime) and isinstance(meant, datetime):
+        if (value.utcoffset() is None) != (meant.utcoffset() is None):
+            return _of_unlike_times(field, relation, value)
+        value, meant = value - meant, timedelta()  # `==` is false in the hour that a change of the clocks repeats
+    if relation == Operator.EQUAL:
+        return is_same(meant, value)
+    try:
+        return bool(ORDERS[relation](value, meant))
+    except TypeError:
+        if isinstance(value, type(meant)):
+            raise field.error(f"has a value that is neither below nor above {meant!r}") from None
+        return False
+
+
+def _of_unlike_times(field: FieldDescriptor, relation: str, value: datetime) -> bool:
+    """Python takes them for unequal. But an operand without a zone is mostly a mistake, and `$ne` would select all."""
+    if value.utcoffset() is not None:
+        raise field.error("has a time with a zone, and is compared with one without a zone: give that one")
+    if relation != Operator.EQUAL:
+        remedy = 'compare it with such a time, or name its zone as in {"$date": "2026-01-31T12:00", "$zone": "UTC"}'
+        raise field.error(f"has a time without a zone: {remedy}")
+    return False
+
+
+def _notation_test(field: FieldDescriptor, relation: str, meant: Notation | Serialized) -> Test:
+    """With the comparison of the nodes."""
+    condition = ConditionParser().of_field((), {relation: meant.written})
+    assert isinstance(condition, Compare | Prefix)
+    operand = condition.operand
+    if isinstance(condition, Prefix):
+        test = prefix_test(operand)
+    else:
+        test = equality_test([operand]) if relation == Operator.EQUAL else order_test(condition.operator, operand)
+    if isinstance(meant, Serialized):
+        return partial(_holds_as_written, field, test)
+    needs_zone = isinstance(operand.value, datetime) and operand.zone is None
+
+    def holds(value: Any) -> bool:
+        if needs_zone and isinstance(value, datetime) and value.utcoffset() is None:
+            return _of_unlike_times(field, relation, value)
+        return test(as_json(value, field.within))
+
+    return holds
+
+
+def _holds_as_written(field: FieldDescriptor, test: Test, value: Any) -> bool:
+    if value is None or value is MISSING or isinstance(value, ARRAYS):
+        return False
+    if (written := field.written(value)) is MISSING:
+        raise field.error("has a serializer that can't be run alone: compare it with a value of its type")
+    return test(comparable(written))

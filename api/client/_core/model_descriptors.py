@@ -1,0 +1,440 @@
+"""The one description of a model's field, for filters, orders, measures and edits (P21).
+
+It says where a record has the field, and how far the nodes read there what the model shows. See
+docs/internals/models.md. Methods raise ModelMismatch.
+"""
+
+import math
+from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
+from dataclasses import dataclass
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from enum import Enum
+from functools import cached_property, lru_cache
+from itertools import pairwise
+from types import NoneType
+from typing import Any, TypeAlias, get_args, get_origin
+from uuid import UUID
+
+import msgspec
+from typing_extensions import is_typeddict
+
+from ..._internal.filters.parsing import parse_field_path
+from ..._internal.indexes.conversions import Conversion
+from ..._internal.values.comparisons import as_number, as_number_or_its_text, converted
+from ..._internal.values.paths import MISSING, Path, escaped_name, path_text, position_of
+from .model_encodings import is_read_by_code, is_written_by_code, written_for
+from .model_indexes import INDEXED_AS_THEY_ARE, NUMBERS, is_number, kinds_of, may_omit_default
+from .model_objects import members
+from .model_paths import (
+    constant_default,
+    declaration_of,
+    is_built_from_defaults,
+    may_replace_default,
+    names_read,
+    reads_numbers_from_text,
+)
+from .model_shards import choices_of
+from .models import (
+    NO_DEFAULT,
+    ModelField,
+    ModelMismatch,
+    alternatives,
+    element_types,
+    has_serializer,
+    is_array,
+    is_mapping,
+    is_model,
+    is_pydantic,
+    is_root_model,
+    model_fields,
+    path_choices,
+)
+from .plain_models import json_form
+
+Written: TypeAlias = dict[str, Any]
+"""A filter, or the operators of one field, as decoded JSON."""
+
+ABSENT = {"$exists": False}
+PRESENT = {"$exists": True}
+
+PATHS_CACHED_MAX = 4_096
+EMPTY_FACTORIES = (list, set, frozenset, tuple, dict)
+
+_MOMENTS = [
+    datetime.fromisoformat(f"{each}:00Z")
+    for each in ("1999-12-31T00", "2026-02-09T09", "2026-02-09T13", "2026-10-01T00")
+]
+SAMPLES: dict[type, Sequence[Any]] = {
+    bool: (False, True),
+    int: (0, 9, 20, 100),
+    float: (0.0, 9.5, 20.0, 100.25),
+    Decimal: tuple(map(Decimal, ("0", "9.50", "20", "100.25"))),
+    str: ("0z", "a", "ab", "az", "b", "z0", "é"),
+    datetime: _MOMENTS,
+    date: sorted({each.date() for each in _MOMENTS}),
+    time: (time(0), time(9), time(13)),
+    timedelta: (timedelta(seconds=9), timedelta(seconds=58), timedelta(seconds=100), timedelta(days=2)),
+    UUID: (UUID(int=9), UUID(int=2**64), UUID(int=2**127)),
+}
+"""Ascending values, on which an encoding shows whether it keeps their order."""
+
+
+class NotStored(ModelMismatch):
+    """No filter on stored records means the same. The loaded objects can still be tested."""
+
+
+class Default(Enum):
+    NONE = "a record that lacks the field shows no value, or does not load"
+    UNKNOWN = "only loading the record tells"
+    OF_FIELDS = "an object with the defaults of its own fields"
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """One name of a path in a record. `names` have escapes, and the model reads the first of them that is there.
+
+    `default` is JSON. A record that has the object around the step also has its member `sibling`, if that is not empty.
+    """
+
+    names: tuple[str, ...]
+    default: Any = Default.NONE
+    is_default_certain: bool = True
+    """Whether the nodes compare the `default` as Python compares what the model shows."""
+    sibling: str = ""
+    is_array: bool = False
+    is_single: bool = False
+    """Whether the value is certainly no array, and has no member named 0."""
+    has_value: bool = False
+    """Whether each object of the model shows a value there that is in its record, or is the default."""
+    is_position: bool = False
+
+    @property
+    def has_default(self) -> bool:
+        return self.default not in (Default.NONE, Default.UNKNOWN)
+
+
+def is_set(kind: Any) -> bool:
+    return is_array(kind) and issubclass(get_origin(kind) or kind, AbstractSet)
+
+
+def has_many_forms(kind: Any) -> bool:
+    """Whether equal objects can be stored as different JSON: with other names, without a default, as 1.0 and 1.00."""
+    if is_mapping(kind) and not is_typeddict(kind):
+        return any(each not in (str, int, float, bool, Any) for each in get_args(kind))
+    return is_model(kind)
+
+
+def is_opaque(kind: Any) -> bool:
+    """Whether only the library of the model knows how values of a class are written, as for URLs and durations."""
+    is_class = isinstance(kind, type) and kind not in (Any, object) and not is_mapping(kind)
+    return is_class and not issubclass(kind, (*INDEXED_AS_THEY_ARE, Enum)) and kind.__name__ != "EmailStr"
+
+
+def descriptor_of(model: type, path: str) -> "FieldDescriptor":
+    return descriptor_at(model, parse_field_path(path))
+
+
+@lru_cache(PATHS_CACHED_MAX)
+def descriptor_at(model: type, names: Path) -> "FieldDescriptor":
+    return FieldDescriptor(model, names)
+
+
+class FieldDescriptor:
+    """A path with the `names` of Python. A number after an array is a position. `steps` are the stored names.
+
+    `kinds` are the types of its values or elements. `within` is the innermost pydantic model on the path, or None.
+    """
+
+    def __init__(self, model: type, names: Path) -> None:
+        self.names = names
+        self.path = path_text(names)
+        self.label = f"{model.__name__}.{self.path}"
+        self.steps: list[Step] = []
+        self.within: Any = None
+        self._why_not_stored = ""
+        self.is_read_by_code = False
+        self._encoded: list[ModelField] = []
+        """The fields from the first one on that code writes."""
+        named: list[str] = []
+        choices: list[list[ModelField]] = []
+        for name in names:
+            if position_of(name) is not None and self.steps and self.steps[-1].is_array:
+                self.steps.append(Step((name,), is_position=True, is_array=_has_nested_arrays(choices[-1])))
+                continue
+            named.append(name)
+            choices = path_choices(model, self.path, named)
+            self._enter(choices)
+        self._fields = [field for each in choices for field in each]
+        self._last = choices[-1]
+        declared_kinds = [kind for each in self._last for kind in kinds_of(each)]
+        self._is_naive = any(getattr(each, "__name__", "") == "NaiveDatetime" for each in declared_kinds)
+        self.kinds = [datetime if getattr(each, "__name__", "") == "NaiveDatetime" else each for each in declared_kinds]
+        self.classes = {it if isinstance(it, type) else type(it) for kind in self.kinds for it in choices_of(kind)}
+        """Those of the values, also for an enum or a literal."""
+        self.has_serializer = any(map(has_serializer, self._fields))
+        self.is_untyped = not self.kinds or Any in self.kinds
+        is_numeric = bool(self.kinds) and all(map(is_number, self.kinds))
+        self.has_number_texts = Decimal in self.classes or (is_numeric and reads_numbers_from_text(self._fields))
+        has_timestamps = getattr(self.within, "model_config", {}).get("ser_json_temporal", "iso8601") != "iso8601"
+        self.has_timestamps = has_timestamps and any(issubclass(each, date) for each in self.classes)
+        declared = getattr(model, "__indexes__", ())
+        self.zone: str | None = next((each.zone for each in declared if each.zone and self.path in each.fields), None)
+
+    def _enter(self, choices: Sequence[Sequence[ModelField]]) -> None:
+        field = choices[-1][-1]
+        self.within = field.owner if is_pydantic(field.owner) else self.within
+        # pydantic also runs the validators of a dataclass or a TypedDict, which these classes do not list.
+        has_hidden_hooks = self.within is not None and not is_pydantic(field.owner)
+        # Within a dataclass or a struct, a pydantic model reads only its aliases.
+        may_ignore_name = bool(field.other_names) and not is_pydantic(choices[0][0].owner)
+        self.is_read_by_code |= has_hidden_hooks or may_ignore_name or any(map(is_read_by_code, choices[-1]))
+        if self._encoded or (self.within is not None and any(map(is_written_by_code, choices[-1]))):
+            self._encoded.append(field)
+        if field.stored_name:  # the root of a RootModel has no name
+            self.steps.append(self._step(choices))
+
+    def _step(self, choices: Sequence[Sequence[ModelField]]) -> Step:
+        """As an index does, it follows only the names and defaults that are the same for each member of a union."""
+        fields = [each[-1] for each in choices]
+        field = fields[-1]
+        if len({each.stored_name for each in choices[-1]}) > 1:
+            self._why_not_stored = "has another name in each member of a union"
+        allowed = [kind for each in choices[-1] for kind in alternatives(each.annotation)]
+        kinds = [kind for kind in allowed if kind not in (NoneType, msgspec.UnsetType)]
+        is_certain = all(len(element_types(each.annotation)) == 1 for each in fields[:-1])
+        is_free = any(each is Any or each is object or is_mapping(each) or has_serializer(field) for each in kinds)
+        siblings = model_fields(field.owner, self.within).values() if field.default is not NO_DEFAULT else ()
+        required = [each.stored_name for each in siblings if each.is_required and not each.other_names]
+        default = self._default(field) if is_certain and not may_replace_default(fields) else Default.UNKNOWN
+        if not is_certain and any(map(may_omit_default, choices[-1])):
+            self._why_not_stored = (
+                "is not stored if it has its default (omit_defaults), and a union has no common default"
+            )
+        has_default = default not in (Default.NONE, Default.UNKNOWN)
+        return Step(
+            names=tuple(map(escaped_name, names_read(field) if is_certain else [field.stored_name])),
+            default=default,
+            is_default_certain=default is not Default.UNKNOWN and _is_compared_alike(constant_default(field), field),
+            has_value=is_certain and kinds == allowed and (field.is_required or has_default),
+            sibling=escaped_name(required[0]) if required and is_certain else "",
+            is_array=any(map(is_array, kinds)),
+            is_single=not is_free and not any(is_array(each) or is_root_model(each) for each in kinds),
+        )
+
+    def _default(self, field: ModelField) -> Any:
+        if is_built_from_defaults(field):
+            return Default.OF_FIELDS
+        if field.is_required or any(field.default is each for each in (None, NO_DEFAULT, msgspec.UNSET)):
+            return Default.NONE
+        factory = getattr(declaration_of(field), "default_factory", None)
+        default = factory() if factory in EMPTY_FACTORIES else constant_default(field)
+        if default is None or hasattr(default, "get_secret_value") or has_serializer(field):
+            return Default.UNKNOWN
+        try:
+            return json_form(default, self.within)
+        except (TypeError, ValueError):
+            return Default.UNKNOWN
+
+    def check_has_name(self) -> None:
+        if not self.steps or any(each.is_excluded for each in self._fields):
+            raise self.error("is not stored under a name, so no filter can test it")
+
+    def check_is_stored(self) -> None:
+        """Raises NotStored unless `steps` lead to what the model writes."""
+        self.check_has_name()
+        if self._why_not_stored:
+            raise self.not_stored(self._why_not_stored)
+
+    @property
+    def stored(self) -> str:
+        """The path as the model writes it."""
+        return ".".join(step.names[0] for step in self.steps)
+
+    @property
+    def may_be_array(self) -> bool:
+        return not self.steps or not self.steps[-1].is_single
+
+    @property
+    def is_set(self) -> bool:
+        return any(is_set(kind) for each in self._last for kind in alternatives(each.annotation))
+
+    @property
+    def is_written_by_code(self) -> bool:
+        return bool(self._encoded)
+
+    @property
+    def is_missing_if_none(self) -> bool:
+        """Whether null and a missing field load as the same object, so that `$exists` must not tell them apart."""
+        is_element = bool(self.steps) and self.steps[-1].is_position
+        return not is_element and any(each.default is None for each in self._last)
+
+    @property
+    def may_hold_none(self) -> bool:
+        """Whether it can be an array with None in it."""
+        arrays = [kind for each in self._last for kind in alternatives(each.annotation) if is_array(kind)]
+        return self.is_untyped or any(NoneType in alternatives(part) for each in arrays for part in get_args(each))
+
+    @cached_property
+    def usual_values(self) -> Written | None:
+        """Operators for the stored values that the nodes read as the model does. Empty for all, None if unknown."""
+        if self.is_read_by_code or self.is_written_by_code or not self._has_one_shape():
+            return None
+        kind, *others = self.kinds or [Any]
+        if others:
+            return self._all_numbers() if self.classes <= {int, float} else None
+        if self.is_untyped or self.classes == {str} or is_model(kind) or is_mapping(kind):
+            return {}
+        if self.classes in ({int}, {float}, {bool}) and self.within is None:  # msgspec converts none of these
+            return {}
+        if kind in NUMBERS or self.classes == {int}:
+            return self._all_numbers()
+        by_kind: dict[type, Written] = {
+            bool: {"$in": [False, True]},
+            datetime: {"$gte": {"$date": "0001-01-03T00:00:00Z", **({"$zone": self.zone} if self.zone else {})}},
+            date: {"$gte": {"$date": "0001-01-01"}},
+            UUID: {"$gte": {"$uuid": str(UUID(int=0))}},
+        }
+        return by_kind.get(kind)
+
+    def _all_numbers(self) -> Written:
+        return {"$gte": {"$numberDecimal": "-Infinity"} if self.has_number_texts else Decimal("-1e400")}
+
+    def _has_one_shape(self) -> bool:
+        """Only loading tells which member of a union a value is. To the nodes a position is also a missing name."""
+        for field in self._fields:
+            kinds = [each for each in alternatives(field.annotation) if each not in (NoneType, msgspec.UnsetType)]
+            if _has_nested_arrays([field]) or (len(kinds) > 1 and any(map(is_array, kinds))):
+                return False
+        has_union = any(len(element_types(each.annotation)) > 1 for each in self._fields[:-1])
+        may_be_position = self.is_untyped and any(position_of(each) is not None for each in self.names)
+        return not (has_union or may_be_position or any(each.is_position for each in self.steps))
+
+    @property
+    def loads_as_stored(self) -> bool:
+        """Whether two stored values of the right JSON type are equal, and ordered, like what they load as."""
+        return self.kinds in ([int], [str]) and self.usual_values is not None
+
+    def doubts(self) -> list[Written] | None:
+        """Filters of which one matches each record whose field the nodes may misread. None if that is any record."""
+        if self.usual_values is None:
+            return None
+        unusual = self.with_value({"$ne": None, "$not": self.usual_values}) if self.usual_values else []
+        return [*unusual, *self.with_unknown_default()]
+
+    def with_value(self, operators: Written) -> list[Written]:
+        """Filters for the records in which one value meets the operators, under any of the field's names."""
+        last = self.steps[-1]
+        wanted = {"$elemMatch": operators} if last.is_array else operators
+        return _below(self.steps[:-1], [{name: wanted} for name in last.names])
+
+    def with_unknown_default(self) -> list[Written]:
+        return [
+            each
+            for depth, step in enumerate(self.steps)
+            if not step.is_default_certain
+            for each in _below(self.steps[:depth], [dict.fromkeys(step.names, ABSENT)])
+        ]
+
+    def written(self, value: Any) -> Any:
+        """The JSON that the model writes for a value or an element. MISSING if that is unknown."""
+        kind = self.kinds[0]
+        if isinstance(kind, type) and issubclass(kind, Enum):
+            keeps_members = not getattr(self.within, "model_config", {}).get("use_enum_values")
+            value = next((each for each in kind if keeps_members and each.value == value), value)
+        elif kind in (float, Decimal) and type(value) in NUMBERS:
+            value = kind(str(value))
+        return written_for(self._encoded, value) if self._encoded else json_form(value, self.within)
+
+    @property
+    def samples(self) -> Sequence[Any]:
+        """Some ascending values of the field. Empty if none are known."""
+        if len(self.classes) != 1:
+            return ()
+        (kind,) = self.classes
+        if kind in SAMPLES and kind is not self.kinds[0]:
+            return sorted(choices_of(self.kinds[0]))
+        return next((values for base, values in SAMPLES.items() if issubclass(kind, base)), ())
+
+    @property
+    def order_conversion(self) -> Conversion | None:
+        """What an index needs for the order of the values. The texts of dates and UUIDs have it by themselves."""
+        if Decimal in self.classes:
+            return Conversion.NUMBER
+        is_moment = self.kinds == [datetime] and not (self.has_timestamps or self._is_naive)
+        return Conversion.DATETIME if is_moment else None
+
+    @cached_property
+    def keeps_order(self) -> bool:
+        """Whether an index with `order_conversion` has what the model writes in the order of the values."""
+        if not self.is_written_by_code and not any(map(is_opaque, self.kinds)):
+            return len(self.classes) == 1 or self.classes <= {*NUMBERS} or self.classes.isdisjoint({datetime, Decimal})
+        if not self.samples:
+            return all(each.__name__.endswith(("Url", "EmailStr")) or each in (str, *NUMBERS) for each in self.classes)
+        written = [self.written(each) for each in self.samples]
+        if MISSING in written:
+            return not self.is_read_by_code
+        if self.order_conversion is Conversion.NUMBER:
+            written = list(map(as_number_or_its_text, written))
+        elif self.order_conversion is Conversion.DATETIME:
+            written = [converted(Conversion.DATETIME, None, each) or each for each in written]
+        is_one_type = len(set(map(type, written))) == 1 or None not in map(as_number, written)
+        is_ordered = is_one_type and not isinstance(written[0], NoneType | list | dict)
+        return is_ordered and all(low <= high for low, high in pairwise(written))
+
+    def all_values(self) -> Written | None:
+        """Operators that each record of the model meets, with a value that an index has. None if there are none."""
+        if not all(step.has_value and step.is_single for step in self.steps):
+            return None
+        kinds = {int} if self.has_timestamps else self.classes
+        if all(issubclass(each, str | date | UUID) for each in kinds):
+            return {"$gte": ""}
+        if kinds == {bool}:
+            return {"$in": [False, True]}
+        if all(each in NUMBERS and not self._may_be_nan(each) for each in kinds):
+            return {"$gte": {"$numberDecimal": "-Infinity"}}
+        return None
+
+    def _may_be_nan(self, kind: type) -> bool:
+        """A write refuses a NaN that would be stored as null. No index has one that is stored."""
+        config = getattr(self.within, "model_config", {})
+        if kind is float:
+            return bool(config.get("ser_json_inf_nan", "null") != "null")
+        allowed = [config.get("allow_inf_nan"), "allow_inf_nan=True" in repr(self._last[-1].annotation)]
+        return kind is Decimal and (self.within is None or any(allowed))
+
+    def error(self, problem: str) -> ModelMismatch:
+        return ModelMismatch(f"{self.label} {problem}", self.path)
+
+    def not_stored(self, problem: str) -> NotStored:
+        return NotStored(f"{self.label} {problem}", self.path)
+
+
+def _has_nested_arrays(fields: Sequence[ModelField]) -> bool:
+    arrays = [kind for each in fields for kind in alternatives(each.annotation) if is_array(kind)]
+    inner = [kind for each in arrays for part in getattr(each, "__args__", ()) for kind in alternatives(part)]
+    return any(map(is_array, inner))
+
+
+def _is_compared_alike(default: Any, field: ModelField) -> bool:
+    """A default is not validated, and its JSON has neither aliases nor infinities."""
+    if isinstance(default, list | tuple | AbstractSet):
+        return all(_is_compared_alike(each, field) for each in default)
+    if isinstance(default, datetime):
+        return default.utcoffset() is not None
+    if isinstance(default, float):
+        return math.isfinite(default)
+    if type(default) is str:
+        return not any(each in (*NUMBERS, date, datetime, UUID) for each in kinds_of(field))
+    return not members(default)
+
+
+def _below(parents: Sequence[Step], filters: list[Written]) -> list[Written]:
+    """Turns filters on the object at the end of some steps into filters on the record."""
+    for step in reversed(parents):
+        if step.is_array:
+            filters = [{name: {"$elemMatch": each}} for name in step.names for each in filters]
+        else:
+            filters = [{f"{name}.{path}": it for path, it in each.items()} for name in step.names for each in filters]
+    return filters

@@ -1,0 +1,124 @@
+"""Finds out whether code has a say in how a field is read or written, and what such code writes for a value.
+
+The lists name what is known to be harmless, so a new feature of a library makes a filter slower and never wrong.
+"""
+
+from collections.abc import Sequence
+from enum import Enum
+from typing import Any, get_args, get_origin
+
+from typing_extensions import is_typeddict
+
+from ..._internal.filters.parsing import parse_json
+from ..._internal.values.paths import MISSING
+from ...errors import InvalidRequest
+from .model_paths import ANNOTATED_VALIDATORS, alias_paths, decorated_with, field_validators, model_validators
+from .models import (
+    NO_DEFAULT,
+    ModelField,
+    alternatives,
+    annotation_parts,
+    has_serializer,
+    is_array,
+    is_mapping,
+    is_pydantic,
+    is_root_model,
+    unchecked_json,
+)
+from .plain_models import METHODS, SETTINGS, is_of_library, is_plain_part
+
+TEXT_CHANGES = ("strip_whitespace", "to_lower", "to_upper", "coerce_numbers_to_str")
+SERIALIZERS = ("PlainSerializer", "WrapSerializer")
+READING_AS_USUAL = (SETTINGS - {"str_strip_whitespace"}) | {
+    *("json_encoders", "ser_json_inf_nan", "ser_json_timedelta", "arbitrary_types_allowed", "protected_namespaces"),
+}
+"""Settings of a pydantic model."""
+
+
+def is_read_by_code(field: ModelField) -> bool:
+    """Whether anything but the field's type can decide which value a record shows there."""
+    owner = field.owner
+    if field_validators(field) or any(not _is_hook_of_library(each.function) for each in model_validators(owner)):
+        return True
+    if is_pydantic(owner) and not _reads_as_usual(field):
+        return True
+    return any(_is_unknown(each) or _converts(each) for each in _parts(field))
+
+
+def _is_hook_of_library(function: Any) -> bool:
+    """Every pydantic model has a `model_post_init`."""
+    return hasattr(function, "__module__") and is_of_library(function)
+
+
+def _reads_as_usual(field: ModelField) -> bool:
+    model = field.owner
+    aliases = alias_paths(field)
+    return (
+        model.model_config.keys() <= READING_AS_USUAL
+        and all(is_of_library(getattr(model, name)) for name in METHODS)
+        and all(len(each) == 1 for each in aliases)
+        and [field.stored_name] in ([field.name], *aliases)
+    )
+
+
+def _parts(field: ModelField) -> list[Any]:
+    """With the constraints of a `Field(…)` in its place."""
+    parts = annotation_parts(field.annotation)
+    return [each for part in parts for each in (part.metadata if type(part).__name__ == "FieldInfo" else [part])]
+
+
+def _is_unknown(part: Any) -> bool:
+    is_hook = type(part).__name__ in (*SERIALIZERS, *ANNOTATED_VALIDATORS, "Discriminator", "Tag")
+    return not (is_hook or is_plain_part(part) or is_typeddict(part) or get_origin(part) is Sequence)
+
+
+def _converts(part: Any) -> bool:
+    if isinstance(part, type) and issubclass(part, Enum):
+        return part._missing_.__module__ != "enum" or hasattr(part, "__get_pydantic_core_schema__")
+    if is_mapping(part):
+        return get_args(part)[:1] not in ((), (str,))  # "01" is the key 1
+    return is_root_model(part) or any(getattr(part, name, None) is True for name in TEXT_CHANGES)
+
+
+def is_written_by_code(field: ModelField) -> bool:
+    """For a field that pydantic writes. An encoder of another type does not count."""
+    parts = _parts(field)
+    if any(_is_unknown(each) or type(each).__name__ in SERIALIZERS for each in parts):
+        return True
+    if decorated_with(field.owner, "field_serializers", "model_serializers"):
+        return has_serializer(field)
+    encoders = getattr(field.owner, "model_config", {}).get("json_encoders") or {}
+    return any(base in encoders for each in parts for base in getattr(get_origin(each) or each, "__mro__", ()))
+
+
+def written_for(fields: Sequence[ModelField], value: Any) -> Any:
+    """The JSON that the models write for a value at the end of these fields, or for an element of the list there.
+
+    MISSING if that can't be found out: the serializers get objects without any other field.
+    """
+    containers = [next(filter(is_array, alternatives(each.annotation)), None) for each in fields]
+    try:
+        for field, container in zip(reversed(fields), reversed(containers), strict=True):
+            kind = get_origin(container) or container
+            member = value if kind is None else (kind if kind in (set, frozenset, tuple) else list)([value])
+            value = _with_only(field, member)
+        written = parse_json(unchecked_json(value).decode())
+        for field, container in zip(fields, containers, strict=True):
+            written = written[field.stored_name] if field.stored_name else written
+            if container is not None and not isinstance(written, list):
+                return MISSING
+            written = written if container is None else written[0]
+    except (TypeError, ValueError, LookupError, AttributeError, InvalidRequest):
+        return MISSING
+    return written
+
+
+def _with_only(field: ModelField, member: Any) -> Any:
+    """Unlike `model_construct` it calls no factory and no hook. Raises TypeError."""
+    if field.default is NO_DEFAULT:
+        return {field.name: member}
+    if not is_pydantic(field.owner):
+        raise TypeError("only a pydantic model can be written without its other fields")
+    value = object.__new__(field.owner)
+    value.__setstate__({"__dict__": {field.name: member}, "__pydantic_fields_set__": {field.name}})
+    return value

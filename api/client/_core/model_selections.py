@@ -1,0 +1,312 @@
+"""Divides a filter of a collection between the nodes and the client (P21). See docs/internals/models.md.
+
+Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
+"""
+
+import json
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import copy
+from dataclasses import dataclass
+from typing import Any, Self
+
+from ..._internal.filters.parsing import ConditionParser, parse_filter
+from ..._internal.indexes.index_definitions import FIELDS_MAX
+from ...errors import InvalidRequest, format_key
+from ..operations import AnyOf, Filter, OrderBy
+from ..results import Record
+from .hints import warn_program
+from .model_conditions import (
+    ORDERS,
+    ObjectTests,
+    Outline,
+    Test,
+    all_hold,
+    any_holds,
+    decoded_filter,
+    has_operators,
+    limited_depth,
+)
+from .model_descriptors import NotStored, Written
+from .model_filters import Translation, all_of, earlier_filter, text_of
+from .model_indexes import CASELESS
+from .model_operands import doubts_about
+from .model_orders import ModelOrder
+from .model_shards import CollectionKeys, ShardedKeys, tagged
+from .models import ModelMismatch, load_model
+
+LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
+"""pydantic passes the last three on from a validator."""
+
+NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", *ORDERS})
+"""The operators that an index can serve."""
+
+
+@dataclass(frozen=True, slots=True)
+class Part:
+    """A part of a filter. `sent` selects the records to test, and `as_written` is right for those that the model wrote.
+
+    A record that matches `sent` and none of the `doubts` passes the `test`. They are None if any record may fail it.
+    """
+
+    test: Test
+    sent: Written
+    as_written: Written
+    doubts: list[Written] | None
+
+
+def joined(doubts: Sequence[list[Written] | None]) -> list[Written] | None:
+    if None in doubts:
+        return None
+    return list({repr(each): each for some in doubts for each in some or ()}.values())
+
+
+class ModelFilter:
+    """A filter on the objects of a `model`. The nodes get `sent`, and unless it `is_plain` the client tests the rest.
+
+    A condition for which `is_indexed` holds is sent as the model writes its field, so that the index serves.
+    """
+
+    def __init__(
+        self, *, model: type, given: Filter | None, is_indexed: Callable[[str, Any], bool] = lambda *_: False
+    ) -> None:
+        self._model = model
+        self._given = given
+        self._is_indexed = is_indexed
+        self.unsent: list[NotStored] = []
+        """Why the nodes get nothing for some conditions."""
+        whole = self._of_filter(checked_filter(given))
+        self._test = whole.test
+        self._as_written = parse_filter(text_of(whole.as_written))
+        self.written = whole.sent
+        self.doubts = whole.doubts
+        if not _is_within_limits(whole.sent):
+            self.written = self._of_indexed(checked_filter(given))
+            self.doubts = None
+        self.sent = None if given is None else text_of(self.written)
+
+    def _of_filter(self, given: Mapping[str, Any]) -> Part:
+        parts = [self._of_member(name, condition) for name, condition in given.items()]
+        tests = [each.test for each in parts]
+        return Part(
+            lambda value: all_hold(tests, value),
+            all_of([each.sent for each in parts]),
+            all_of([each.as_written for each in parts]),
+            joined([each.doubts for each in parts]),
+        )
+
+    def _of_member(self, name: str, condition: Any) -> Part:
+        if name not in ("$and", "$or"):
+            return self._of_condition(name, condition)
+        parts = list(map(self._of_filter, condition))
+        tests = [each.test for each in parts]
+        combine = all_hold if name == "$and" else any_holds
+        return Part(
+            lambda value: combine(tests, value),
+            {name: [each.sent for each in parts]},
+            {name: [each.as_written for each in parts]},
+            joined([each.doubts for each in parts]),
+        )
+
+    def _of_condition(self, name: str, condition: Any) -> Part:
+        """Each negation lies within such a part, so to widen the part can only widen the whole filter."""
+        tests = ObjectTests(self._model)
+        test = tests.of_filter({name: condition})
+        fields = dict.fromkeys(field for field, _ in tests.uses)
+        for field in fields:
+            field.check_has_name()
+        warn_of_case(self._model, name, condition)
+        try:
+            written = Translation(self._model).of_filter({name: condition})
+        except NotStored as reason:
+            self.unsent.append(reason)
+            return Part(test, {}, {}, None)
+        doubts = joined([*(each.doubts() for each in fields), *(doubts_about(*each) for each in tests.uses)])
+        if doubts == [] or self._is_indexed(name, condition):
+            return Part(test, written, written, doubts)
+        return Part(test, {} if doubts is None else {"$or": [written, *doubts]}, written, doubts)
+
+    def _of_indexed(self, given: Mapping[str, Any]) -> Written:
+        """Only the conditions that need no widening."""
+        parts: list[Written] = []
+        for name, condition in given.items():
+            if name in ("$and", "$or"):
+                parts.append({name: list(map(self._of_indexed, condition))})
+            elif (part := self._of_condition(name, condition)).sent is part.as_written:
+                parts.append(part.sent)
+        return all_of(parts)
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the nodes judge each record that loads as the client would."""
+        return self.doubts == []
+
+    def divided(self, further: Sequence[list[Written] | None] = ()) -> tuple[str, str | None] | None:
+        """A filter for the records that certainly match, and one for those in doubt, if there can be any.
+
+        None if all are in doubt. `further` has the doubts about other fields that the nodes are to read.
+        """
+        if (doubts := joined([self.doubts, *further])) is None:
+            return None
+        if not doubts:
+            return text_of(self.written), None
+        certain, doubtful = (all_of([self.written, {name: doubts}]) for name in ("$nor", "$or"))
+        return (text_of(certain), text_of(doubtful)) if all(map(_is_within_limits, (certain, doubtful))) else None
+
+    def holds_for(self, value: Any, key: bytes) -> bool:
+        """For the object of the record with this whole key."""
+        try:
+            return self._test(value)
+        except ModelMismatch as error:
+            raise ModelMismatch(f"in the record {format_key(key)}, {error}", error.field, key) from None
+
+    def matches(self, record: Record) -> bool:
+        """A record that does not load has no object, so it is judged as it is stored, if that is possible."""
+        if self.is_plain:
+            return self._as_written.matches(record.value)
+        try:
+            value = load_model(self._model, record.value, record.key)
+        except LOAD_ERRORS:
+            if not self._as_written.matches(record.value):
+                return False
+            if self.unsent:
+                raise
+            return True
+        return self.holds_for(value, record.key)
+
+    def may_match(self, record: Record) -> bool:
+        """Also true for a record whose test raises, so that an iterator raises when it has come to that record."""
+        try:
+            return self.matches(record)
+        except LOAD_ERRORS:
+            return True
+
+    def options(self) -> dict[str, Any]:
+        """For a method of the client. That of a subclass written for 0.2.0 takes no filter."""
+        return {} if self.sent is None else {"filter": self.sent}
+
+    def earlier_options(self) -> dict[str, Any]:
+        """What version 0.3.0 has sent, to which its page tokens belong."""
+        return {} if self._given is None else {"filter": earlier_filter(self._model, self._given) or self.sent}
+
+
+def checked_filter(given: Filter | None) -> Mapping[str, Any]:
+    written = {} if given is None else decoded_filter(given)
+    with limited_depth():
+        ConditionParser().of_filter(Outline().of_filter(written))
+    return written
+
+
+def _is_within_limits(written: Written) -> bool:
+    try:
+        text_of(written)
+    except InvalidRequest:
+        return False
+    return True
+
+
+def warn_of_case(model: type, path: str, condition: Any) -> None:
+    """`find` ignores the case there, and a unique index does, so a program expects the same of a filter."""
+    indexed = {field for each in getattr(model, "__indexes__", ()) for field in each.fields}
+    if path + CASELESS not in indexed or path in indexed:
+        return
+    operands = [*condition.get("$in", ()), condition.get("$prefix")] if has_operators(condition) else [condition]
+    if any(isinstance(each, str) and each.lower() != each.upper() for each in operands):
+        warn_program(
+            f"{model.__name__}.{path} is indexed as caseless, but the filter matches only this spelling. "
+            'Write {"$caseless": text} for all spellings, or {"$eq": text} if one is meant'
+        )
+
+
+class PlannedSelection:
+    """The `filter`, the `order` and the `prefix` of a call whose index the cluster chooses.
+
+    With one value for the shard key, the prefix is that of its shard.
+    """
+
+    def __init__(self, *, keys: CollectionKeys, given: Filter | None, order_by: OrderBy | None = None) -> None:
+        self._model = model = keys.model
+        self._given = written = checked_filter(given)
+        self.order = ModelOrder(model, order_by)
+        narrowed = {*_narrowed_paths(written), *self.order.paths[:1]}
+        indexes = [it for it in getattr(model, "__indexes__", ()) if it.fields[0].removesuffix(CASELESS) in narrowed]
+        self._indexed = {each.removesuffix(CASELESS) for index in indexes for each in index.fields}
+        self._of_partial_indexes = {name for each in indexes for name, _ in _conditions(checked_filter(each.filter))}
+        self.prefix = keys.indexed_prefix
+        if isinstance(keys, ShardedKeys):
+            ObjectTests(model).of_filter(written)  # the shard key takes only checked values
+            if isinstance(tag := keys.hash_tag(None, selected_values(written)), bytes):
+                self.prefix = keys.root + tagged(tag, b"")
+        self.filter = ModelFilter(model=model, given=written, is_indexed=self._is_indexed)
+
+    def _is_indexed(self, name: str, condition: Any) -> bool:
+        if name in self._of_partial_indexes:
+            return True
+        is_negative = has_operators(condition) and condition.keys() <= {"$ne", "$nin", "$not"}
+        return not is_negative and not self._indexed.isdisjoint({name, *_narrowed_paths({name: condition})})
+
+    def as_written(self) -> Self:
+        """With each condition as the model writes its field, for an index that the model does not declare."""
+        other = copy(self)
+        other.filter = ModelFilter(model=self._model, given=self._given, is_indexed=lambda *_: True)
+        return other
+
+    def criteria(self) -> dict[str, Any]:
+        """The arguments of `Client.query`."""
+        text = text_of(all_of([self.filter.written, self.order.condition]))
+        return {"filter": text, "prefix": self.prefix, "order_by": self.order.stored}
+
+    def with_order(self, text: str) -> str:
+        """A stored filter with the condition by which the index of the order serves."""
+        return text_of(all_of([dict(decoded_filter(text)), self.order.condition])) if self.order.condition else text
+
+    def earlier_criteria(self) -> dict[str, Any]:
+        """Those of version 0.3.0, to which its page tokens belong."""
+        text = earlier_filter(self._model, self._given, self.order.condition)
+        return self.criteria() | {"order_by": self.order.unconverted} | ({"filter": text} if text else {})
+
+    def advice(self) -> str:
+        """What to do in the terms of the model if no index serves."""
+        model = self._model
+        if self.filter.unsent:
+            return f"No index serves a condition that only the client can test: {self.filter.unsent[0]}."
+        ranges = [name for name, each in self._given.items() if has_operators(each) and ORDERS.keys() & set(each)]
+        equal = [path for path, value in selected_values(self._given) if value is not None and not path.startswith("$")]
+        last = self.order.named or ranges[:1]
+        fields = (*[path for path in dict.fromkeys(equal) if path not in last][: FIELDS_MAX - len(last)], *last)
+        if not fields or any(each.fields == fields for each in getattr(model, "__indexes__", ())):
+            return f"If {model.__name__} declares an index for this query, call ensure_indexes() first."
+        name = "_".join(["by", *(re.sub(r"\W+", "_", each) for each in fields)])
+        declared = f"Index({', '.join(map(json.dumps, (name, *fields)))})"
+        return f"For a collection, add {declared} to {model.__name__}.__indexes__, and call ensure_indexes()."
+
+
+def _conditions(given: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    for name, condition in given.items():
+        if name in ("$and", "$or"):
+            for part in condition:
+                yield from _conditions(part)
+        else:
+            yield name, condition
+
+
+def _narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
+    """The fields whose conditions the first field of an index may serve."""
+    for name, condition in _conditions(given):
+        operators = condition if has_operators(condition) else {"$eq": condition}
+        if any(operators.get(each) is not None for each in NARROWING) and None not in operators.get("$in", ()):
+            yield name
+        for inner in (operators, *filter(has_operators, operators.get("$all", ()))):
+            yield from (f"{name}.{each}" for each in _narrowed_paths(inner.get("$elemMatch", {})))
+
+
+def selected_values(given: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
+    """The paths that a filter requires to have some values, with these. `CollectionKeys.hash_tag` takes them."""
+    for name, condition in given.items():
+        if name == "$and":
+            for part in condition:
+                yield from selected_values(part)
+        elif not has_operators(condition):
+            yield name, condition
+        elif "$eq" in condition or "$in" in condition:
+            yield name, condition["$eq"] if "$eq" in condition else AnyOf(*condition["$in"])

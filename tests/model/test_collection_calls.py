@@ -1,0 +1,182 @@
+"""A filter, order, measure or edit through a collection gives what Python gives on the loaded objects (P21)."""
+
+from collections import Counter
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from decimal import Decimal
+from typing import Annotated, ClassVar
+
+import pytest
+from model.cluster import client_of
+from model.collection_calls import NAIVE, NOON, PRICES, SHAPES, ByName, Cents, Trial
+from pydantic import AfterValidator, BaseModel, PlainSerializer, model_validator
+from support.generated_models import Colour
+from support.virtual_time import virtual_time
+
+from ringhold import DuplicateValue, Index, InvalidRequest, ModelMismatch, Set
+
+
+@pytest.mark.parametrize(
+    ("seeds", "rounds"),
+    [
+        (range(2, len(SHAPES), 5), 2),
+        pytest.param(range(len(SHAPES)), 3, marks=pytest.mark.long),
+        pytest.param(range(len(SHAPES), 6 * len(SHAPES)), 4, marks=pytest.mark.exhaustive),
+    ],
+    ids=["some", "each type", "many"],
+)
+@virtual_time
+async def test_drawn_calls_are_right_and_few_are_refused(seeds, rounds):
+    outcomes = Counter()
+    async with client_of() as client:
+        for seed in seeds:
+            trial = Trial(client, seed)
+            await trial.run(rounds)
+            assert not trial.wrong, trial.wrong[0]
+            outcomes += trial.outcomes
+    assert outcomes["right"] > 10 * outcomes["raised"], outcomes
+
+
+async def keys_of(results):
+    return b"".join([each.key async for each in results])
+
+
+class Photo(BaseModel):
+    __indexes__: ClassVar = (Index("by_title", "title"),)
+
+    title: Annotated[str, AfterValidator(str.lower)]
+    keep: bool = True
+    place: str = ""
+
+    @model_validator(mode="before")
+    @classmethod
+    def unchanged(cls, given):
+        return given
+
+
+@virtual_time
+async def test_a_delete_spares_each_record_whose_object_does_not_match():
+    """By its default, by a validator, or by a write that comes between the test and the delete."""
+    async with client_of() as client:
+        photos = client.collection(Photo, prefix="p/")
+        await photos.ensure_indexes()
+        await client.set("p/1", '{"title": "OLD"}')
+        await photos.batch([Set(key, Photo(title="new", keep=False)) for key in "234"])
+        assert await photos.delete_matches("by_title", "OLD") == 0
+        with pytest.raises(InvalidRequest, match="whole_index"):
+            await photos.delete_matches("by_title")
+        with pytest.raises(InvalidRequest):
+            await photos.delete_range(filter={"keep": False})
+
+        async def after_other_writes(operations, **options):
+            del client.batch
+            await client.patch("p/2", {"keep": True})
+            await client.patch("p/3", {"place": "Ulm"})
+            return await client.batch(operations, **options)
+
+        client.batch = after_other_writes
+        assert await photos.delete_range(prefix="", filter={"keep": {"$ne": True}}) == 2
+        assert await keys_of(photos.scan()) == b"12"
+        await client.set("p/5", "{}")
+        assert await keys_of(photos.scan(filter={"keep": True})) == b"12"
+        with pytest.raises(ModelMismatch, match="'p/5' does not fit"):
+            await photos.delete_range(prefix="", filter={"keep": {"$ne": True}})
+
+
+@virtual_time
+async def test_indexes_and_pages_serve_a_filter_that_the_client_tests():
+    """Also an index that the model does not declare, and a token of version 0.3.0."""
+    async with client_of() as client:
+        photos = client.collection(Photo, prefix="p/")
+        await photos.ensure_indexes()
+        await client.create_index("by_place", prefix="p/", fields=["place"])
+        await photos.batch([Set(str(n), Photo(title="a", keep=n % 2, place="Ulm")) for n in range(10)])
+        for wanted, index in (({"title": "a", "keep": True}, "by_title"), ({"place": "Ulm", "keep": True}, "by_place")):
+            first = photos.query(wanted, limit=2, page_size=2)
+            assert ((await first.explain()).index, await first.count(), await keys_of(first)) == (index, 5, b"13")
+            second = photos.query(wanted, limit=2, page_size=1, page_token=first.next_page_token)
+            assert await keys_of(second) == b"57"
+            assert await keys_of(photos.query(wanted, limit=2, page_token=second.previous_page_token)) == b"13"
+            assert (await photos.aggregate({}, filter=wanted)).total.count == 5
+            assert await photos.patch_matches(wanted, {"title": "A"}) == 5
+        earlier = client.scan(prefix="p/", filter={"keep": {"$eq": True}}, limit=1)
+        assert await keys_of(earlier) == b"p/1"
+        assert await keys_of(photos.scan(filter={"keep": True}, page_token=earlier.next_page_token)) == b"3579"
+
+
+class Job(BaseModel):
+    __indexes__: ClassVar = tuple(Index(each, each) for each in ("colour", "price", "fee"))
+
+    colour: ByName
+    price: Cents
+    fee: Annotated[Decimal, PlainSerializer(float)]
+
+
+@virtual_time
+async def test_an_index_serves_a_field_with_a_serializer_as_far_as_that_keeps_the_values():
+    async with client_of() as client:
+        jobs = client.collection(Job, prefix="j/")
+        await jobs.ensure_indexes()
+        await jobs.set("1", Job(colour=Colour.RED, price=PRICES[0], fee=PRICES[0]))
+        await jobs.set("2", Job(colour=Colour.BLUE, price=PRICES[1], fee=PRICES[1]))
+        for wanted in ({"colour": Colour.RED}, {"colour": "RED"}, {"fee": {"$lt": 10}}):
+            assert await keys_of(jobs.query(wanted)) == b"1"
+        assert await keys_of(jobs.query({"price": {"$lt": 10}}, allow_scan=True)) == b"1"
+        with pytest.raises(InvalidRequest, match="only the client can test"):
+            await keys_of(jobs.query({"price": {"$lt": 10}}))
+        with pytest.raises(ModelMismatch, match="other records than are meant"):
+            await jobs.delete_matches("price", 950)
+
+
+@dataclass
+class Bill:
+    state: str
+    total: Decimal
+    due: datetime
+    took: timedelta = timedelta()
+
+
+@virtual_time
+async def test_money_has_its_order_and_times_without_a_zone_match_their_like():
+    async with client_of() as client:
+        bills = client.collection(Bill, prefix="b/")
+        await bills.batch([Set(str(n), Bill("open", PRICES[n], NAIVE[n])) for n in range(3)])
+        await client.create_index("as_text", prefix="b/", fields=["state", "total"])
+        with pytest.raises(InvalidRequest, match="total:number"):
+            await keys_of(bills.query({"state": "open"}, order_by="-total"))
+        await client.create_index("as_number", prefix="b/", fields=["state", "total:number"])
+        assert await keys_of(bills.query({"state": "open"}, order_by="-total")) == b"210"
+        with pytest.raises(ModelMismatch, match="order of its values"):
+            bills.query(order_by="took")
+        assert await bills.count(filter={"due": {"$gt": NAIVE[0]}}) == 2
+        with pytest.raises(ModelMismatch, match="without a zone"):
+            await bills.delete_range(prefix="", filter={"due": {"$not": {"$gte": NOON}}})
+        too_many_to_widen = {"$or": [{"total": each} for each in range(90)]}
+        assert await bills.count(filter=too_many_to_widen) == 1
+
+
+@dataclass
+class Member:
+    __indexes__: ClassVar = (Index("open", "login:caseless", unique=True, filter={"closed": {"$exists": False}}),)
+
+    login: str
+    closed: str | None = None
+
+
+@virtual_time
+async def test_a_partial_index_takes_none_for_missing_and_an_exact_text_gets_a_warning():
+    """A program whose index version 0.3.0 has declared still starts."""
+    is_open = {"closed": {"$exists": False}}
+    async with client_of() as client:
+        members = client.collection(Member, prefix="m/")
+        await client.create_index("open", prefix="m/", fields=["login:caseless"], unique=True, filter=is_open)
+        with pytest.warns(UserWarning, match="tests what is stored"):
+            await members.ensure_indexes()
+        await members.rebuild_indexes()
+        await members.set("1", Member("Ann"))
+        with pytest.raises(DuplicateValue):
+            await members.set("2", Member("ann"))
+        with pytest.warns(UserWarning, match="only this spelling"):
+            assert await keys_of(members.query({"login": "ann", **is_open})) == b""
+        for login in ({"$caseless": "ann"}, {"$eq": "Ann"}):
+            assert await keys_of(members.query({"login": login, **is_open})) == b"1"
