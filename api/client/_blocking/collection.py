@@ -710,7 +710,7 @@ class Collection(Generic[Model]):
         check_options(options, PlannedOptions.__optional_keys__)
         check_on_mismatch(on_mismatch)
         selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by)
-        query = partial(self.client.query, **options)
+        query = partial(self._stored_query, **options)
         wanted = selection.filter
         results = tested(
             wanted,
@@ -738,10 +738,16 @@ class Collection(Generic[Model]):
             results._count = partial(self._count_planned, selection, options)
         return results._of_records(in_order)
 
+    def _stored_query(self, **arguments: Any) -> Query[Record]:
+        """The model has chosen the types of the operands, so the client's warning about them does not apply."""
+        results = self.client.query(**arguments)
+        results._explain_none = None
+        return results
+
     def _unordered(self, selection: PlannedSelection, options: Mapping[str, Any]) -> Callable[..., Query[Record]]:
         """Makes queries for stored filters, without a limit."""
         shared = {name: options[name] for name in ("allow_scan", "consistency", "timeout") if name in options}
-        return lambda text: self.client.query(selection.with_order(text), prefix=selection.prefix, **shared)
+        return lambda text: self._stored_query(filter=selection.with_order(text), prefix=selection.prefix, **shared)
 
     def _count_planned(self, selection: PlannedSelection, options: Mapping[str, Any]) -> int:
         query = self._unordered(selection, options)

@@ -131,7 +131,7 @@ class SelectedEntries:
 
     def __init__(self, model: type, selections: Sequence[tuple[ModelIndex, object]]) -> None:
         self._places = [
-            (index.definition, place, field, descriptor_at(model, tuple(field.names)))
+            (index.definition, place, field, descriptor_at(model, field.names))
             for index, selection in selections
             for place, field in enumerate(index.fields.values())
             if place < (len(selection) if isinstance(selection, tuple) else 1)

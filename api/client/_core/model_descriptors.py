@@ -12,7 +12,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import cached_property, lru_cache
-from itertools import pairwise
+from itertools import dropwhile, pairwise
 from types import NoneType
 from typing import Any, TypeAlias, get_args, get_origin
 from uuid import UUID
@@ -156,7 +156,7 @@ class FieldDescriptor:
         self._why_not_stored = ""
         self.is_read_by_code = False
         self._encoded: list[ModelField] = []
-        """The fields from the first one on that code writes."""
+        """If code writes a field of the path: the fields from its pydantic model on."""
         named: list[str] = []
         choices: list[list[ModelField]] = []
         for name in names:
@@ -190,8 +190,10 @@ class FieldDescriptor:
         # Within a dataclass or a struct, a pydantic model reads only its aliases.
         may_ignore_name = bool(field.other_names) and not is_pydantic(choices[0][0].owner)
         self.is_read_by_code |= has_hidden_hooks or may_ignore_name or any(map(is_read_by_code, choices[-1]))
-        if self._encoded or (self.within is not None and any(map(is_written_by_code, choices[-1]))):
+        if self._encoded:
             self._encoded.append(field)
+        elif self.within is not None and any(map(is_written_by_code, choices[-1])):
+            self._encoded = list(dropwhile(lambda it: it.owner is not self.within, (each[-1] for each in choices)))
         if field.stored_name:  # the root of a RootModel has no name
             self.steps.append(self._step(choices))
 

@@ -3,6 +3,7 @@
 The lists name what is known to be harmless, so a new feature of a library makes a filter slower and never wrong.
 """
 
+import inspect
 from collections.abc import Sequence
 from enum import Enum
 from typing import Any, get_args, get_origin
@@ -23,6 +24,7 @@ from .models import (
     is_mapping,
     is_pydantic,
     is_root_model,
+    model_fields,
     unchecked_json,
 )
 from .plain_models import METHODS, SETTINGS, is_of_library, is_plain_part
@@ -88,7 +90,8 @@ def is_written_by_code(field: ModelField) -> bool:
     if decorated_with(field.owner, "field_serializers", "model_serializers"):
         return has_serializer(field)
     encoders = getattr(field.owner, "model_config", {}).get("json_encoders") or {}
-    return any(base in encoders for each in parts for base in getattr(get_origin(each) or each, "__mro__", ()))
+    kinds = [kind for each in parts if isinstance(kind := get_origin(each) or each, type)]
+    return any(base in encoders for each in kinds for base in inspect.getmro(each))
 
 
 def written_for(fields: Sequence[ModelField], value: Any) -> Any:
@@ -117,8 +120,10 @@ def _with_only(field: ModelField, member: Any) -> Any:
     """Unlike `model_construct` it calls no factory and no hook. Raises TypeError."""
     if field.default is NO_DEFAULT:
         return {field.name: member}
-    if not is_pydantic(field.owner):
-        raise TypeError("only a pydantic model can be written without its other fields")
     value = object.__new__(field.owner)
-    value.__setstate__({"__dict__": {field.name: member}, "__pydantic_fields_set__": {field.name}})
+    if is_pydantic(field.owner):
+        value.__setstate__({"__dict__": {field.name: member}, "__pydantic_fields_set__": {field.name}})
+    else:  # a dataclass is written only with all of its fields
+        for name in model_fields(field.owner):
+            object.__setattr__(value, name, member if name == field.name else None)
     return value

@@ -1,7 +1,6 @@
 """The indexes that a model declares: their definitions, and the selections of queries in them."""
 
 import dataclasses
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import date, datetime
@@ -17,7 +16,7 @@ from ..._internal.indexes.conversions import Conversion, convert_text, day_of, s
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, index_filter
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
 from ..._internal.indexes.time_zones import are_alike
-from ..._internal.values.paths import escaped_name
+from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..results import Record, Value
@@ -102,7 +101,7 @@ class ModelIndexField:
     def __init__(self, *, model: type, path: str, zone: str | None, is_caseless: bool = False) -> None:
         self.path = path
         self._label = f"{model.__name__}.{path}"
-        self.names = [each.replace("\\.", ".") for each in re.split(r"(?<!\\)\.", path)]
+        self.names = names_of(path)
         choices = path_choices(model, path, self.names)
         steps = [each[-1] for each in choices]  # the last member of a union determines the definition
         self._kinds = [kind for each in choices[-1] for kind in kinds_of(each)]

@@ -15,6 +15,7 @@ import msgspec
 from ..._internal.arguments import check_str, to_bytes, wrong_type
 from ..._internal.documents.edit_arguments import add_edit, given_edits
 from ..._internal.documents.edits import EditKind, check_edits, edits_in
+from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Patch
@@ -82,8 +83,9 @@ class ModelPatch:
             path: [kind for field in choices[path][-1] for kind in element_types(field.annotation)]
             for path in self._amounts
         }
-        for path in paths:
-            if sum(f"{other}.".startswith(f"{path}.") for other in paths) > 1:
+        all_names = list(map(names_of, paths))
+        for path, names in zip(paths, all_names, strict=True):
+            if sum(other[: len(names)] == names for other in all_names) > 1:
                 raise ModelMismatch(f"the patch changes {self._label(path)} twice", path)
         for path, amount in self._amounts.items():
             self._check_amount(path, amount)
@@ -248,7 +250,7 @@ class ModelPatch:
     def _located(self, value: Any, path: str) -> tuple[Path, Any]:
         """The place of a dotted path in an object, and what is there. It ends early at a parent that is None."""
         place: Path = ()
-        for name in path.split("."):
+        for name in names_of(path):
             if value is None or value is msgspec.UNSET:
                 break
             present = members(value) or {}

@@ -18,6 +18,7 @@ from uuid import UUID
 
 from ..._internal.arguments import Text, check_str, to_bytes
 from ..._internal.indexes.conversions import Conversion, convert_text
+from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyOf
 from .model_objects import values_at
@@ -80,7 +81,7 @@ class ShardKey:
 
     def tag_of(self, loaded: object) -> bytes:
         """The hash tag of an object that the model has loaded. A default or a validator may have ignored the type."""
-        values = list(values_at(loaded, self.path.split(".")))
+        values = list(values_at(loaded, names_of(self.path)))
         return self.tag(values[0] if len(values) == 1 else values or None)
 
     def tag_selected_by(self, selection: object) -> bytes | None:

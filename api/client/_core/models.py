@@ -18,6 +18,7 @@ import msgspec
 from typing_extensions import is_typeddict
 
 from ..._internal.documents.json_values import dumped_model
+from ..._internal.values.paths import names_of
 from ...errors import format_key
 from .value_codecs import validated_model
 
@@ -227,10 +228,10 @@ def has_serializer(field: ModelField) -> bool:
 def path_choices(model: type, path: str, names: Sequence[str] = ()) -> list[list[ModelField]]:
     """The fields for each name of a dotted path: several if members of a union share the name.
 
-    The path may pass through arrays and dictionaries. Give its `names` if it has escapes. Raises ModelMismatch.
+    The path may pass through arrays and dictionaries. `names` take the place of its own. Raises ModelMismatch.
     """
     steps: list[list[ModelField]] = []
-    names = names or path.split(".")
+    names = names or names_of(path)
     within = None
     for depth, name in enumerate(names):
         kinds = [kind for each in steps[-1] for kind in element_types(each.annotation)] if steps else [model]

@@ -59,7 +59,10 @@ AMOUNT_MAX = 2**63
 
 def is_plain_path(steps: Sequence[ModelField]) -> bool:
     """Whether every record that fits has the field in one known place, and no code has a say about its value."""
-    *parents, _ = steps
+    *parents, last = steps
+    omits_defaults = issubclass(last.owner, msgspec.Struct) and last.owner.__struct_config__.omit_defaults
+    if omits_defaults and not (last.is_required or last.default is None):  # the cluster would store the default
+        return False
     if not all(is_plain_model(each.owner) and not each.other_names for each in steps):
         return False
     return all(

@@ -172,3 +172,25 @@ def test_an_edit_that_does_not_fit_the_model_is_refused(model, edits) -> None:
     """Before anything is read."""
     with pytest.raises(ModelMismatch):
         patch_of(model, **edits)
+
+
+class Site(msgspec.Struct, omit_defaults=True):
+    hits: dict[str, int]
+    score: float
+    note: str | None = None
+    is_open: bool = True
+
+
+def test_a_path_has_the_escapes_of_a_filter() -> None:
+    patch = patch_of(Site, add={r"hits.example\.org": 1, "hits.example": 5})
+    stored = patch.applied_to(b"k", b'{"hits":{"example.org":1},"score":0}')
+    assert json.loads(stored)["hits"] == {"example.org": 2, "example": 5}
+
+
+@pytest.mark.parametrize(("changes", "add"), [({"note": None}, {}), ({"is_open": True}, {}), ({}, {"score": 1 / 3})])
+def test_the_client_patches_what_the_cluster_would_store_unlike_set(changes, add) -> None:
+    writer = ModelWriter(Site, "refuse")
+    patch = ModelPatch(writer=writer, changes=changes, amounts=add)
+    stored = patch.applied_to(b"k", writer.encode(Site({}, 20.0, "a", is_open=False)))
+    assert (patch.for_cluster(), patch.edits_for_cluster()) == (None, None)
+    assert stored == writer.encode(load_model(Site, stored))
