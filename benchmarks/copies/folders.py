@@ -55,7 +55,8 @@ def loaded_folder(parent: Path, dataset: Dataset, progress: Progress, source: Pa
             if dataset.engine == "rocksdb":
                 wait_for_compactions(cluster, progress)
 
-    return made_once(parent / dataset.name, fill)
+    # An earlier release can't open a cluster that this version has founded.
+    return made_once(parent / (f"{dataset.name}-by-{source.name}" if source else dataset.name), fill)
 
 
 def made_once(folder: Path, fill: Callable[[Path], object]) -> Path:
