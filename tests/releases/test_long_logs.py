@@ -27,6 +27,8 @@ def test_the_release_opens_a_long_log_and_catches_up_from_one(tmp_path):
     values = {f"key/{number}": bytes([number]) * 100_000 for number in range(100)}
     absent.release = FORMAT_4  # as a founder, it keeps the cluster at its level
     with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
+        for number in range(50):  # after `recent_s`, only a log that is smaller than its replica is kept
+            client.set(f"before/{number}", bytes(100_000))
         assert absent.terminate() == 0
         for key, value in values.items():
             client.set(key, value)
