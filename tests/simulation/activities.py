@@ -218,18 +218,20 @@ class Activity:
 
 
 class PreviousLevel(Activity):
-    """The nodes have version 0.2.0. With `raised_level`, they are upgraded, and later the level."""
+    """The nodes have the release of an earlier level. With `raised_level`, they are upgraded, and later the level."""
 
-    def __init__(self, cluster: MixedCluster) -> None:
+    def __init__(self, cluster: MixedCluster, level: int = 2) -> None:
         super().__init__(cluster)
         self._releases = cluster.simulator.machines[0].environment.releases
-        self._releases.choose = lambda _: 2
+        self._releases.choose = lambda _: level
         self._raising: asyncio.Future[None] | None = None
         check_levels_of_entries(cluster.simulator)
 
     async def start(self) -> None:
-        if not self._draw.has("raised_level"):
-            return
+        if self._draw.has("raised_level"):
+            await self.upgrade()
+
+    async def upgrade(self) -> None:
         self._releases.choose = lambda _: FEATURE_LEVEL
         for machine in self._simulator.machines:
             machine.crash(0.0, silently=False)

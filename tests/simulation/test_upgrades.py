@@ -4,9 +4,12 @@ import asyncio
 from contextlib import nullcontext
 
 import pytest
+from simulation.activities import PreviousLevel
 from simulation.loop import holds_within
+from simulation.mixed_run import run_mixed
 from simulation.patches import patched
 from simulation.seams import method, used_by
+from simulation.swarm import Draw
 from simulation.upgrades import OLD_LEVEL, RAISE, run_upgrade
 from simulation.workload import WorkloadSettings
 
@@ -100,6 +103,27 @@ def knows_the_level(machine):
 def test_transactions_over_partitions_begin_with_the_level():
     """No step reaches a node of the earlier release. Afterwards the partitions evaluate the transaction."""
     result = run_upgrade(0, transactions_wait_for_the_level)
+    assert not result.violations, result.describe()
+
+
+async def upgrade_from_level_3(run):
+    releases = PreviousLevel(run, level=3)
+    await run.start()
+    await run.work_before_faults()
+    assert not any(map(knows_the_level, run.simulator.machines))
+    await releases.upgrade()
+    await run.work_under_faults()
+    await run.work_after_faults()
+    assert await holds_within(30, lambda: all(map(knows_the_level, run.simulator.machines)))
+    await releases.stop()
+    await run.finish()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.exhaustive)])
+def test_the_features_of_level_3_work_while_the_level_is_raised(seed):
+    features = "documents", "patches", "batches", "transactions", "unique_indexes", "filters", "planned_queries"
+    result = run_mixed(Draw.only(seed, *features, faults_s=4), upgrade_from_level_3)
     assert not result.violations, result.describe()
 
 
