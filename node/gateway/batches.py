@@ -9,7 +9,7 @@ from typing import TypeAlias
 import msgspec
 
 from ...api._internal.access_rules import Permissions
-from ...api._internal.documents.edits import work_to_check
+from ...api._internal.documents.edits import fit_to_level, work_to_check
 from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
@@ -193,6 +193,8 @@ class BatchInProgress:
         command = self._command_for(partition_of(asked.key, topology.partitions), asked, shared_id)
         if getattr(asked, "return_previous", False):
             raise previous_not_allowed()
+        if type(asked) is kv_pb2.PatchRequest:
+            fit_to_level(asked.edits, topology.feature_level)
         encoded = operation_of(asked, self._limits)
         check_enabled(encoded, topology.feature_level)
         work = 0

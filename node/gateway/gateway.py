@@ -14,6 +14,7 @@ from itertools import chain
 import msgspec
 
 from ...api._internal.access_rules import Permissions
+from ...api._internal.documents.edits import fit_to_level
 from ...api._internal.wire.commands import REQUEST_ID_BYTES
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import keys_of_transaction
@@ -65,7 +66,13 @@ from .routing.router import Router
 from .submitter import Submitter
 from .transactions.coordinator import Coordinator
 from .transactions.plans import plan_transaction
-from .transactions.requests import check_operands_enabled, cross_partition, operations_of, transact_response
+from .transactions.requests import (
+    check_operands_enabled,
+    cross_partition,
+    fit_edits_to_level,
+    operations_of,
+    transact_response,
+)
 from .transactions.resolver import Resolver
 from .turns import Turns
 from .usage.pages import UsagePages
@@ -215,8 +222,10 @@ class Gateway:
         """
         mutation, previous = MUTATIONS[type(request)], None
         has_patches = mutation.response is kv_pb2.PatchResponse
-        if has_patches and isinstance(request, kv_pb2.PatchRequest) and request.return_record:
-            return await self._patch_and_read(request, deadline, user)
+        if has_patches and isinstance(request, kv_pb2.PatchRequest):
+            fit_to_level(request.edits, self._topology().feature_level)
+            if request.return_record:
+                return await self._patch_and_read(request, deadline, user)
         if getattr(request, "return_previous", False):
             # A transaction, because its outcome keeps the record that it has read: a retry returns the same one.
             steps = [encode_operation(READ, request.key), operation_of(request, self._limits)]
@@ -274,8 +283,10 @@ class Gateway:
         self, request: kv_pb2.TransactRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.TransactResponse:
         """Raises the errors of its mutations."""
+        feature_level = self._topology().feature_level
+        fit_edits_to_level(request, self._limits, feature_level)
         lists = operations_of(request, self._limits)
-        check_operands_enabled(request, self._topology().feature_level)
+        check_operands_enabled(request, feature_level)
         if sum(map(len, chain(*lists))) > SMALL_TRANSACTION_BYTES_MAX:
             await next_slice()  # planning and proposing parse it again (P8)
         outcome, header = await self._propose_transaction(request, keys_of_transaction(request), lists, deadline, user)

@@ -11,8 +11,10 @@ import msgspec
 from xxhash import xxh3_128_digest
 
 from ...api._internal.access_rules import Permissions
+from ...api._internal.documents.edits import fit_to_level
 from ...api._internal.documents.json_texts import members_of
 from ...api._internal.filters.parsing import parse_filter
+from ...api._internal.values.paths import VALUES_LEVEL
 from ...api._internal.wire import page_token
 from ...api._internal.wire.commands import REQUEST_ID_BYTES
 from ...api._internal.wire.status import to_operation_error
@@ -94,14 +96,14 @@ class MatchPatches:
         """Raises as `QueryPlanner.run`. Raises Incomplete if the same request should be repeated."""
         criteria, limits = request.criteria, self._coverage.limits
         check_criteria(criteria, topology, limits)
-        wanted = parse_filter(criteria.filter or "{}").text
-        recheck = self._recheck(request, wanted)
+        fit_to_level(request.edits, topology.feature_level)
+        recheck, checksum = self._identified(request, topology, user)
+        if request.page_token and not page_token.belongs_to(request.page_token, checksum):
+            # A run that has begun before the level was raised keeps its edits, so that its pages can be repeated.
+            fit_to_level(request.edits, VALUES_LEVEL - 1)
+            recheck, checksum = self._identified(request, topology, user)
         check_enabled(encode_operation(recheck.kind, b"any", recheck.operand), topology.feature_level)
         await _refuse_filter_notation(request.edits.merge)
-        identity = [wanted.encode(), criteria.prefix, criteria.hash_tag, recheck.operand, b"%d" % topology.partitions]
-        # Outcomes belong to their user. Another one would not find them, and patch the keys of a token again.
-        identity.append(b"" if user is None else user.user.encode())
-        checksum = page_token.query_checksum("", "count" if request.dry_run else "patch", identity, descending=False)
         response = queries_pb2.PatchMatchesResponse()
         position = turn = None
         if request.page_token:
@@ -124,6 +126,19 @@ class MatchPatches:
         content = msgspec.msgpack.encode(PatchPage(pending, following, turn))
         response.next_page_token = page_token.encode(content, checksum)
         return response
+
+    def _identified(
+        self, request: queries_pb2.PatchMatchesRequest, topology: Topology, user: Permissions | None
+    ) -> tuple[Recheck, bytes]:
+        """The operation for each key, and the checksum of the run's tokens. Raises InvalidRequest."""
+        criteria = request.criteria
+        wanted = parse_filter(criteria.filter or "{}").text
+        recheck = self._recheck(request, wanted)
+        identity = [wanted.encode(), criteria.prefix, criteria.hash_tag, recheck.operand, b"%d" % topology.partitions]
+        # Outcomes belong to their user. Another one would not find them, and patch the keys of a token again.
+        identity.append(b"" if user is None else user.user.encode())
+        kind = "count" if request.dry_run else "patch"
+        return recheck, page_token.query_checksum("", kind, identity, descending=False)
 
     def _recheck(self, request: queries_pb2.PatchMatchesRequest, filter_text: str) -> Recheck:
         """The operation for each key; with `only_keys` one that is never run. Raises InvalidRequest."""

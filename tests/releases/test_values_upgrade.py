@@ -1,6 +1,7 @@
 """What 0.3.0 reads in another way waits for feature level 4, and its indexes keep their entries (P14, P15)."""
 
 from decimal import Decimal
+from uuid import UUID
 
 import pytest
 from support.nodes import node_processes, run_ringhold, running_nodes
@@ -9,8 +10,16 @@ from support.releases import FORMAT_4
 from ringhold import Client, CompareField, DuplicateValue, InvalidRequest, Patch, RaiseFeatureLevel, Unsupported
 
 STORED = {"a.b": 1, "prices": [1.5], "total": "20.90", "laps": [5]}
-REMOVAL = {"remove": {"prices": [Decimal("1.5")]}}
-EDITS = (REMOVAL, {"add": {r"a\.b": 1}}, {"minimum": {"total": "100.00"}})
+ESCAPED = {"add": {r"a\.b": 1}}
+EDITS = (ESCAPED, {"remove": {"prices": [Decimal("1.5")]}}, {"minimum": {"total": "100.00"}})
+OLD, NEW = UUID(int=1), UUID(int=2)
+RELEASED = {"remove": {"ids": [OLD]}, "add_missing": {"ids": [NEW]}, "maximum": {"day": "20260131"}}
+PATCHES = (
+    lambda client, edits: client.patch("each", **edits),
+    lambda client, edits: client.patch_matches({}, prefix="each", allow_scan=True, **edits),
+    lambda client, edits: client.transact().then(Patch("each", **edits, if_present=True)).commit(),
+    lambda client, edits: client.batch([Patch("each", **edits)]),
+)
 NOON = {"$date": "2026-01-31T12:00", "$zone": "Europe/Berlin"}
 WITH_ZONES = (
     lambda client: client.create_index("time", fields=["at:datetime:zone=Europe/Berlin"]),
@@ -21,15 +30,21 @@ WITH_ZONES = (
 )
 
 
+def assert_released_edits_work(client):
+    records = client.with_codec("json")
+    for patch in PATCHES:
+        records.set("each", {"ids": [OLD], "day": "20251231"})
+        patch(client, RELEASED)
+        assert records.get("each").value == {"ids": [str(NEW)], "day": "20260131"}
+    records.delete("each")
+
+
 def assert_all_are_refused(client):
-    for edit in EDITS:
+    *raising, batch = PATCHES
+    for patch in raising:
         with pytest.raises(Unsupported, match="feature level 4"):
-            client.patch("list", **edit)
-        with pytest.raises(Unsupported, match="feature level 4"):
-            client.patch_matches({"laps": 5}, allow_scan=True, **edit)
-        with pytest.raises(Unsupported, match="feature level 4"):
-            client.transact().then(Patch("list", **edit, if_present=True)).commit()
-        assert isinstance(client.batch([Patch("list", **edit)])[0], Unsupported)
+            patch(client, ESCAPED)
+    assert isinstance(batch(client, ESCAPED)[0], Unsupported)
     with pytest.raises(Unsupported, match="feature level 4"):
         client.transact().when(CompareField("list", r"a\.b", "==", 1)).commit()
     with pytest.raises(Unsupported, match="feature level 4"):
@@ -50,8 +65,7 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         records.set("list", STORED)
         records.set("object", {"laps": {"0": 7}})
         client.create_index("lap", fields=["laps.0"], unique=True)
-        with pytest.raises(Unsupported, match="feature level 4"):
-            client.patch("list", **REMOVAL)
+        assert_released_edits_work(client)
         for call in WITH_ZONES:
             with pytest.raises(InvalidRequest, match="the zone 'Europe/Berlin"):
                 call(client)
@@ -62,6 +76,7 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         node.start()
         node.wait_until_ready()
         assert_all_are_refused(client)
+        assert_released_edits_work(client)
         client.patch("list", remove={"prices": [2]}, minimum={"total": Decimal(100)})
         assert records.get("list").value == STORED
         assert client.rebuild_index("lap").rules == 2
@@ -69,8 +84,10 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         client.admin.change(RaiseFeatureLevel())
         for call in WITH_ZONES:
             call(client)
-        for edit in EDITS:
-            client.patch("list", **edit)
+        assert_released_edits_work(client)
+        with Client([node.grpc], timeout=60) as knowing_the_level:
+            for edit in EDITS:
+                knowing_the_level.patch("list", **edit)
         assert records.get("list").value == STORED | {"a.b": 2, "prices": []}
         assert client.create_index("lap", fields=["laps.0"], unique=True).rules == 2
         assert [match.key for match in client.find("lap")] == [b"object"]

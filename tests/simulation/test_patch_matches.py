@@ -255,3 +255,26 @@ async def test_another_user_can_not_repeat_a_page():
         with pytest.raises(InvalidRequest, match="another user"):
             await node.gateway.patch_matches(request, soon(node), bob)
         assert await fields(node, keys=KEYS[:2]) == [1, 1]
+
+
+@virtual_time
+async def test_converting_operands_count_from_level_4_and_a_run_keeps_its_form(monkeypatch):
+    """Below it, each kind of request edits as in 0.3.0. A page repeated after the upgrade finds its outcomes."""
+    operands = {"operand": b'["1.5"]', "converting_operand": b'[{"$numberDecimal":"1.5"}]'}
+    edits = {"fields": [{"kind": "EDIT_KIND_REMOVE", "path": "a", **operands}]}
+    single, batched, transacted = ({"key": key, "edits": edits} for key in KEYS[:3])
+    async with cluster(1) as made:
+        await store(node := made.node(0), {key: ["1.5", 1.5] for key in KEYS})
+        request = PatchMatchesRequest(criteria={"allow_scan": True}, edits=edits)
+        with monkeypatch.context() as patch:
+            patch.setattr(node.gateway, "_topology", lambda: replace(node.topology_store.topology, feature_level=3))
+            await node.gateway.mutate(kv_pb2.PatchRequest(**single), soon(node))
+            await node.gateway.batch(kv_pb2.BatchRequest(operations=[{"patch": batched}]), soon(node))
+            await node.gateway.transact(kv_pb2.TransactRequest(then=[{"patch": transacted}]), soon(node))
+            assert await fields(node, "a", KEYS[:3]) == [[1.5]] * 3
+            begun = copy(request)
+            begun.page_token = (await advance(node, copy(request))).next_page_token
+            assert (await advance(node, copy(begun))).count
+        for run, left in ((begun, [1.5]), (request, [])):
+            assert await finish(node, run) == (len(KEYS), {})
+            assert await fields(node, "a") == [left] * len(KEYS)

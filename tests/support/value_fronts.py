@@ -73,8 +73,8 @@ class Grpc:
         return pages
 
     def _edits(self, edit, path, operand):
-        kind = f"EDIT_KIND_{edit.upper()}{'_CONVERTED' if isinstance(operand, list) else ''}"
-        return {"fields": [{"kind": kind, "path": path, "operand": text_of(operand).encode()}]}
+        form = "converting_operand" if isinstance(operand, list) else "operand"
+        return {"fields": [{"kind": f"EDIT_KIND_{edit.upper()}", "path": path, form: text_of(operand).encode()}]}
 
     def create_index(self, name, prefix, field):
         definition = {"name": name, "prefix": prefix.encode(), "fields": [field], "unique": True}

@@ -1,18 +1,20 @@
 """Turns the arguments of a patch into the `Edits` of kv.proto."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
-from datetime import date, datetime
+from datetime import date
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
+from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
 from ..arguments import Duration, check_bool, check_str, to_bytes, to_ttl_ms, wrong_type
-from ..filters.parsing import filter_text
-from .edits import CONVERTING_KINDS, NAMED_KINDS, EditKind, kind_for
+from ..filters.parsing import ConditionParser, filter_text
+from .edits import CONVERTING_KINDS, NAMED_KINDS, EditKind
 from .json_values import digits_of, encode_json, to_json_types
+from .lists import has_converting
 
 EXAMPLES = {
     EditKind.ADD: '{"total": 5}',
@@ -25,6 +27,7 @@ EXAMPLES = {
 }
 
 LIST_KINDS = (EditKind.REMOVE, EditKind.APPEND, EditKind.ADD_MISSING)
+OPERAND_NAMES = {Decimal: "$numberDecimal", date: "$date", UUID: "$uuid"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,11 +59,18 @@ def fill_edits(edits: kv_pb2.Edits, arguments: Mapping[str, Any]) -> None:
     """Adds the edits in the arguments. Nodes check their limits."""
     for kind, path, operand in given_edits(arguments):
         name = f"{kind.name.lower()}[{path!r}]"
-        add_edit(edits, kind, to_bytes(name, path).decode(), operand_text(kind, name, operand))
+        text = operand_text(kind, name, operand)
+        compared = _list_text(operand, _compared_form) if kind in CONVERTING_KINDS else b""
+        add_edit(edits, kind, to_bytes(name, path).decode(), text, compared=compared)
 
 
-def add_edit(edits: kv_pb2.Edits, kind: EditKind, path: str, operand: bytes, *, is_strict: bool = False) -> None:
-    edits.fields.add(kind=f"EDIT_KIND_{kind_for(kind, operand).name}", path=path, operand=operand, strict=is_strict)
+def add_edit(
+    edits: kv_pb2.Edits, kind: EditKind, path: str, operand: bytes, *, compared: bytes = b"", is_strict: bool = False
+) -> None:
+    """`compared` is the operand in the notation of filters."""
+    edit = edits.fields.add(kind=f"EDIT_KIND_{kind.name}", path=path, operand=operand, strict=is_strict)
+    if kind in CONVERTING_KINDS and has_converting(compared):
+        edit.converting_operand = compared
 
 
 def fill_new_ttl(edits: kv_pb2.Edits, ttl: Duration | None, keep_ttl: bool) -> None:
@@ -74,9 +84,7 @@ def operand_text(kind: EditKind, name: str, operand: Any) -> bytes:
     if kind is EditKind.REMOVE_WHERE:
         return to_bytes(name, filter_text(operand))
     if kind in LIST_KINDS:
-        form = _compared_form if kind in CONVERTING_KINDS else to_json_types
-        values = [each.text if isinstance(each, JsonText) else encode_json(each, form) for each in operand]
-        return b"[%b]" % b",".join(sorted(values) if isinstance(operand, AbstractSet) else values)
+        return _list_text(operand, to_json_types)
     if isinstance(operand, str):
         return encode_json(operand)
     if kind is EditKind.ADD:
@@ -86,11 +94,19 @@ def operand_text(kind: EditKind, name: str, operand: Any) -> bytes:
     return to_bytes(name, filter_text({"": operand})).removeprefix(b'{"":').removesuffix(b"}")
 
 
+def _list_text(values: Iterable[Any], form: Callable[[object], Any]) -> bytes:
+    texts = [each.text if isinstance(each, JsonText) else encode_json(each, form) for each in values]
+    return b"[%b]" % b",".join(sorted(texts) if isinstance(values, AbstractSet) else texts)
+
+
 def _compared_form(value: object) -> Any:
     """The operand of a filter, with the text that `set` stores. What no filter can compare stays that text."""
     stored = to_json_types(value)
-    if isinstance(value, Decimal) and not value.is_nan():
-        return {"$numberDecimal": stored}
-    if isinstance(value, date) and not (isinstance(value, datetime) and value.utcoffset() is None):
-        return {"$date": stored}
-    return {"$uuid": stored} if isinstance(value, UUID) else stored
+    written = {name: stored for kind, name in OPERAND_NAMES.items() if isinstance(value, kind)}
+    if not written:
+        return stored
+    try:
+        ConditionParser().operand(written)
+    except InvalidRequest:
+        return stored
+    return written

@@ -4,6 +4,7 @@ They mean what MongoDB's operators do, but a field of another type is an error. 
 """
 
 import json
+import re
 from collections.abc import Callable, Sequence
 from decimal import Decimal
 from enum import IntEnum
@@ -22,9 +23,9 @@ from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
 from ..slicing import NEEDS_MEMORY, Sliced
 from ..values.comparisons import converted
-from ..values.paths import has_escapes, names_of
+from ..values.paths import VALUES_LEVEL, has_escapes, names_of
 from .json_texts import DEPTH_MAX, has_many_values, is_strict, is_too_deep, masked, unmasked
-from .lists import OPERAND_BYTES_MAX, Lists, has_converting, joined, text_in, type_of
+from .lists import OPERAND_BYTES_MAX, Lists, joined, text_in, type_of
 from .merge_patch import (
     NUMBER_LIMITS,
     PATH_LIMITS,
@@ -45,11 +46,12 @@ PARSED_FILTER_WORK_FACTOR = 256
 
 LOGICAL_OPERATORS = ("$and", "$or", "$nor")
 
+_HEXADECIMAL_NUMBER = re.compile(rb'"[0-9]+[eE][0-9]+"')
 _decode_members = msgspec.json.Decoder(dict[str, Raw]).decode
 
 
 class EditKind(IntEnum):
-    """The numbers are those of kv.proto, and stand in the log."""
+    """The numbers stand in the log. Those of NAMED_KINDS are also those of kv.proto."""
 
     ADD = 1
     REMOVE = 2
@@ -63,14 +65,10 @@ class EditKind(IntEnum):
 
 
 CONVERTING_KINDS = {EditKind.REMOVE: EditKind.REMOVE_CONVERTED, EditKind.ADD_MISSING: EditKind.ADD_MISSING_CONVERTED}
-"""They have their own numbers, so that a node of version 0.3.0 refuses an operand that it would take for an object."""
+"""What the log has for an edit with a `converting_operand`."""
 PLAIN_KINDS = {converting: plain for plain, converting in CONVERTING_KINDS.items()}
 NAMED_KINDS = tuple(kind for kind in EditKind if kind not in PLAIN_KINDS)
 """Those that are arguments of a patch."""
-
-
-def kind_for(named: EditKind, operand: bytes) -> EditKind:
-    return CONVERTING_KINDS[named] if named in CONVERTING_KINDS and has_converting(operand) else named
 
 
 class Edit(msgspec.Struct, frozen=True, array_like=True):
@@ -86,16 +84,8 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
         return PLAIN_KINDS.get(self.kind, self.kind)
 
     @property
-    def bounds_by_amount(self) -> bool:
-        """Whether a minimum or maximum has a text that `add` reads as a number. A strict one is for a model's `str`."""
-        if self.kind not in (EditKind.MINIMUM, EditKind.MAXIMUM) or self.is_strict:
-            return False
-        operand = self.operand.strip()
-        return type_of(operand) == "text" and number_in(operand) is not None
-
-    @property
     def needs_values_level(self) -> bool:
-        return has_escapes(self.path) or self.kind in PLAIN_KINDS or self.bounds_by_amount
+        return has_escapes(self.path) or self.kind in PLAIN_KINDS
 
     @property
     def label(self) -> str:
@@ -163,10 +153,25 @@ def edits_in(sent: kv_pb2.Edits) -> list[Edit]:
     """Raises InvalidRequest for too many, and for an unknown kind."""
     if len(sent.fields) > EDITS_MAX:
         raise _invalid(f"a patch has at most {EDITS_MAX} edits and sums, this one has {len(sent.fields)}")
-    try:
-        return [Edit(EditKind(each.kind), each.path, each.operand, each.strict) for each in sent.fields]
-    except ValueError:
-        raise _invalid("an edit has no kind, or one that this version does not know") from None
+    return list(map(_edit_in, sent.fields))
+
+
+def _edit_in(sent: kv_pb2.Edit) -> Edit:
+    if sent.kind not in NAMED_KINDS:
+        raise _invalid("an edit has no kind, or one that this version does not know")
+    kind = EditKind(sent.kind)
+    if not sent.converting_operand:
+        return Edit(kind, sent.path, sent.operand, sent.strict)
+    if kind not in CONVERTING_KINDS:
+        raise _invalid("only remove and add_missing take a converting_operand")
+    return Edit(CONVERTING_KINDS[kind], sent.path, sent.converting_operand, sent.strict)
+
+
+def fit_to_level(sent: kv_pb2.Edits, feature_level: int) -> None:
+    """Below VALUES_LEVEL, leaves what a gateway of version 0.3.0 sees, so that both log the same bytes (P3)."""
+    if feature_level < VALUES_LEVEL:
+        for edit in sent.fields[:EDITS_MAX]:
+            edit.ClearField("converting_operand")
 
 
 def _check_operand(edit: Edit, operand: bytes) -> None:
@@ -246,7 +251,8 @@ def _extreme(edit: Edit, stored: bytes | None) -> bytes:
     bound = bound_of(edit)
     if stored is None:
         return bound.text
-    if edit.bounds_by_amount and number_in(stored) is not None:
+    # A strict text is for a model's `str`.
+    if isinstance(bound.value, str) and not edit.is_strict and _are_amounts(bound.text, stored):
         bound = Bound(number_in(bound.text), bound.text, number_in, "a number")
     present = bound.read(stored)
     if present is None:
@@ -259,6 +265,13 @@ def _extreme(edit: Edit, stored: bytes | None) -> bytes:
         return bound.text
     digits = bound.text.strip(b'"')
     return b'"%b"' % digits if stored.startswith(b'"') else digits
+
+
+def _are_amounts(text: bytes, stored: bytes) -> bool:
+    """Two hexadecimal texts keep the order of their letters, although "1e02" also spells a number."""
+    if number_in(text) is None or number_in(stored) is None:
+        return False
+    return type_of(stored) == "number" or not any(map(_HEXADECIMAL_NUMBER.fullmatch, (text, stored)))
 
 
 def element_filter(operand: bytes) -> tuple[Filter, bool]:

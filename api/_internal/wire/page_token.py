@@ -66,6 +66,11 @@ def check_intact(token: bytes) -> None:
     decode_position(token, token[1:HEADER_BYTES])
 
 
+def belongs_to(token: bytes, checksum: bytes) -> bool:
+    """Whether a token, if it is intact, is of the query with this checksum."""
+    return token.startswith(checksum[:COMPARED_BYTES], 1)
+
+
 def decode_position(token: bytes, checksum: bytes) -> bytes:
     """Return the end of the previous page. Raises InvalidRequest if the token is damaged or of another query."""
     body, end = token[:-CHECKSUM_BYTES], token[-CHECKSUM_BYTES:]
@@ -73,7 +78,7 @@ def decode_position(token: bytes, checksum: bytes) -> bytes:
         raise invalid_token("the page token is damaged")
     if body[0] != FORMAT:
         raise invalid_token(f"the page token has the unknown format {body[0]}")
-    if not body.startswith(checksum[:COMPARED_BYTES], 1):
+    if not belongs_to(token, checksum):
         raise invalid_token(
             "the page token belongs to another query: use the same index, bounds and order, or begin again if the "
             "definition of the index has changed"

@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 from msgspec import Struct
 
 from ..._internal.backoff import longest_pause_s
+from ..._internal.values.paths import VALUES_LEVEL
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
@@ -24,7 +25,7 @@ from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, Tr
 from ..operations import MutationRequest
 from ..results import Record
 from .config import ClientConfig
-from .earlier_nodes import explained, refusal_for_first_release
+from .earlier_nodes import explained, keep_edits_at, refusal_for_first_release
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import PartitionState, Routing
@@ -238,6 +239,8 @@ class Call(ABC, Generic[Result]):
             and (state := routing.settled_partition(self._key, now)) is not None
             and (request := self._first_request(state, now)) is not None
         ):
+            if routing.feature_level < VALUES_LEVEL:
+                keep_edits_at(routing.feature_level, request)
             self._address, self._kind = state.leader or "", type(request)
             if self._other_keys:
                 self._address = routing.leader_of_most_steps(state, self._other_keys, now)
@@ -321,6 +324,8 @@ class Call(ABC, Generic[Result]):
             return self._on_deadline()
         if self._context.routing.is_first_release and (refusal := refusal_for_first_release(self._whole_request())):
             return Fail(refusal)
+        if (feature_level := self._context.routing.feature_level) < VALUES_LEVEL:
+            keep_edits_at(feature_level, self._whole_request())
         effect, budget = self._attempt(now), self._context.retry_budget
         self._is_held = (
             bool(budget.held_until) and isinstance(effect, SendRequest) and not self._has_other_failure

@@ -10,7 +10,6 @@ from ....ring.topology import HEALING_LEVEL
 from ..._internal.access_rules import Right
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL, IndexDefinition
 from ..._internal.indexes.selections import selects_whole_index
-from ..._internal.values.paths import VALUES_LEVEL
 from ..._internal.wire.access import RIGHT_NUMBERS
 from ..._internal.wire.changes import HEALING_OPERATIONS
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
@@ -38,7 +37,6 @@ HARMLESS_FIELDS = frozenset({"stored_format", "infer_types", "floats", "start_at
 HOW_TO_UPGRADE = "upgrade all nodes, then run `ringhold cluster upgrade`"
 EMPTY_PATCH_OF_LEVEL_2 = "a patch needs fields to merge or numbers to add"
 """What a node of version 0.2.0 says to `PatchRequest.edits`, which it does not see."""
-UNKNOWN_EDIT = "an edit has no kind, or one that this version does not know"
 RIGHTS_OF_LEVEL_2 = frozenset({RIGHT_NUMBERS[Right.INDEX], RIGHT_NUMBERS[Right.BACKUP]})
 
 
@@ -100,13 +98,9 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
     if is_healing_refused(error, request):
         message = f"healing needs feature level {HEALING_LEVEL}, and a node runs an earlier release: {HOW_TO_UPGRADE}"
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(HEALING_LEVEL)})
-    if error.reason == Reason.PATCH_INVALID and EMPTY_PATCH_OF_LEVEL_2 in error.message and has_edits(request):
+    if error.reason == Reason.PATCH_INVALID and EMPTY_PATCH_OF_LEVEL_2 in error.message and edits_of(request):
         message = f"this patch needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
-    if error.reason == Reason.PATCH_INVALID and UNKNOWN_EDIT in error.message:
-        message = f"this edit needs feature level {VALUES_LEVEL}, and this node runs an earlier release"
-        details = {"needed_level": str(VALUES_LEVEL)}
-        return error_for(Reason.FEATURE_NOT_ENABLED, f"{message}: {HOW_TO_UPGRADE}", details)
     needing = refused_part(error, request) or refused_change(error, request)
     if needing is None:
         return error
@@ -173,10 +167,25 @@ def refused_change(error: RingholdError, request: Message) -> str | None:
     return None
 
 
-def has_edits(request: Message) -> bool:
-    if isinstance(request, kv_pb2.TransactRequest):
-        return any(has_edits(each.patch) for each in (*request.then, *request.otherwise))
-    return isinstance(request, kv_pb2.PatchRequest) and request.HasField("edits")
+def edits_of(request: Message) -> list[kv_pb2.Edits]:
+    """Those of a patch, or of the patches in a transaction or a batch."""
+    if isinstance(request, kv_pb2.PatchRequest):
+        patches = [request]
+    elif isinstance(request, kv_pb2.TransactRequest):
+        patches = [each.patch for each in (*request.then, *request.otherwise)]
+    elif isinstance(request, kv_pb2.BatchRequest):
+        patches = [each.patch for each in request.operations if each.HasField("patch")]
+    else:
+        return []
+    return [each.edits for each in patches if each.HasField("edits")]
+
+
+def keep_edits_at(feature_level: int, request: Message) -> None:
+    """Gateways do the same, but a retry must stay the same request if the level is raised meanwhile (P3)."""
+    for edits in edits_of(request):
+        from ..._internal.documents.edits import fit_to_level  # a program without edits starts faster
+
+        fit_to_level(edits, feature_level)
 
 
 def has_wrapped_condition(request: Message) -> bool:

@@ -1,8 +1,9 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
 from ....api._internal.access_rules import Permissions
-from ....api._internal.documents.edits import work_to_check
+from ....api._internal.documents.edits import fit_to_level, work_to_check
 from ....api._internal.documents.relations import check_relation, is_converting
+from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api._internal.wire.filtered import FILTERS_LEVEL
 from ....api._internal.wire.status import to_operation_error
@@ -55,6 +56,14 @@ def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:
     if relation.field:
         return encode_operation(COMPARE_FIELD, key, encode_relation(relation.field, relation.operator, operand))
     return encode_operation(COMPARE_NUMBER, key, bytes([relation.operator]) + operand)
+
+
+def fit_edits_to_level(request: kv_pb2.TransactRequest, limits: Limits, feature_level: int) -> None:
+    """See `fit_to_level`. Raises InvalidRequest."""
+    if feature_level < VALUES_LEVEL:
+        check_transaction_size(request, limits)  # this loop can't pause
+        for operation in (*request.then, *request.otherwise):
+            fit_to_level(operation.patch.edits, feature_level)
 
 
 def check_operands_enabled(request: kv_pb2.TransactRequest, feature_level: int) -> None:

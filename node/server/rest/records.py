@@ -466,7 +466,8 @@ def edits_of(changes: ChangesJson | PatchJson) -> kv_pb2.Edits:
     for kind in NAMED_KINDS:
         operands: dict[str, Raw] = getattr(changes, kind.name.lower())
         for path in sorted(operands):
-            add_edit(edits, kind, path, bytes(operands[path]))
+            operand = bytes(operands[path])
+            add_edit(edits, kind, path, operand, compared=operand)
     return edits
 
 

@@ -1,16 +1,19 @@
 """What a client makes of other releases. tests/releases/test_other_clients.py runs the real ones."""
 
 import re
+from decimal import Decimal
 
 import pytest
-from support.client_core import PARTITIONS, new_core, topology
+from support.client_core import PARTITIONS, core_with_topology, error, new_core, next_attempt, only_call, topology
 from surface.facts import RELEASES
 
-from ringhold import InvalidRequest, Unsupported
+from ringhold import InvalidRequest, Patch, Unsupported
 from ringhold.api._internal.wire.changes import check_change
 from ringhold.api.client._core.access import access_list_of, authenticated_user_of
+from ringhold.api.client._core.calls import AttemptFailed
 from ringhold.api.client._core.earlier_nodes import (
     LAST_FIELD_OF_FIRST_RELEASE,
+    edits_of,
     explained,
     is_of_first_release,
     refusal_for_first_release,
@@ -63,3 +66,24 @@ def test_a_node_without_healing_says_what_to_upgrade():
     error = explained(refusal.value, cluster_pb2.ChangeRequest(operations=[{"heal_after_s": 0}]))
     assert isinstance(error, Unsupported)
     assert "healing needs feature level 3" in str(error)
+
+
+@pytest.mark.parametrize(("level", "converting"), [(3, b""), (4, b'[{"$numberDecimal":"1.5"}]')])
+@pytest.mark.parametrize("kind", ["patch", "batch", "transaction"])
+def test_a_retry_keeps_its_edits_when_the_level_is_raised(kind, level, converting):
+    """With other ones, a patch that was applied would fail as a reused request id."""
+    core = core_with_topology()
+    core.routing.feature_level = level
+    patch = Patch("k", remove={"prices": [Decimal("1.5")]})
+    parts = kv_pb2.TransactRequest()
+    patch._fill(parts.then.add().patch)
+    call = {
+        "patch": core.mutate(patch),
+        "batch": only_call(core.batch([patch], None, None)),
+        "transaction": core.transact(parts, None, None, None),
+    }[kind]
+    call.start(0.0)
+    core.routing.feature_level = 4
+    again = next_attempt(call, call.handle(AttemptFailed(error("NO_ANSWER")), 0.1), 0.2)
+    (edit,) = edits_of(again.request)[0].fields
+    assert (edit.operand, edit.converting_operand) == (b'["1.5"]', converting)

@@ -279,6 +279,7 @@ async def test_edits_that_a_node_could_misread_are_refused() -> None:
             {"edits": APPEND, "merge": b"{}"},
             {"edits": {}},
             {"edits": {"fields": [{"kind": 99, "path": "t", "operand": b"1"}]}},
+            {"edits": {"fields": [{"kind": "EDIT_KIND_APPEND", "path": "t", "converting_operand": b"[]"}]}},
             {"edits": {"new_ttl_ms": 5}, "upsert": True, "ttl_ms": 5},
         ):
             with pytest.raises(InvalidRequest) as caught:

@@ -22,8 +22,6 @@ class EditKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     EDIT_KIND_ADD_MISSING: _ClassVar[EditKind]
     EDIT_KIND_MINIMUM: _ClassVar[EditKind]
     EDIT_KIND_MAXIMUM: _ClassVar[EditKind]
-    EDIT_KIND_REMOVE_CONVERTED: _ClassVar[EditKind]
-    EDIT_KIND_ADD_MISSING_CONVERTED: _ClassVar[EditKind]
 
 class ChangeKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -66,8 +64,6 @@ EDIT_KIND_APPEND: EditKind
 EDIT_KIND_ADD_MISSING: EditKind
 EDIT_KIND_MINIMUM: EditKind
 EDIT_KIND_MAXIMUM: EditKind
-EDIT_KIND_REMOVE_CONVERTED: EditKind
-EDIT_KIND_ADD_MISSING_CONVERTED: EditKind
 CHANGE_KIND_UNSPECIFIED: ChangeKind
 CHANGE_KIND_SET: ChangeKind
 CHANGE_KIND_DELETE: ChangeKind
@@ -316,16 +312,18 @@ class Edits(_message.Message):
     def __init__(self, merge: _Optional[bytes] = ..., fields: _Optional[_Iterable[_Union[Edit, _Mapping]]] = ..., new_ttl_ms: _Optional[int] = ...) -> None: ...
 
 class Edit(_message.Message):
-    __slots__ = ("kind", "path", "operand", "strict")
+    __slots__ = ("kind", "path", "operand", "strict", "converting_operand")
     KIND_FIELD_NUMBER: _ClassVar[int]
     PATH_FIELD_NUMBER: _ClassVar[int]
     OPERAND_FIELD_NUMBER: _ClassVar[int]
     STRICT_FIELD_NUMBER: _ClassVar[int]
+    CONVERTING_OPERAND_FIELD_NUMBER: _ClassVar[int]
     kind: EditKind
     path: str
     operand: bytes
     strict: bool
-    def __init__(self, kind: _Optional[_Union[EditKind, str]] = ..., path: _Optional[str] = ..., operand: _Optional[bytes] = ..., strict: bool = ...) -> None: ...
+    converting_operand: bytes
+    def __init__(self, kind: _Optional[_Union[EditKind, str]] = ..., path: _Optional[str] = ..., operand: _Optional[bytes] = ..., strict: bool = ..., converting_operand: _Optional[bytes] = ...) -> None: ...
 
 class PatchResponse(_message.Message):
     __slots__ = ("version", "header", "record")
