@@ -139,7 +139,7 @@ class SelectedEntries:
         tests = ObjectTests(model)
         self._tests = [tests.of_filter(decoded_filter(index.filter)) for index, _ in selections if index.filter]
         # An index refuses an unusual value, or has it under another type. But it has a missing later field under null.
-        self.is_plain = all(field.doubts() == [] for field, _ in tests.uses) and not any(
+        self.is_plain = all(each == [] for each in tests.doubts()) and not any(
             each.usual_values is None or (place and each.with_unknown_default()) for _, place, _, each in self._places
         )
 

@@ -13,6 +13,7 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from typing import Any, TypeAlias
+from uuid import UUID
 
 import msgspec
 
@@ -25,7 +26,7 @@ from ..._internal.values.paths import MISSING, Path, position_of
 from ..operations import Filter
 from .model_descriptors import FieldDescriptor, Written, descriptor_at
 from .model_objects import SCALARS, SEQUENCES, is_same, key_text, members
-from .model_operands import Notation, Serialized, meant_by, meant_prefix, time_operand
+from .model_operands import Notation, Serialized, doubts_about, meant_by, meant_prefix, time_operand
 from .models import is_model, is_root_model, model_fields
 from .plain_models import json_form
 
@@ -35,7 +36,7 @@ LOGICAL = ("$and", "$or", "$nor")
 LISTS = frozenset({"$in", "$nin", "$all"})
 ORDERS = {"$lt": operator.lt, "$lte": operator.le, "$gt": operator.gt, "$gte": operator.ge}
 ARRAYS = (*SEQUENCES, set, frozenset)
-_HASHED = (str, int, float, Decimal)
+_HASHED = (str, int, float, Decimal, UUID)
 
 
 @contextmanager
@@ -111,6 +112,12 @@ class ObjectTests:
         self._model = model
         self._outline = Outline()
         self.uses: list[tuple[FieldDescriptor, Any]] = []
+        self._nulls: list[Written] = []
+
+    def doubts(self) -> list[list[Written] | None]:
+        """Those about each field and each operand of the tests so far. See `FieldDescriptor.doubts`."""
+        fields = dict.fromkeys(field for field, _ in self.uses)
+        return [*(each.doubts() for each in fields), *(doubts_about(*each) for each in self.uses), self._nulls]
 
     def of_filter(self, given: Any, base: Path = ()) -> Test:
         with limited_depth():
@@ -136,6 +143,7 @@ class ObjectTests:
         field = descriptor_at(self._model, base + path)
         self.uses.append((field, None))
         if isinstance(condition, Exists):
+            self._nulls += field.with_null() if field.omits_none else []
             absent = None if path and field.is_missing_if_none else MISSING
             return lambda value: any(it is not MISSING and it is not absent for it in shown_at(value, path))
         if isinstance(condition, ElementMatch):
@@ -163,6 +171,8 @@ class ObjectTests:
             return _relation_test(field, condition.operator, meant[0])
         hashed = frozenset(comparable(each) for each in meant if type(each) in _HASHED)
         others = [_relation_test(field, Operator.EQUAL, each) for each in meant if type(each) not in _HASHED]
+        if field.is_recoded and field.kinds == [str]:
+            others.append(partial(_refuse_stored_text, field, hashed))
         return partial(any_holds, [partial(_is_among, hashed), *others])
 
 
@@ -231,6 +241,13 @@ def as_json(value: Any, within: Any) -> Any:
 def _is_among(wanted: frozenset[Any], shown: Any) -> bool:
     value = comparable(shown)
     return isinstance(value, _HASHED) and not isinstance(value, bool) and not is_nan(value) and value in wanted
+
+
+def _refuse_stored_text(field: FieldDescriptor, wanted: frozenset[Any], shown: Any) -> bool:
+    """Programs for version 0.3.0 give the stored text, and their `$ne` would select the record that it is to spare."""
+    if isinstance(shown, str) and _is_among(wanted, written := field.written(shown)):
+        raise field.error(f"has a serializer that writes {written!r}: compare it with {shown!r}, as the object has it")
+    return False
 
 
 def _relation_test(field: FieldDescriptor, relation: str, meant: Any) -> Test:

@@ -267,6 +267,24 @@ class FieldDescriptor:
         return bool(self._encoded)
 
     @property
+    def is_recoded(self) -> bool:
+        """Whether a serializer may write another value than a validator makes of it again."""
+        return self.has_serializer and self.is_written_by_code and self.is_read_by_code
+
+    @cached_property
+    def has_other_unit(self) -> bool:
+        """Whether a number is stored as another one, as euros are in cents."""
+        is_numeric = bool(self.kinds) and all(each in NUMBERS for each in self.kinds)
+        return is_numeric and self.is_recoded and any(as_number(self.written(it)) not in (None, it) for it in (1, 20))
+
+    @property
+    def omits_none(self) -> bool:
+        """Whether the model writes no null for None, so that `$exists` means the same for its records."""
+        owners = [each.owner for each in self._last]
+        omits = all(issubclass(it, msgspec.Struct) and it.__struct_config__.omit_defaults for it in owners)
+        return omits and self.is_missing_if_none
+
+    @property
     def is_missing_if_none(self) -> bool:
         """Whether null and a missing field load as the same object, so that `$exists` must not tell them apart."""
         is_element = bool(self.steps) and self.steps[-1].is_position
@@ -324,6 +342,9 @@ class FieldDescriptor:
             return None
         unusual = self.with_value({"$ne": None, "$not": self.usual_values}) if self.usual_values else []
         return [*unusual, *self.with_unknown_default()]
+
+    def with_null(self) -> list[Written]:
+        return _below(self.steps[:-1], [{name: {**PRESENT, "$eq": None}} for name in self.steps[-1].names])
 
     def with_value(self, operators: Written) -> list[Written]:
         """Filters for the records in which one value meets the operators, under any of the field's names."""

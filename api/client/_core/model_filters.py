@@ -139,13 +139,14 @@ class Translation:
         return self._of_existence(field, operators) if operators.get("$exists") in (True, False) else operators
 
     def _of_existence(self, field: FieldDescriptor, operators: Written) -> Written:
-        if not field.is_missing_if_none:
+        """A partial index serves only a filter that has its conditions, so a true `$exists` stays."""
+        if not field.is_missing_if_none or field.omits_none:
             return operators
         name = "$ne" if operators.pop("$exists") else "$eq"
         parents = field.steps[len(self.array.steps) if self.array else 0 : -1]
         if operators.get(name) is not None or field.may_hold_none or any(each.is_array for each in parents):
             raise field.not_stored("is None if it is null or missing, which $exists tells apart: compare it with None")
-        return {**operators, name: None}
+        return {**operators, name: None, **(PRESENT if name == "$ne" else {})}
 
     def _operand(self, field: FieldDescriptor, name: str, given: Any) -> Any:
         meant = meant_prefix(field, given) if name == "$prefix" else meant_by(field, given)

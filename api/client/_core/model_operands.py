@@ -73,6 +73,13 @@ def _typed(field: FieldDescriptor, given: Any) -> Any:
     return value
 
 
+def check_unit(field: FieldDescriptor, meant: Any) -> None:
+    """For version 0.3.0 a plain number was in the unit of the record, so its programs would select other records."""
+    if type(meant) in (int, float) and meant and field.has_other_unit:
+        problem = f"has a serializer that stores another unit, so {meant!r} could mean either"
+        raise field.error(f"{problem}: give a Decimal, in the unit of the object")
+
+
 def _is_of(kind: Any, value: Any) -> bool:
     if is_mapping(kind):
         return isinstance(value, Mapping)
@@ -115,6 +122,8 @@ def _parsed(field: FieldDescriptor, value: Any) -> Any:
     kind, *others = field.kinds
     is_loadable = has_many_forms(kind) if is_mapping(kind) else is_opaque(kind) and not isinstance(value, kind)
     if not others and is_loadable:
+        if field.has_serializer and field.is_written_by_code and not isinstance(value, Mapping):
+            raise field.error(f"has a serializer, so {value!r} does not say which {kind.__name__} is meant")
         try:
             return loaded_as(kind, value, field.within)
         except (TypeError, ValueError):

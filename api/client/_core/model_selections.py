@@ -30,7 +30,7 @@ from .model_conditions import (
 from .model_descriptors import NotStored, Written
 from .model_filters import Translation, all_of, earlier_filter, text_of
 from .model_indexes import CASELESS
-from .model_operands import doubts_about
+from .model_operands import check_unit
 from .model_orders import ModelOrder
 from .model_shards import CollectionKeys, ShardedKeys, tagged
 from .models import ModelMismatch, load_model
@@ -112,16 +112,16 @@ class ModelFilter:
         """Each negation lies within such a part, so to widen the part can only widen the whole filter."""
         tests = ObjectTests(self._model)
         test = tests.of_filter({name: condition})
-        fields = dict.fromkeys(field for field, _ in tests.uses)
-        for field in fields:
+        for field, meant in tests.uses:
             field.check_has_name()
+            check_unit(field, meant)
         warn_of_case(self._model, name, condition)
         try:
             written = Translation(self._model).of_filter({name: condition})
         except NotStored as reason:
             self.unsent.append(reason)
             return Part(test, {}, {}, None)
-        doubts = joined([*(each.doubts() for each in fields), *(doubts_about(*each) for each in tests.uses)])
+        doubts = joined(tests.doubts())
         if doubts == [] or self._is_indexed(name, condition):
             return Part(test, written, written, doubts)
         return Part(test, {} if doubts is None else {"$or": [written, *doubts]}, written, doubts)
