@@ -43,6 +43,7 @@ CLASSES = (
     "Collection",
     "CollectionIndexes",
     "Counter",
+    "Deletion",
     "Election",
     "Iterator",
     "KeySpace",

@@ -8,6 +8,7 @@ So a deletion that has taken several reads ends with a sweep (queries/sweep.py).
 the query, the deletion begins again in the new index, where it finds only what is left.
 """
 
+from collections.abc import Sequence
 from functools import partial
 from itertools import chain, repeat
 
@@ -26,6 +27,7 @@ from ..storage.keyspace import AFTER_END, END
 from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
 from .queries.coverage import Coverage
 from .queries.index_query import index_page
+from .queries.key_walk import is_walk, position_in, token_of
 from .queries.plans import NOTHING, Plan, Planner
 from .queries.sweep import Sweep, SweepPosition, common_prefixes, selected_entries
 
@@ -69,8 +71,37 @@ class MatchDeletes:
             query.ClearField(option)
         query.start_at = b""
         query.stored_format = query.shares = 0
-        answer = partial(self._page, request, query, topology, deadline, user)
+        if request.dry_run and is_walk(request, topology):
+            answer = partial(self._swept, request, deadline, user)
+        else:
+            answer = partial(self._page, request, query, topology, deadline, user)
         return await self._planner.run(query, topology, deadline, answer, user)
+
+    async def _swept(
+        self, request: kv_pb2.DeleteMatchesRequest, deadline: float, user: Permissions | None, plan: Plan
+    ) -> kv_pb2.DeleteMatchesResponse:
+        """The sweep alone, for a client that tests and deletes the records itself."""
+        limits = self._coverage.limits
+        checksum = page_token.query_checksum(
+            plan.index_name, "sweep", *plan.identity(), [request.key_prefix], descending=False
+        )
+        start = SweepPosition(0, len(plan.groups))
+        if request.page_token:
+            start = position_in(request.page_token, checksum, SweepPosition)
+        if len(start.last_key) > limits.key_bytes_max:
+            raise page_token.invalid_token("the page token is damaged")
+        await self._check_indexes(plan, plan.groups[:1], deadline)
+        spec = replace(plan.spec, limit=limits.page_examined_max, examined_max=limits.page_examined_max)
+        prefixes = affected_prefixes(user, request.key_prefix)
+        sweep = Sweep(coverage=self._coverage, plan=plan._replace(spec=spec), prefixes=prefixes, deadline=deadline)
+        keys, following = await sweep.next_keys(start)
+        walked = kv_pb2.WalkedKeys(keys=keys)
+        return kv_pb2.DeleteMatchesResponse(walked=walked, next_page_token=token_of(following, checksum))
+
+    async def _check_indexes(self, plan: Plan, groups: Sequence[int], deadline: float) -> None:
+        """Raises CatalogDiffers unless these groups have the indexes of the plan."""
+        probe = replace(plan.spec, bounds=NOTHING, ranges=(), limit=1)
+        await self._coverage.gather(groups, probe, kv_pb2.GetByIndexRequest(), deadline)
 
     async def _page(
         self,
@@ -130,11 +161,10 @@ class MatchDeletes:
             return 0
         recheck = Recheck.of(found_by(position, plan.spec), plan.spec.filter)
         # Nothing is deleted or scanned unless the indexes still mean what they did when they found the keys.
-        probe = replace(plan.spec, bounds=NOTHING, ranges=(), limit=1)
-        await self._coverage.gather(plan.groups[:1], probe, kv_pb2.GetByIndexRequest(), deadline)
+        await self._check_indexes(plan, plan.groups[:1], deadline)
         count = await self._deletes.delete(position, recheck, topology, deadline, user) if position.keys else 0
         if plan.declared and count < len(position.keys):
             # A record may have lost its entry only because its partition has switched to a successor.
             groups = {group_of_partition(partition_of(key, topology.partitions)) for _, key in position.keys}
-            await self._coverage.gather(sorted(groups), probe, kv_pb2.GetByIndexRequest(), deadline)
+            await self._check_indexes(plan, sorted(groups), deadline)
         return count

@@ -6,9 +6,10 @@ from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import Annotated, ClassVar
 
+import msgspec
 import pytest
 from model.cluster import client_of
-from model.collection_calls import NAIVE, NOON, PRICES, SHAPES, ByName, Cents, Trial
+from model.collection_calls import NAIVE, NOON, PRICES, SHAPES, ByName, Cents, Trial, coded
 from pydantic import AfterValidator, BaseModel, PlainSerializer, model_validator
 from support.generated_models import Colour
 from support.virtual_time import virtual_time
@@ -121,9 +122,9 @@ async def test_an_index_serves_a_field_with_a_serializer_as_far_as_that_keeps_th
         await jobs.set("2", Job(colour=Colour.BLUE, price=PRICES[1], fee=PRICES[1]))
         for wanted in ({"colour": Colour.RED}, {"colour": "RED"}, {"fee": {"$lt": 10}}):
             assert await keys_of(jobs.query(wanted)) == b"1"
-        assert await keys_of(jobs.query({"price": {"$lt": 10}}, allow_scan=True)) == b"1"
+        assert await keys_of(jobs.query({"price": {"$lt": Decimal(10)}}, allow_scan=True)) == b"1"
         with pytest.raises(InvalidRequest, match="only the client can test"):
-            await keys_of(jobs.query({"price": {"$lt": 10}}))
+            await keys_of(jobs.query({"price": {"$lt": Decimal(10)}}))
         with pytest.raises(ModelMismatch, match="other records than are meant"):
             await jobs.delete_matches("price", 950)
 
@@ -180,3 +181,87 @@ async def test_a_partial_index_takes_none_for_missing_and_an_exact_text_gets_a_w
             assert await keys_of(members.query({"login": "ann", **is_open})) == b""
         for login in ({"$caseless": "ann"}, {"$eq": "Ann"}):
             assert await keys_of(members.query({"login": login, **is_open})) == b"1"
+
+
+@virtual_time
+async def test_an_undeclared_index_serves_and_leaves_the_other_conditions_to_the_client():
+    """It is preferred to a scan, and `check` lists what it misses."""
+    async with client_of() as client:
+        photos = client.collection(Photo, prefix="p/")
+        await client.set("p/1", '{"title": "a", "place": "Ulm"}')
+        await client.set("p/2", '{"title": "a", "place": "Ulm"}')
+        wanted = {"place": "Ulm", "keep": True}
+        begun = photos.query(wanted, allow_scan=True, limit=1)
+        assert await keys_of(begun) == b"1"
+        await client.create_index("by_place", prefix="p/", fields=["place"])
+        assert await keys_of(photos.query(wanted)) == b"12"
+        assert (await photos.query(wanted, allow_scan=True).explain()).index == "by_place"
+        assert await keys_of(photos.query(wanted, allow_scan=True, page_token=begun.next_page_token)) == b"2"
+        assert await photos.patch_matches(wanted, {"title": "b"}) == 2
+        await client.set("p/3", '{"title": "a"}')
+        assert [(each.key, each.index) for each in await photos.check()] == [(b"3", "by_place")]
+        await photos.migrate()
+        assert (await photos.check(), await keys_of(photos.query({"place": ""}))) == ([], b"3")
+
+
+MINUTE = timedelta(minutes=1)
+
+
+class Ride(BaseModel):
+    price: Cents
+    took: coded(timedelta, lambda it: it * MINUTE if isinstance(it, int) else it, lambda it: it // MINUTE)
+    rider: coded(str, lambda it: it.removeprefix("user:"), lambda it: f"user:{it}")
+
+
+@virtual_time
+async def test_an_operand_in_the_stored_form_never_selects_other_records():
+    """Programs for version 0.3.0 had to give what a serializer writes."""
+    async with client_of() as client:
+        rides = client.collection(Ride, prefix="r/")
+        await rides.set("1", Ride(price=Decimal(20), took=3 * MINUTE, rider="ann"))
+        assert await rides.delete_range(prefix="", filter={"took": {"$gt": 5}}) == 0
+        for wanted in ({"price": {"$lt": 1_000}}, {"rider": {"$ne": "user:ann"}}):
+            with pytest.raises(ModelMismatch, match="serializer"):
+                await rides.delete_range(prefix="", filter=wanted)
+        assert await rides.count(filter={"took": 3, "price": Decimal(20), "rider": "ann"}) == 1
+
+
+class Ticket(msgspec.Struct, omit_defaults=True):
+    __indexes__: ClassVar = (Index("open", "login", filter={"closed": {"$exists": False}}),)
+
+    login: str
+    closed: str | None = None
+
+
+@dataclass
+class Guest:
+    __indexes__: ClassVar = (Index("by_email", "email", filter={"email": {"$exists": True}}),)
+
+    email: str | None = None
+
+
+@virtual_time
+async def test_a_partial_index_of_version_0_3_serves_if_it_has_all_objects_that_match():
+    async with client_of() as client:
+        await client.create_index("open", prefix="t/", fields=["login"], filter={"closed": {"$exists": False}})
+        await client.create_index("by_email", prefix="g/", fields=["email"], filter={"email": {"$exists": True}})
+        tickets = client.collection(Ticket, prefix="t/")
+        guests = client.collection(Guest, prefix="g/")
+        await guests.set("1", Guest("a@b"))
+        assert await keys_of(guests.query({"email": {"$eq": "a@b", "$exists": True}})) == b"1"
+        await tickets.ensure_indexes()
+        await tickets.set("1", Ticket("ann"))
+        assert await keys_of(tickets.query({"login": "ann", "closed": {"$exists": False}})) == b"1"
+        await client.set("t/2", '{"login": "bob", "closed": null}')
+        assert await tickets.delete_range(prefix="", filter={"closed": {"$exists": True}}) == 0
+        assert await tickets.count(filter={"closed": {"$exists": False}}) == 2
+
+
+@virtual_time
+async def test_a_delete_removes_a_record_that_does_not_fit_if_its_tested_fields_are_as_usual():
+    async with client_of() as client:
+        bills = client.collection(Bill, prefix="b/")
+        await client.set("b/1", '{"due": "2020-01-01T00:00:00Z"}')
+        await client.set("b/2", '{"due": "2030-01-01T00:00:00Z"}')
+        assert await bills.delete_range(prefix="", filter={"due": {"$lt": NOON}}) == 1
+        assert await client.exists("b/2")

@@ -62,6 +62,16 @@ async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records
         assert alone == [(False, [b"ann/2", b"ann/1"], 0, 0), (False, [b"ann/0"], 0, 0), (True, [], 3, 0)]
         await store(b"bob", 40)
         assert await seen() == alone
+        sweep = kv_pb2.DeleteMatchesRequest(query={"index": "shared", "equals": b"a"}, dry_run=True, walk=True)
+        for answer, asked in ((query, request({"tag": "a"}, walk=True)), (node.gateway.delete_matches, sweep)):
+            walked = set()
+            while True:
+                page = await answer(asked, soon(node), ANN)
+                walked.update(page.walked.keys)
+                asked.page_token = page.next_page_token
+                if not asked.page_token:
+                    break
+            assert walked == {b"ann/0", b"ann/2"}
         with pytest.raises(InvalidRequest, match="no index serves") as refused:
             await query(request({"secret": 1}), soon(node), ANN)
         assert "private" not in refused.value.message

@@ -1,6 +1,6 @@
 """Fetches all pages of an aggregate, and merges them."""
 
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from typing import TYPE_CHECKING
 
 from ..._internal.aggregates.accumulation import Accumulation
@@ -12,7 +12,6 @@ from ..._internal.slicing import finished
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
 from ..results import Record
-from .iterators import AsyncResults
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -31,18 +30,20 @@ async def fetch_aggregate(
 
 
 async def aggregate_in_client(
-    records: AsyncResults[Record],
+    candidates: AsyncIterator[list[Record]],
+    matches: Callable[[Record], bool],
     document_of: Callable[[Record], bytes],
     named: NamedAggregation,
     groups_max: int | None,
 ) -> Aggregate:
     """Each page is a part, computed by the code of the nodes from the document of each record."""
     report = new_report(named, groups_max)
-    while (page := await records._next_page()) is not None:
+    async for records in candidates:
+        report.examined += len(records)
+        page = list(filter(matches, records))
         accumulation = Accumulation(named.aggregation)
         finished(accumulation.add(list(map(document_of, page)), [each.key for each in page].__getitem__))
         finished(report.merged.add([finished(accumulation.part())]))
-    report.examined = records.examined
     return finished(report.aggregate())
 
 

@@ -1,26 +1,45 @@
 """The indexes of a collection in the cluster: creates them, and checks what its queries rely on."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import Duration, check_bool, check_str
 from ..._internal.indexes.index_definitions import LATEST_RULES
-from ...errors import AccessDenied, ChangeRefused, Conflict, Reason, RingholdError, format_key
+from ...errors import (
+    TRANSIENT_ERRORS,
+    AccessDenied,
+    ChangeRefused,
+    Conflict,
+    InvalidRequest,
+    Reason,
+    RingholdError,
+    Unsupported,
+    format_key,
+)
 from .._core.declared_indexes import DeclaredIndex, IndexListing
 from .._core.model_checks import MissedRecords, RecordChecker, misplacement
 from .._core.model_declarations import indexes_of_model
 from .._core.model_indexes import ModelIndex
+from .._core.model_selections import PlannedSelection
 from .._core.model_shards import CollectionKeys, ShardedKeys
 from .._core.models import ModelMismatch, suggestion
+from .._transport.channels import now_s
 from .probes import warn_of_missing_unique
+from .run import Result
 
 if TYPE_CHECKING:
     from .client import AsyncClient
 
 SAMPLE_RECORDS = 200
 """So many are checked at each start of a program."""
+
+LISTING_AGE_S_MAX = 60
+"""For so long a query may scan, or use a worse index, after one is created that its model does not declare."""
+
+LISTING_TIMEOUT_S = 2
+"""A listing waits for silent partitions, which the query may not need."""
 
 
 class AsyncCollectionIndexes:
@@ -122,8 +141,66 @@ class AsyncCollectionIndexes:
 
     async def checker(self, keys: CollectionKeys, timeout: Duration | None) -> RecordChecker:
         """For the records with these keys, which may be those of a shard."""
-        existing = (await self._client._index_listing(timeout)).indexes if self._indexes else {}
-        return RecordChecker(keys=keys, indexes=self._indexes, existing=existing)
+        try:
+            existing = (await self._client._index_listing(timeout)).indexes
+        except Unsupported:  # below feature level 2
+            if self._indexes:
+                raise
+            existing = {}
+        undeclared = self._undeclared_among(existing.values())
+        return RecordChecker(keys=keys, indexes=self._indexes, existing=existing, undeclared=undeclared)
+
+    def _undeclared_among(self, existing: Iterable[DeclaredIndex]) -> list[DeclaredIndex]:
+        declared = {each.definition.name for each in self._indexes.values()}
+        prefix = self._keys.indexed_prefix
+        nearby = [each for each in existing if prefix.startswith(each.prefix) or each.prefix.startswith(prefix)]
+        return [each for each in nearby if each.name not in declared and each.state != "DROPPING"]
+
+    async def with_present(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
+        """The same selection, for all indexes that the cluster has now."""
+        recent = self._client._recent_indexes
+        recent.indexes = tuple((await self._client._index_listing(timeout)).indexes.values())
+        recent.due_at_s = now_s() + LISTING_AGE_S_MAX
+        return selection.served_by(self._undeclared_among(recent.indexes))
+
+    async def _with_recent(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
+        recent = self._client._recent_indexes
+        if now_s() >= recent.due_at_s:
+            if recent.indexes:  # the other calls go on with these meanwhile
+                recent.due_at_s = now_s() + LISTING_AGE_S_MAX
+            timeout_s = min(LISTING_TIMEOUT_S, self._client._core.call_timeout_s(timeout))
+            with suppress(*TRANSIENT_ERRORS, Unsupported):  # the query is right without it, or has the same error
+                return await self.with_present(selection, timeout_s)
+        return selection.served_by(self._undeclared_among(recent.indexes))
+
+    async def planned(
+        self,
+        selection: PlannedSelection,
+        call: Callable[[PlannedSelection], Awaitable[Result]],
+        timeout: Duration | None,
+    ) -> Result:
+        """Makes a call that the cluster plans, without widening the conditions that any of its indexes may serve.
+
+        The indexes may have changed since they were listed, or since the page token of the call was made.
+        """
+        await self.before_query(timeout)
+        is_widened = selection.filter.is_widened
+        chosen = await self._with_recent(selection, timeout) if is_widened else selection
+        tried = set()
+        while True:
+            try:
+                return await call(chosen)
+            except InvalidRequest as error:
+                if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
+                    raise
+                tried.add(chosen.filter.sent)
+                others = [await self.with_present(selection, timeout)] if is_widened else []
+                others += [selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
+                if not (others := [each for each in others if each.filter.sent not in tried]):
+                    if error.reason == Reason.INDEX_NEEDED:
+                        error.add_note(selection.advice())
+                    raise
+                chosen = others[0]
 
     async def _warn_of_missed_records(
         self, existing: Mapping[str, DeclaredIndex], limit: int | None, timeout: Duration | None

@@ -1,16 +1,17 @@
-"""Reads, counts and deletes what a filter selects, where the client must test the loaded objects (P21)."""
+"""Reads and counts what a filter selects, where the client must test the loaded objects (P21)."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ..._internal.arguments import Duration
 from ..._internal.indexes.index_values import decode_index_value, split_fields
-from ...errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InvalidRequest, Reason, RingholdError
-from .._core.model_selections import ModelFilter, PlannedSelection
-from ..operations import Between, Delete, StartsWith
+from ...errors import InvalidRequest, Reason
+from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from .._core.model_selections import ModelFilter
+from ..operations import Between, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import AsyncMatches, AsyncResults
-from .run import Result
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -20,8 +21,8 @@ Opened = TypeVar("Opened", bound=AsyncResults[Any])
 Count: TypeAlias = Callable[[str], Awaitable[int]]
 """Lets the nodes count the records of a call that match a stored filter."""
 
-DELETE_ROUNDS_MAX = 100
-"""A record that others change between so many reads and deletes stays, as one that is written meanwhile may."""
+RECORDS_PER_READ_MAX = 128
+"""Their sizes are unknown, so this bounds the memory."""
 
 
 def record_of(item: Record | Match[Record]) -> Record:
@@ -41,18 +42,33 @@ def tested(wanted: ModelFilter, begin: Callable[[], Opened], *others: Callable[[
     return results
 
 
-async def planned(selection: PlannedSelection, call: Callable[[PlannedSelection], Awaitable[Result]]) -> Result:
-    """Makes a call that the cluster plans. If only the widening keeps an index from serving, it does without that."""
-    try:
-        return await call(selection)
-    except InvalidRequest as error:
-        if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):  # the token may be that of a second call
-            raise
-        if (narrower := selection.as_written()).filter.sent == selection.filter.sent:
-            if error.reason == Reason.INDEX_NEEDED:
-                error.add_note(selection.advice())
-            raise
-    return await planned(narrower, call)
+async def pages_of(results: AsyncResults[Any]) -> AsyncIterator[list[Record]]:
+    while (page := await results._next_page()) is not None:
+        yield list(map(record_of, page))
+
+
+async def walked(
+    client: "AsyncClient",
+    request: QueryRequest | DeleteMatchesRequest,
+    otherwise: Callable[[], AsyncIterator[list[Record]]],
+    timeout: Duration | None,
+) -> AsyncIterator[list[Record]]:
+    """Pages of records that none can evade by moving in an index. They may have changed since they matched.
+
+    A cluster below feature level 4 has no such walk, and then the pages are those of `otherwise`.
+    """
+    request.walk = True
+    request.page_token = b""
+    while (page := await client._run(client._core.bulk_read(request, timeout))).HasField("walked"):
+        keys = page.walked.keys
+        for start in range(0, len(keys), RECORDS_PER_READ_MAX):
+            found = await client.get_many(keys[start : start + RECORDS_PER_READ_MAX], timeout=timeout)
+            yield [each for each in found if each is not None]
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
+    async for records in otherwise():
+        yield records
 
 
 async def certain_filter(divided: tuple[str, str | None] | None, count: Count) -> str | None:
@@ -63,12 +79,12 @@ async def certain_filter(divided: tuple[str, str | None] | None, count: Count) -
     return None if doubtful is not None and await count(doubtful) else certain
 
 
-async def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[], AsyncResults[Any]]) -> int:
+async def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[], AsyncIterator[list[Record]]]) -> int:
     if (certain := await certain_filter(wanted.divided(), count)) is not None:
         return await count(certain)
     total = 0
-    async for each in candidates():
-        total += wanted.matches(record_of(each))
+    async for page in candidates():
+        total += sum(map(wanted.matches, page))
     return total
 
 
@@ -83,34 +99,3 @@ async def count_values(wanted: ModelFilter, matches: AsyncMatches[Record], selec
             counts[value] = counts.get(value, 0) + 1
     ordered = sorted(counts, key=lambda each: (each is not None, each))
     return [ValueCount(None if each is None else decode_index_value(each), counts[each]) for each in ordered]
-
-
-async def delete_tested(
-    client: "AsyncClient",
-    candidates: AsyncResults[Any],
-    is_meant: Callable[[Record, Record], bool],
-    timeout: Duration | None,
-) -> int:
-    """Removes records on condition of the version that was tested. `is_meant` gets each as found, and as it is now."""
-    deleted = 0
-    has_begun = False
-    try:
-        while (page := await candidates._next_page()) is not None:
-            found = {each.key: each for each in map(record_of, page)}
-            present: Sequence[Record | None] = list(found.values())
-            for _ in range(DELETE_ROUNDS_MAX):
-                if not (meant := [each for each in present if each is not None and is_meant(found[each.key], each)]):
-                    break
-                has_begun = True
-                results = await client.batch([Delete(it.key, if_version=it.version) for it in meant], timeout=timeout)
-                errors = {it.key: got for it, got in zip(meant, results, strict=True) if isinstance(got, RingholdError)}
-                deleted += len(meant) - len(errors)
-                if failure := next((each for each in errors.values() if not isinstance(each, ConditionNotMet)), None):
-                    raise failure
-                present = await client.get_many(list(errors), timeout=timeout) if errors else ()
-    except TRANSIENT_ERRORS as error:
-        if not has_begun:
-            raise
-        message = f"at least {deleted} records were deleted, and others may be left ({error.reason})"
-        raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(deleted)}) from error
-    return deleted

@@ -1,7 +1,7 @@
 # Written by `make client` from _async/aggregates.py: change that module instead.
 """Fetches all pages of an aggregate, and merges them."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from ..._internal.aggregates.accumulation import Accumulation
@@ -13,7 +13,6 @@ from ..._internal.slicing import finished
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
 from ..results import Record
-from .iterators import Results
 
 if TYPE_CHECKING:
     from .client import Client
@@ -32,18 +31,20 @@ def fetch_aggregate(
 
 
 def aggregate_in_client(
-    records: Results[Record],
+    candidates: Iterator[list[Record]],
+    matches: Callable[[Record], bool],
     document_of: Callable[[Record], bytes],
     named: NamedAggregation,
     groups_max: int | None,
 ) -> Aggregate:
     """Each page is a part, computed by the code of the nodes from the document of each record."""
     report = new_report(named, groups_max)
-    while (page := records._next_page()) is not None:
+    for records in candidates:
+        report.examined += len(records)
+        page = list(filter(matches, records))
         accumulation = Accumulation(named.aggregation)
         finished(accumulation.add(list(map(document_of, page)), [each.key for each in page].__getitem__))
         finished(report.merged.add([finished(accumulation.part())]))
-    report.examined = records.examined
     return finished(report.aggregate())
 
 

@@ -53,6 +53,7 @@ from .._core.declared_indexes import (
     DeclaredIndex,
     DeclaredIndexState,
     IndexListing,
+    RecentIndexes,
     checked_name,
     create_request,
     declared_index_of,
@@ -808,6 +809,11 @@ class Client:
         if criteria.filter and not aggregate.total.count:
             self._explain_no_records(criteria.filter, criteria.prefix)
         return aggregate
+
+    @cached_property
+    def _recent_indexes(self) -> RecentIndexes:
+        """Collections share them, because a program may make one for each call."""
+        return RecentIndexes()
 
     @cached_property
     def _suspicions(self) -> "Suspicions":

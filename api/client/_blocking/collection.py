@@ -2,7 +2,7 @@
 """Records as objects of a model. See docs/guide/models.md."""
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from copy import copy, deepcopy
 from dataclasses import replace
@@ -32,12 +32,14 @@ from ...errors import (
     RingholdError,
     format_key,
 )
+from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import warn_program
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
-from .._core.model_checks import RecordProblem, SelectedEntries
+from .._core.model_checks import RecordProblem, SelectedEntries, has_several_entries
 from .._core.model_indexes import ModelIndex, ModelSelection
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_options import (
@@ -53,6 +55,7 @@ from .._core.model_selections import ModelFilter, PlannedSelection
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model
+from .._core.query_pages import criteria_of
 from .._core.value_codecs import Codec, Model, decoded_results
 from .._transport.channels import now_s
 from ..operations import (
@@ -86,8 +89,9 @@ from ..operations import (
     check_patch_ttl,
 )
 from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
+from .collection_deletes import Deletion
 from .collection_indexes import CollectionIndexes
-from .collection_matches import certain_filter, count_tested, count_values, delete_tested, planned, tested
+from .collection_matches import certain_filter, count_tested, count_values, pages_of, tested, walked
 from .deprecated import add_to_collection
 from .iterators import Results
 from .match_patches import MatchPatches
@@ -576,13 +580,13 @@ class Collection(Generic[Model]):
         if wanted.sent is None:
             return count()
         scan = partial(self.client.scan, **options)
-        return count_tested(wanted, lambda text: count(filter=text), lambda: scan(filter=wanted.sent))
+        return count_tested(wanted, lambda text: count(filter=text), lambda: pages_of(scan(filter=wanted.sent)))
 
     def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
         """Removes the records in a `prefix` or a range of keys, and returns their number. prefix="" is all.
 
-        Unless the nodes can judge the `filter` alone, each record is loaded and tested. One that may match, but does
-        not fit the model, then raises ModelMismatch.
+        Unless the nodes can judge the `filter` alone, each record is loaded and tested. One that does not fit the
+        model raises ModelMismatch if it matches as it is stored, but the model might read that differently.
         """
         check_options(options, RangeOptions.__optional_keys__)
         wanted = self._take_filter(options)
@@ -593,18 +597,14 @@ class Collection(Generic[Model]):
         wire.delete_range_request(options.get("prefix"), options.get("start"), options.get("end"), dry_run)  # checks
         self._namespace._select(options)
         records = self.client.scan(**options)
-        is_meant = partial(self._is_to_be_deleted, wanted, SelectedEntries(self.model, ()))
+        is_meant = partial(SelectedEntries(self.model, ()).is_to_be_deleted, wanted)
         if not dry_run:
-            return delete_tested(self.client, records, is_meant, options.get("timeout"))
+            deletion = Deletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
+            return deletion.run(lambda: pages_of(records))
         count = 0
         for record in records:
             count += is_meant(record, record)
         return count
-
-    def _is_to_be_deleted(self, wanted: ModelFilter, entries: SelectedEntries, found: Record, present: Record) -> bool:
-        if not wanted.matches(present):
-            return False
-        return entries.stand_for(found.value, load_model(self.model, present.value, present.key))
 
     def _take_filter(self, options: RangeOptions) -> ModelFilter:
         """Checks the bounds, and takes the filter out of the options."""
@@ -712,21 +712,27 @@ class Collection(Generic[Model]):
         selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by)
         query = partial(self._stored_query, **options)
         wanted = selection.filter
-        results = tested(
-            wanted,
-            lambda: query(**selection.criteria()),
-            lambda: query(**selection.as_written().criteria()),
-            lambda: query(**selection.earlier_criteria()),
-        )
+        criteria = selection.criteria()
+        results = tested(wanted, lambda: query(**criteria), lambda: query(**selection.earlier_criteria()))
+        served: str | None = None
 
         def checked(send: Send, request: Any, accept: Callable[[Any], Any]) -> Any:
-            def fetch(chosen: PlannedSelection) -> Any:
-                if chosen is not selection and not request.page_token:
-                    request.criteria.filter = chosen.criteria()["filter"]
-                return send(request, accept)
+            """The request keeps its filter, to which the client's tokens belong. All pages are sent with the same."""
 
-            self._indexes.before_query(options.get("timeout"))
-            return planned(selection, fetch)
+            def fetch(text: str) -> Any:
+                nonlocal served
+                sent = copy(request)
+                sent.criteria.filter = text
+                page = send(sent, accept)
+                served = text
+                return page
+
+            def filter_of(chosen: PlannedSelection) -> str:
+                return str(request.criteria.filter if chosen is selection else chosen.criteria()["filter"])
+
+            if served is not None:
+                return fetch(served)
+            return self._indexes.planned(selection, lambda it: fetch(filter_of(it)), options.get("timeout"))
 
         def in_order(record: Record) -> Record[Model] | None:
             if (found := self._fitting(record, on_mismatch, wanted)) is not None:
@@ -749,14 +755,37 @@ class Collection(Generic[Model]):
         shared = {name: options[name] for name in ("allow_scan", "consistency", "timeout") if name in options}
         return lambda text: self._stored_query(filter=selection.with_order(text), prefix=selection.prefix, **shared)
 
+    def _walked(
+        self, chosen: PlannedSelection, options: Mapping[str, Any], otherwise: Callable[[], Iterator[list[Record]]]
+    ) -> Iterator[list[Record]]:
+        criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, allow_scan=options.get("allow_scan", False))
+        return walked(self.client, QueryRequest(criteria=criteria, limit=1), otherwise, options.get("timeout"))
+
+    def _each_once(self, chosen: PlannedSelection, options: Mapping[str, Any]) -> Iterator[list[Record]]:
+        """Without a walk, an index serves only if no record can move between two of its pages."""
+        timeout = options.get("timeout")
+        results = self._unordered(chosen, options)(chosen.filter.sent)
+        first = results._next_page() or []
+        if results.next_page_token is None or (self._indexes.with_present(chosen, timeout)).has_one_entry:
+            yield first
+            rest = pages_of(results)
+        else:
+            rest = pages_of(self.client.scan(prefix=chosen.prefix, filter=chosen.filter.sent, timeout=timeout))
+        for page in rest:
+            yield page
+
     def _count_planned(self, selection: PlannedSelection, options: Mapping[str, Any]) -> int:
         query = self._unordered(selection, options)
 
         def count(chosen: PlannedSelection) -> int:
-            return count_tested(chosen.filter, lambda text: query(text).count(), lambda: query(chosen.filter.sent))
+            def by_index() -> Iterator[list[Record]]:
+                return pages_of(query(chosen.filter.sent))
 
-        self._indexes.before_query(options.get("timeout"))
-        return planned(selection, count)
+            is_stale = options.get("consistency") == "stale"
+            candidates = by_index if is_stale else partial(self._walked, chosen, options, by_index)
+            return count_tested(chosen.filter, lambda text: query(text).count(), candidates)
+
+        return self._indexes.planned(selection, count, options.get("timeout"))
 
     def aggregate(
         self,
@@ -774,12 +803,12 @@ class Collection(Generic[Model]):
         The model gives each field its conversion and its default. In `group_by`, a time can be like "created:month".
         """
         from .._core.model_aggregates import ModelAggregation, has_equal_groups
-        from .._core.query_pages import criteria_of
         from .aggregates import aggregate_in_client, fetch_aggregate
 
         asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)
         selection = PlannedSelection(keys=self._keys, given=filter)
-        query = self._unordered(selection, {"allow_scan": allow_scan, "timeout": timeout})
+        options = {"allow_scan": allow_scan, "timeout": timeout}
+        query = self._unordered(selection, options)
 
         def compute(chosen: PlannedSelection) -> "Aggregate":
             wanted = chosen.filter
@@ -792,11 +821,10 @@ class Collection(Generic[Model]):
                 except Conflict as error:
                     if error.reason != Reason.RECORD_NOT_AGGREGATABLE:  # else the model may still read the value
                         raise
-            records = query(wanted.sent)._of_records(lambda record: record if wanted.matches(record) else None)
-            return aggregate_in_client(records, asked.document, asked.loaded, groups_max)
+            records = self._walked(chosen, options, partial(self._each_once, chosen, options))
+            return aggregate_in_client(records, wanted.matches, asked.document, asked.loaded, groups_max)
 
-        self._indexes.before_query(timeout)
-        return planned(selection, compute)
+        return self._indexes.planned(selection, compute, timeout)
 
     def count_matches(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
@@ -806,7 +834,7 @@ class Collection(Generic[Model]):
         count = partial(self.client.count_matches, **query)
         if wanted.is_plain:
             return count()
-        return count_tested(wanted, lambda text: count(filter=text), lambda: self.client.find(**query))
+        return count_tested(wanted, lambda text: count(filter=text), lambda: pages_of(self.client.find(**query)))
 
     def count_by_value(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
@@ -841,14 +869,34 @@ class Collection(Generic[Model]):
         entries = SelectedEntries(self.model, selections)
         if wanted.is_plain and entries.is_plain:
             return self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
-        check_whole_index(
-            wire.options_request(query["name"], query["value"], {}), check_bool("whole_index", whole_index)
+        selecting: Any = {option: each for option, each in query.items() if option not in ("name", "value")}
+        request = DeleteMatchesRequest(
+            query=wire.options_request(query["name"], query["value"], selecting),
+            key_prefix=self.prefix,
+            whole_index=check_bool("whole_index", whole_index),
+            dry_run=True,
         )
-        matches = self.client.find(**query)._within(self.prefix, None, lambda match: match)
-        is_meant = partial(self._is_to_be_deleted, wanted, entries)
-        if check_bool("dry_run", dry_run):
-            return len({each.key for each in matches if is_meant(each.record, each.record)})
-        return delete_tested(self.client, matches, is_meant, options.get("timeout"))
+        check_whole_index(request.query, whole_index)
+        is_meant = partial(entries.is_to_be_deleted, wanted)
+
+        def find(*, descending: bool = False) -> Iterator[list[Record]]:
+            return pages_of(self.client.find(descending=descending, **query)._within(self.prefix, None, lambda it: it))
+
+        index = self._indexes.named(name)
+        can_move = not index.is_one_value(query["value"])
+        if not check_bool("dry_run", dry_run):
+            sweep = partial(walked, self.client, request, partial(find, descending=True), options.get("timeout"))
+            deletion = Deletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
+            return deletion.run(find, sweep, can_move=can_move)
+        count = 0
+        repeated = set()
+        for page in find():
+            for record in (each for each in page if is_meant(each, each)):
+                if can_move and has_several_entries(index.definition, record.value):
+                    repeated.add(record.key)
+                else:
+                    count += 1
+        return count + len(repeated)
 
     def patch_matches(
         self, filter: Filter, changes: Mapping[str, object] | None = None, **options: Unpack[ResumableOptions]
@@ -888,9 +936,8 @@ class Collection(Generic[Model]):
                 client=self.client, request=request, options=given, key_prefix=self.prefix, by_model=by_model
             ).run()
 
-        self._indexes.before_query(options.get("timeout"))
         self._before_write()
-        return planned(selection, run_pages)
+        return self._indexes.planned(selection, run_pages, options.get("timeout"))
 
     def explain_query(
         self,

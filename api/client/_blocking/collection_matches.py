@@ -1,17 +1,18 @@
 # Written by `make client` from _async/collection_matches.py: change that module instead.
-"""Reads, counts and deletes what a filter selects, where the client must test the loaded objects (P21)."""
+"""Reads and counts what a filter selects, where the client must test the loaded objects (P21)."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ..._internal.arguments import Duration
 from ..._internal.indexes.index_values import decode_index_value, split_fields
-from ...errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InvalidRequest, Reason, RingholdError
-from .._core.model_selections import ModelFilter, PlannedSelection
-from ..operations import Between, Delete, StartsWith
+from ...errors import InvalidRequest, Reason
+from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from .._core.model_selections import ModelFilter
+from ..operations import Between, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import Matches, Results
-from .run import Result
 
 if TYPE_CHECKING:
     from .client import Client
@@ -21,8 +22,8 @@ Opened = TypeVar("Opened", bound=Results[Any])
 Count: TypeAlias = Callable[[str], int]
 """Lets the nodes count the records of a call that match a stored filter."""
 
-DELETE_ROUNDS_MAX = 100
-"""A record that others change between so many reads and deletes stays, as one that is written meanwhile may."""
+RECORDS_PER_READ_MAX = 128
+"""Their sizes are unknown, so this bounds the memory."""
 
 
 def record_of(item: Record | Match[Record]) -> Record:
@@ -42,18 +43,33 @@ def tested(wanted: ModelFilter, begin: Callable[[], Opened], *others: Callable[[
     return results
 
 
-def planned(selection: PlannedSelection, call: Callable[[PlannedSelection], Result]) -> Result:
-    """Makes a call that the cluster plans. If only the widening keeps an index from serving, it does without that."""
-    try:
-        return call(selection)
-    except InvalidRequest as error:
-        if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):  # the token may be that of a second call
-            raise
-        if (narrower := selection.as_written()).filter.sent == selection.filter.sent:
-            if error.reason == Reason.INDEX_NEEDED:
-                error.add_note(selection.advice())
-            raise
-    return planned(narrower, call)
+def pages_of(results: Results[Any]) -> Iterator[list[Record]]:
+    while (page := results._next_page()) is not None:
+        yield list(map(record_of, page))
+
+
+def walked(
+    client: "Client",
+    request: QueryRequest | DeleteMatchesRequest,
+    otherwise: Callable[[], Iterator[list[Record]]],
+    timeout: Duration | None,
+) -> Iterator[list[Record]]:
+    """Pages of records that none can evade by moving in an index. They may have changed since they matched.
+
+    A cluster below feature level 4 has no such walk, and then the pages are those of `otherwise`.
+    """
+    request.walk = True
+    request.page_token = b""
+    while (page := client._run(client._core.bulk_read(request, timeout))).HasField("walked"):
+        keys = page.walked.keys
+        for start in range(0, len(keys), RECORDS_PER_READ_MAX):
+            found = client.get_many(keys[start : start + RECORDS_PER_READ_MAX], timeout=timeout)
+            yield [each for each in found if each is not None]
+        if not page.next_page_token:
+            return
+        request.page_token = page.next_page_token
+    for records in otherwise():
+        yield records
 
 
 def certain_filter(divided: tuple[str, str | None] | None, count: Count) -> str | None:
@@ -64,12 +80,12 @@ def certain_filter(divided: tuple[str, str | None] | None, count: Count) -> str 
     return None if doubtful is not None and count(doubtful) else certain
 
 
-def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[], Results[Any]]) -> int:
+def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[], Iterator[list[Record]]]) -> int:
     if (certain := certain_filter(wanted.divided(), count)) is not None:
         return count(certain)
     total = 0
-    for each in candidates():
-        total += wanted.matches(record_of(each))
+    for page in candidates():
+        total += sum(map(wanted.matches, page))
     return total
 
 
@@ -84,34 +100,3 @@ def count_values(wanted: ModelFilter, matches: Matches[Record], selection: objec
             counts[value] = counts.get(value, 0) + 1
     ordered = sorted(counts, key=lambda each: (each is not None, each))
     return [ValueCount(None if each is None else decode_index_value(each), counts[each]) for each in ordered]
-
-
-def delete_tested(
-    client: "Client",
-    candidates: Results[Any],
-    is_meant: Callable[[Record, Record], bool],
-    timeout: Duration | None,
-) -> int:
-    """Removes records on condition of the version that was tested. `is_meant` gets each as found, and as it is now."""
-    deleted = 0
-    has_begun = False
-    try:
-        while (page := candidates._next_page()) is not None:
-            found = {each.key: each for each in map(record_of, page)}
-            present: Sequence[Record | None] = list(found.values())
-            for _ in range(DELETE_ROUNDS_MAX):
-                if not (meant := [each for each in present if each is not None and is_meant(found[each.key], each)]):
-                    break
-                has_begun = True
-                results = client.batch([Delete(it.key, if_version=it.version) for it in meant], timeout=timeout)
-                errors = {it.key: got for it, got in zip(meant, results, strict=True) if isinstance(got, RingholdError)}
-                deleted += len(meant) - len(errors)
-                if failure := next((each for each in errors.values() if not isinstance(each, ConditionNotMet)), None):
-                    raise failure
-                present = client.get_many(list(errors), timeout=timeout) if errors else ()
-    except TRANSIENT_ERRORS as error:
-        if not has_begun:
-            raise
-        message = f"at least {deleted} records were deleted, and others may be left ({error.reason})"
-        raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(deleted)}) from error
-    return deleted

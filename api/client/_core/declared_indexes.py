@@ -77,6 +77,14 @@ class IndexListing:
     latest_rules: int
 
 
+@dataclass(slots=True)
+class RecentIndexes:
+    """The indexes that a client has last seen, and when it is to look again."""
+
+    indexes: tuple[DeclaredIndex, ...] = ()
+    due_at_s: float = float("-inf")
+
+
 def listing_of(response: indexes_pb2.ListDefinitionsResponse) -> IndexListing:
     indexes = {each.definition.name: declared_index_of(each) for each in response.indexes}
     return IndexListing(indexes, response.latest_rules or FIRST_RULES)

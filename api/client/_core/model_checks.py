@@ -5,7 +5,7 @@ values of the loaded object are looked up among the entries that the cluster der
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -22,9 +22,10 @@ from .model_conditions import ObjectTests, decoded_filter
 from .model_descriptors import descriptor_at
 from .model_indexes import REBUILD, ModelIndex, ModelIndexField
 from .model_objects import values_at
+from .model_selections import LOAD_ERRORS, ModelFilter, indexed_fields, is_in_doubt
 from .model_shards import MOVE, CollectionKeys, ShardedKeys
 from .model_writes import has_json_form
-from .models import ModelMismatch, unchecked_json
+from .models import ModelMismatch, load_model, unchecked_json
 
 OUTDATED = (
     "the record lacks the value that the model shows, as with a default that is computed, or a validator. "
@@ -57,12 +58,22 @@ class RecordProblem:
 class RecordChecker:
     """Checks records against the `keys` of a collection, its model and its `indexes`.
 
-    An index has the definition that is `existing` in the cluster, or else that of the model.
+    An index has the definition that is `existing` in the cluster, or else that of the model. In an `undeclared`
+    index, only the fields that the nodes may misread are checked: otherwise it serves no query that it would falsify.
     """
 
     def __init__(
-        self, *, keys: CollectionKeys, indexes: Mapping[str, ModelIndex], existing: Mapping[str, DeclaredIndex]
+        self,
+        *,
+        keys: CollectionKeys,
+        indexes: Mapping[str, ModelIndex],
+        existing: Mapping[str, DeclaredIndex],
+        undeclared: Sequence[DeclaredIndex] = (),
     ) -> None:
+        self._undeclared = [
+            (IndexDefinition.parse(it.name, it.prefix, it.fields, rules=it.rules), indexed_fields(keys.model, it))
+            for it in undeclared
+        ]
         self._keys = keys
         prefix = keys.indexed_prefix
         self._indexes = indexes
@@ -95,7 +106,19 @@ class RecordChecker:
                 cause = cause_of_miss(index, self._definitions[name], field, value, record.value)
                 message = f"index {name!r} does not find {format_key(record.key)} by {field.path!r}: {cause}"
                 found.append(RecordProblem(key, field.path, message, name))
-        return found
+        return [*found, *self._missed_by_undeclared(key, record, value)]
+
+    def _missed_by_undeclared(self, key: bytes, record: Record, value: Any) -> Iterator[RecordProblem]:
+        covering = [each for each in self._undeclared if record.key.startswith(each[0].prefix)]
+        if not covering or not has_json_form(value) or (written := unchecked_json(value)) == record.value:
+            return
+        for definition, fields in covering:
+            for place, field in enumerate(fields):
+                stored, shown = (stored_values(definition, place, each) for each in (record.value, written))
+                if field is not None and not shown <= stored and is_in_doubt(field.doubts(), record.value):
+                    problem = f"index {definition.name!r} does not find {format_key(record.key)} by {field.path!r}"
+                    yield RecordProblem(key, field.path, f"{problem}: {OUTDATED}", definition.name)
+                    break
 
     def misplacement(self, record: Record) -> str | None:
         return misplacement(self._keys, record) if isinstance(self._keys, ShardedKeys) else None
@@ -130,6 +153,7 @@ class SelectedEntries:
     """The fields by which a call has selected records in some indexes, and the filters of those indexes."""
 
     def __init__(self, model: type, selections: Sequence[tuple[ModelIndex, object]]) -> None:
+        self._model = model
         self._places = [
             (index.definition, place, field, descriptor_at(model, field.names))
             for index, selection in selections
@@ -143,7 +167,19 @@ class SelectedEntries:
             each.usual_values is None or (place and each.with_unknown_default()) for _, place, _, each in self._places
         )
 
-    def stand_for(self, found: bytes, value: Any) -> bool:
+    def is_to_be_deleted(self, wanted: ModelFilter, found: Record, present: Record) -> bool:
+        """A record that does not load is judged as it is stored. If the filter has doubts about it, it raises."""
+        if not wanted.matches(present):
+            return False
+        try:
+            value = load_model(self._model, present.value, present.key)
+        except LOAD_ERRORS:
+            if is_in_doubt(wanted.doubts, present.value):
+                raise
+            return not self._places or found.value == present.value
+        return not self._places or self._stand_for(found.value, value)
+
+    def _stand_for(self, found: bytes, value: Any) -> bool:
         """Whether an object has the entries by which the record `found` was selected. Raises ModelMismatch."""
         written = unchecked_json(value)
         for definition, place, field, described in self._places:
@@ -197,6 +233,13 @@ def shown_values(field: ModelIndexField, value: Any) -> list[set[bytes]]:
                 exact = convert_text(exact, Conversion.CASELESS)
             found.append({encode_index_value(it) for it in (exact, *map(printed, large_floats([exact])))})
     return found
+
+
+def has_several_entries(definition: IndexDefinition, text: bytes) -> bool:
+    try:
+        return len(deriver_of(replace(definition, prefix=b"", filter=None)).entries(b"", text)) > 1
+    except NotIndexable:  # the index has earlier rules, by which it may have several
+        return True
 
 
 def stored_values(definition: IndexDefinition, place: int, text: bytes) -> set[bytes]:

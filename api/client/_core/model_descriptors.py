@@ -141,6 +141,20 @@ def descriptor_at(model: type, names: Path) -> "FieldDescriptor":
     return FieldDescriptor(model, names)
 
 
+def descriptor_of_stored(model: type, stored_names: Sequence[str]) -> "FieldDescriptor | None":
+    """That of the field which a record has under these names. None if the model has none."""
+    found = None
+    for stored in stored_names:
+        kinds, names, within = (found.kinds, found.names, found.within) if found else ([model], (), None)
+        owners = [each for each in kinds if is_model(each) or is_typeddict(each)]
+        fields = [field for each in owners for field in model_fields(each, within).values()]
+        try:
+            found = descriptor_at(model, (*names, next((it.name for it in fields if stored in it.names), stored)))
+        except ModelMismatch:
+            return None
+    return found
+
+
 class FieldDescriptor:
     """A path with the `names` of Python. A number after an array is a position. `steps` are the stored names.
 

@@ -365,6 +365,12 @@ class ModelIndex:
             raise ModelMismatch(f"{self._label} needs a value for {first!r}: it has no entries for None", first)
         return tuple(field.selection(value) for field, value in zip(self.fields.values(), values, strict=False))
 
+    def is_one_value(self, selection: object) -> bool:
+        """Whether all matches of a selection are in the order of their keys, so that none can move."""
+        if not isinstance(selection, tuple) or len(selection) < len(self.fields):
+            return False
+        return not any(isinstance(each, AnyOf | Between | StartsWith) for each in selection)
+
     def _in_order(self, by_name: Mapping[str, ModelValue]) -> tuple[ModelValue, ...]:
         for name in by_name:
             if name not in self.fields:

@@ -6,15 +6,18 @@ Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from copy import copy
 from dataclasses import dataclass
-from typing import Any, Self
+from datetime import date
+from typing import Any, NamedTuple
 
 from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.indexes.index_definitions import FIELDS_MAX
+from ..._internal.indexes.index_fields import IndexField
+from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest, format_key
 from ..operations import AnyOf, Filter, OrderBy
 from ..results import Record
+from .declared_indexes import DeclaredIndex
 from .hints import warn_program
 from .model_conditions import (
     ORDERS,
@@ -27,7 +30,7 @@ from .model_conditions import (
     has_operators,
     limited_depth,
 )
-from .model_descriptors import NotStored, Written
+from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
 from .model_indexes import CASELESS
 from .model_operands import check_unit
@@ -65,13 +68,20 @@ class ModelFilter:
     """A filter on the objects of a `model`. The nodes get `sent`, and unless it `is_plain` the client tests the rest.
 
     A condition for which `is_indexed` holds is sent as the model writes its field, so that the index serves.
+    `sent` leaves room for the stored condition `further` within the limits of a filter.
     """
 
     def __init__(
-        self, *, model: type, given: Filter | None, is_indexed: Callable[[str, Any], bool] = lambda *_: False
+        self,
+        *,
+        model: type,
+        given: Filter | None,
+        is_indexed: Callable[[str, Any], bool] = lambda *_: False,
+        further: Written | None = None,
     ) -> None:
         self._model = model
         self._given = given
+        self._further = further or {}
         self._is_indexed = is_indexed
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
@@ -80,9 +90,10 @@ class ModelFilter:
         self._as_written = parse_filter(text_of(whole.as_written))
         self.written = whole.sent
         self.doubts = whole.doubts
-        if not _is_within_limits(whole.sent):
+        if not self._is_within_limits(whole.sent):
             self.written = self._of_indexed(checked_filter(given))
             self.doubts = None
+        self.is_widened = self.written != whole.as_written
         self.sent = None if given is None else text_of(self.written)
 
     def _of_filter(self, given: Mapping[str, Any]) -> Part:
@@ -151,7 +162,15 @@ class ModelFilter:
         if not doubts:
             return text_of(self.written), None
         certain, doubtful = (all_of([self.written, {name: doubts}]) for name in ("$nor", "$or"))
-        return (text_of(certain), text_of(doubtful)) if all(map(_is_within_limits, (certain, doubtful))) else None
+        fits = all(map(self._is_within_limits, (certain, doubtful)))
+        return (text_of(certain), text_of(doubtful)) if fits else None
+
+    def _is_within_limits(self, written: Written) -> bool:
+        try:
+            text_of(all_of([written, self._further]))
+        except InvalidRequest:
+            return False
+        return True
 
     def holds_for(self, value: Any, key: bytes) -> bool:
         """For the object of the record with this whole key."""
@@ -197,12 +216,8 @@ def checked_filter(given: Filter | None) -> Mapping[str, Any]:
     return written
 
 
-def _is_within_limits(written: Written) -> bool:
-    try:
-        text_of(written)
-    except InvalidRequest:
-        return False
-    return True
+def is_in_doubt(doubts: list[Written] | None, stored: bytes) -> bool:
+    return doubts is None or any(parse_filter(text_of(each)).matches(stored) for each in doubts)
 
 
 def warn_of_case(model: type, path: str, condition: Any) -> None:
@@ -218,26 +233,59 @@ def warn_of_case(model: type, path: str, condition: Any) -> None:
         )
 
 
+class IndexedPaths(NamedTuple):
+    """The fields of an index and those of its filter, with the names of a model."""
+
+    fields: Sequence[str]
+    filtered: Sequence[str]
+
+
+def indexed_fields(model: type, index: DeclaredIndex) -> list[FieldDescriptor | None]:
+    paths = [[step.member_names[0] for step in IndexField.parse(each).steps] for each in index.fields]
+    return [descriptor_of_stored(model, each) for each in paths]
+
+
+def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex]) -> Iterator[IndexedPaths]:
+    for declared in getattr(model, "__indexes__", ()):
+        names = [name for name, _ in _conditions(checked_filter(declared.filter))]
+        yield IndexedPaths([each.removesuffix(CASELESS) for each in declared.fields], names)
+    for index in undeclared:
+        names = [name for name, _ in _conditions(json.loads(index.filter or "{}"))]
+        filtered = [found.path if (found := descriptor_of_stored(model, names_of(it))) else it for it in names]
+        yield IndexedPaths([each.path if each else "" for each in indexed_fields(model, index)], filtered)
+
+
 class PlannedSelection:
     """The `filter`, the `order` and the `prefix` of a call whose index the cluster chooses.
 
-    With one value for the shard key, the prefix is that of its shard.
+    With one value for the shard key, the prefix is that of its shard. `undeclared` are the indexes that the cluster has
+    on the records beside those of the model.
     """
 
-    def __init__(self, *, keys: CollectionKeys, given: Filter | None, order_by: OrderBy | None = None) -> None:
+    def __init__(
+        self,
+        *,
+        keys: CollectionKeys,
+        given: Filter | None,
+        order_by: OrderBy | None = None,
+        undeclared: Sequence[DeclaredIndex] = (),
+    ) -> None:
+        self._keys = keys
+        self._order_by = order_by
         self._model = model = keys.model
         self._given = written = checked_filter(given)
         self.order = ModelOrder(model, order_by)
-        narrowed = {*_narrowed_paths(written), *self.order.paths[:1]}
-        indexes = [it for it in getattr(model, "__indexes__", ()) if it.fields[0].removesuffix(CASELESS) in narrowed]
-        self._indexed = {each.removesuffix(CASELESS) for index in indexes for each in index.fields}
-        self._of_partial_indexes = {name for each in indexes for name, _ in _conditions(checked_filter(each.filter))}
         self.prefix = keys.indexed_prefix
         if isinstance(keys, ShardedKeys):
             ObjectTests(model).of_filter(written)  # the shard key takes only checked values
             if isinstance(tag := keys.hash_tag(None, selected_values(written)), bytes):
                 self.prefix = keys.root + tagged(tag, b"")
-        self.filter = ModelFilter(model=model, given=written, is_indexed=self._is_indexed)
+        narrowed = {*_narrowed_paths(written), *self.order.paths[:1]}
+        covering = [each for each in undeclared if self.prefix.startswith(each.prefix)]
+        indexes = [each for each in _indexed_paths(model, covering) if each.fields[0] in narrowed]
+        self._indexed = {path for each in indexes for path in each.fields}
+        self._of_partial_indexes = {path for each in indexes for path in each.filtered}
+        self.filter = ModelFilter(model=model, given=written, is_indexed=self._is_indexed, further=self.order.condition)
 
     def _is_indexed(self, name: str, condition: Any) -> bool:
         if name in self._of_partial_indexes:
@@ -245,11 +293,16 @@ class PlannedSelection:
         is_negative = has_operators(condition) and condition.keys() <= {"$ne", "$nin", "$not"}
         return not is_negative and not self._indexed.isdisjoint({name, *_narrowed_paths({name: condition})})
 
-    def as_written(self) -> Self:
-        """With each condition as the model writes its field, for an index that the model does not declare."""
-        other = copy(self)
-        other.filter = ModelFilter(model=self._model, given=self._given, is_indexed=lambda *_: True)
-        return other
+    def served_by(self, undeclared: Sequence[DeclaredIndex]) -> "PlannedSelection":
+        if not undeclared:
+            return self
+        return PlannedSelection(keys=self._keys, given=self._given, order_by=self._order_by, undeclared=undeclared)
+
+    @property
+    def has_one_entry(self) -> bool:
+        """Whether the filter has one value for each field of the indexes that may serve, so that no match can move."""
+        values = selected_values(self._given)
+        return self._indexed <= {path for path, each in values if not isinstance(each, AnyOf | Mapping | date)}
 
     def criteria(self) -> dict[str, Any]:
         """The arguments of `Client.query`."""

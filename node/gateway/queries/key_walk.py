@@ -6,19 +6,26 @@ See docs/internals/patches.md.
 """
 
 from collections.abc import Sequence
-from typing import Annotated
+from typing import Annotated, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
+from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import Page, truncate_to_bytes
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.topology import Topology
 from ...statemachine.queries import QuerySpec
 from ...storage.keyspace import END, bounds_after, keys_with_prefix
 from .coverage import Coverage
 from .planner import QueryPlan
 from .scan import NO_INDEX
 from .visible_matches import SKIPPING_S_MAX
+
+Position = TypeVar("Position")
+
+WALKS_LEVEL = 4
+"""From this feature level on every gateway can continue a walk that a client has begun."""
 
 SORTED_KEYS_MAX = 4_096
 """So many matches of an index are read at one moment and sorted, for each page again. Raising it makes pages dearer,
@@ -38,6 +45,23 @@ class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
 
     def after_groups(self) -> "WalkPosition":
         return WalkPosition(self.done + self.span, self.span)
+
+
+def is_walk(request: queries_pb2.QueryRequest | kv_pb2.DeleteMatchesRequest, topology: Topology) -> bool:
+    """Below the level the flag is ignored, as by release 0.3.0. A token shows that another gateway knows the level."""
+    return request.walk and (topology.feature_level >= WALKS_LEVEL or bool(request.page_token))
+
+
+def position_in(token: bytes, checksum: bytes, kind: type[Position]) -> Position:
+    """Raises InvalidRequest."""
+    try:
+        return msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=kind)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise page_token.invalid_token("the page token is damaged") from error
+
+
+def token_of(position: msgspec.Struct | None, checksum: bytes) -> bytes:
+    return b"" if position is None else page_token.encode(msgspec.msgpack.encode(position), checksum)
 
 
 class KeyWalk:

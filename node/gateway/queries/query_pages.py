@@ -35,6 +35,7 @@ from .field_bounds import Scope
 from .index_advice import advice_on
 from .index_choice import Order, parse_order
 from .index_query import explain_gathering, explain_plan, page_limit
+from .key_walk import SORTED_KEYS_MAX, KeyWalk, WalkPosition, is_walk, position_in, token_of
 from .planner import Preferences, QueryPlan, QueryPlanner, check_criteria
 from .routes import RouteCounts
 from .selections import check_paths, invalid
@@ -56,13 +57,10 @@ class Cursor(msgspec.Struct, array_like=True, frozen=True):
     @classmethod
     def decode(cls, token: bytes, checksum: bytes) -> "Cursor":
         """Raises InvalidRequest."""
-        try:
-            return msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=cls)
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise page_token.invalid_token("the page token is damaged") from error
+        return position_in(token, checksum, cls)
 
     def token(self, checksum: bytes) -> bytes:
-        return page_token.encode(msgspec.msgpack.encode(self), checksum)
+        return token_of(self, checksum)
 
 
 def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> None:
@@ -122,6 +120,9 @@ class QueryPages:
         """Raises as `QueryPlanner.run` and `Coverage.gather`."""
         limits = self._coverage.limits
         check_criteria(request.criteria, topology, limits)
+        if is_walk(request, topology):
+            walk = partial(self._walk, request, deadline)
+            return await self._planner.run(request.criteria, topology, deadline, user, walk)
         check_query_lists(request, limits)
         check_paths(request.fields)
         page_limit(request.limit, limits)
@@ -142,6 +143,29 @@ class QueryPages:
         answer = partial(self._answer, call)
         preferences = Preferences(order, call.cursor.choice, call.reading)
         return await self._planner.run(request.criteria, topology, deadline, user, answer, preferences=preferences)
+
+    async def _walk(
+        self, request: queries_pb2.QueryRequest, deadline: float, planned: QueryPlan
+    ) -> queries_pb2.QueryResponse:
+        criteria = request.criteria
+        limits = self._coverage.limits
+        identity = [criteria.prefix, criteria.hash_tag, planned.filter.text.encode()]
+        checksum = page_token.query_checksum("", "walk", identity, descending=False)
+        start = position_in(request.page_token, checksum, WalkPosition) if request.page_token else None
+        if start is not None and len(start.last_key) > limits.key_bytes_max:
+            raise page_token.invalid_token("the page token is damaged")
+        walk = KeyWalk(
+            coverage=self._coverage,
+            criteria=criteria,
+            planned=planned,
+            limit=min(SORTED_KEYS_MAX, limits.page_examined_max),
+            bytes_max=limits.page_bytes_max,
+            deadline=deadline,
+        )
+        keys, following = await walk.next_keys(start)
+        self._routes.add_read(has_tag=tag_of(criteria) is not None)
+        walked = kv_pb2.WalkedKeys(keys=keys)
+        return queries_pb2.QueryResponse(walked=walked, next_page_token=token_of(following, checksum))
 
     async def _answer(self, call: QueryCall, planned: QueryPlan) -> queries_pb2.QueryResponse:
         request = call.request

@@ -11,14 +11,17 @@ from ringhold.api.errors import InvalidRequest
 from ringhold.node.gateway.queries.field_bounds import Scope
 from ringhold.node.gateway.queries.index_advice import advice_on, needs_index
 from ringhold.node.gateway.queries.index_choice import access_to, parse_order
+from ringhold.node.gateway.queries.key_walk import WalkPosition, position_in
 from ringhold.node.gateway.queries.query_pages import Cursor
+from ringhold.node.gateway.queries.sweep import SweepPosition
 from ringhold.node.storage.keyspace import leading_fields
 
 
 def check(data: bytes) -> None:
     """What is valid has ascending ranges, or an error that says what to create."""
-    with suppress(InvalidRequest):
-        Cursor.decode(page_token.encode(data, bytes(8)), bytes(8))
+    for kind in (Cursor, WalkPosition, SweepPosition):
+        with suppress(InvalidRequest):
+            position_in(page_token.encode(data, bytes(8)), bytes(8), kind)
     assert data.startswith(leading_fields(data, 2))
     wanted, order_line, *fields = (data.decode(errors="replace") + "\n").split("\n")
     try:

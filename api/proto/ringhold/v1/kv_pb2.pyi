@@ -548,26 +548,36 @@ class QueryExplanation(_message.Message):
     def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ..., route: _Optional[_Union[QueryExplanation.Route, str]] = ..., index: _Optional[str] = ..., advice: _Optional[str] = ...) -> None: ...
 
 class DeleteMatchesRequest(_message.Message):
-    __slots__ = ("query", "key_prefix", "page_token", "dry_run", "whole_index")
+    __slots__ = ("query", "key_prefix", "page_token", "dry_run", "whole_index", "walk")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     KEY_PREFIX_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
     WHOLE_INDEX_FIELD_NUMBER: _ClassVar[int]
+    WALK_FIELD_NUMBER: _ClassVar[int]
     query: GetByIndexRequest
     key_prefix: bytes
     page_token: bytes
     dry_run: bool
     whole_index: bool
-    def __init__(self, query: _Optional[_Union[GetByIndexRequest, _Mapping]] = ..., key_prefix: _Optional[bytes] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., whole_index: bool = ...) -> None: ...
+    walk: bool
+    def __init__(self, query: _Optional[_Union[GetByIndexRequest, _Mapping]] = ..., key_prefix: _Optional[bytes] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., whole_index: bool = ..., walk: bool = ...) -> None: ...
 
 class DeleteMatchesResponse(_message.Message):
-    __slots__ = ("count", "next_page_token")
+    __slots__ = ("count", "next_page_token", "walked")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    WALKED_FIELD_NUMBER: _ClassVar[int]
     count: int
     next_page_token: bytes
-    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ...) -> None: ...
+    walked: WalkedKeys
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ...) -> None: ...
+
+class WalkedKeys(_message.Message):
+    __slots__ = ("keys",)
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    keys: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, keys: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Segment(_message.Message):
     __slots__ = ("number", "total")

@@ -1,0 +1,94 @@
+# Written by `make client` from _async/collection_deletes.py: change that module instead.
+"""Deletes the records of a collection whose objects the client must test (P21). See docs/internals/models.md."""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, TypeAlias
+
+from ..._internal.arguments import Duration
+from ...errors import TRANSIENT_ERRORS, ConditionNotMet, Incomplete, InDoubt, Reason, RingholdError
+from ..operations import Delete
+from ..results import Record
+
+if TYPE_CHECKING:
+    from .client import Client
+
+Reading: TypeAlias = Callable[[], Iterator[list[Record]]]
+
+DELETE_ROUNDS_MAX = 100
+"""If others change a record between so many reads and deletes, the call is incomplete."""
+
+PASSES_MAX = 10
+"""The same for the reads of a whole selection, which a record can evade by moving in its index."""
+
+
+class Deletion:
+    """Removes records on condition of the version that was tested. `is_meant` gets each as found, and as it is now."""
+
+    def __init__(
+        self, *, client: "Client", is_meant: Callable[[Record, Record], bool], timeout: Duration | None
+    ) -> None:
+        self._client = client
+        self._is_meant = is_meant
+        self._timeout = timeout
+        self._deleted = 0
+        self._has_begun = False
+        self._has_met_writes = False
+        self._has_left_some = False
+
+    def run(self, find: Reading, sweep: Reading | None = None, *, can_move: bool = False) -> int:
+        """Returns the number of deleted records. For an index, `sweep` has at least all that `find` has missed."""
+        try:
+            self._delete_all(find)
+            if sweep is not None and (can_move or self._has_met_writes):
+                self._delete_missed(find, sweep)
+        except (*TRANSIENT_ERRORS, InDoubt) as error:
+            if not self._has_begun:
+                raise
+            raise self._incomplete(error.reason, dict(error.details)) from error
+        if self._has_left_some:
+            raise self._incomplete("other writes keep changing them", {})
+        return self._deleted
+
+    def _incomplete(self, cause: str, details: dict[str, str]) -> Incomplete:
+        message = f"at least {self._deleted} records were deleted, and others may be left ({cause})"
+        return Incomplete(Reason.INCOMPLETE, message, {**details, "deleted": str(self._deleted)})
+
+    def _delete_missed(self, find: Reading, sweep: Reading) -> None:
+        """Only `find` tells which version of a record is selected, so a sweep just decides whether it runs again.
+
+        A record that matches throughout is in each sweep, and evades `find` only by a change. So new records, which
+        may come for ever, don't prolong the call.
+        """
+        suspects = self._versions_in(sweep)
+        for _ in range(PASSES_MAX):
+            if not suspects:
+                break
+            self._delete_all(find)
+            left = self._versions_in(sweep)
+            suspects = {key: version for key, version in left.items() if suspects.get(key, version) != version}
+        self._has_left_some = bool(suspects)
+
+    def _versions_in(self, sweep: Reading) -> dict[bytes, int]:
+        return {each.key: each.version for page in sweep() for each in page if self._is_meant(each, each)}
+
+    def _delete_all(self, find: Reading) -> None:
+        for page in find():
+            self._delete({each.key: each for each in page})
+
+    def _delete(self, found: dict[bytes, Record]) -> None:
+        present: Sequence[Record | None] = list(found.values())
+        for _ in range(DELETE_ROUNDS_MAX):
+            if not (meant := [each for each in present if each is not None and self._is_meant(found[each.key], each)]):
+                return
+            self._has_begun = True
+            deletes = [Delete(each.key, if_version=each.version) for each in meant]
+            results = self._client.batch(deletes, timeout=self._timeout)
+            errors = {it.key: got for it, got in zip(meant, results, strict=True) if isinstance(got, RingholdError)}
+            self._deleted += len(meant) - len(errors)
+            if not errors:
+                return
+            if failure := next((each for each in errors.values() if not isinstance(each, ConditionNotMet)), None):
+                raise failure
+            self._has_met_writes = True
+            present = self._client.get_many(list(errors), timeout=self._timeout)
+        self._has_left_some = True

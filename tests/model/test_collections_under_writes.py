@@ -1,0 +1,93 @@
+"""Where the client tests or adds up the objects of a collection, a call keeps the guarantees that the nodes give it."""
+
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from itertools import count
+from typing import ClassVar
+
+import pytest
+from model.cluster import client_of, replaced
+from support.virtual_time import virtual_time
+
+from ringhold import Between, Incomplete, Index, Set
+
+ACCOUNTS = 24
+
+
+@dataclass
+class Account:
+    __indexes__: ClassVar = (Index("by_rank", "rank"),)
+
+    rank: int
+    coins: int = 1
+
+    def __post_init__(self):
+        assert self.coins >= 0
+
+
+@asynccontextmanager
+async def ranked_accounts():
+    """Their index has several pages."""
+    async with client_of(page_examined_max=4, page_bytes_max=400) as client:
+        accounts = client.collection(Account, prefix="a/")
+        await accounts.ensure_indexes()
+        await accounts.batch([Set(str(rank), Account(rank)) for rank in range(ACCOUNTS)])
+        yield accounts
+
+
+def between_requests(client, write):
+    """Runs `write` after each request of the client."""
+    run = client._run
+
+    async def run_and_write(call):
+        result = await run(call)
+        client._run = run
+        await write()
+        client._run = run_and_write
+        return result
+
+    client._run = run_and_write
+
+
+@pytest.mark.parametrize("needed_level", [4, 99], ids=["walk", "cluster without walks"])
+@virtual_time
+async def test_an_aggregate_counts_a_record_once_that_moves_in_the_index(needed_level):
+    async with ranked_accounts() as accounts:
+        ranks = count(ACCOUNTS)
+
+        async def move_first_to_the_end():
+            rank = next(ranks)
+            await accounts.set(str(rank % ACCOUNTS), Account(rank))
+
+        between_requests(accounts.client, move_first_to_the_end)
+        with replaced("WALKS_LEVEL", needed_level):
+            result = await accounts.aggregate({"coins": {"$sum": "coins"}}, filter={"rank": {"$gte": 0}})
+        assert result.total["coins"] == ACCOUNTS
+        assert await accounts.query({"rank": {"$gte": 0}}).count() == ACCOUNTS
+
+
+@pytest.mark.parametrize("needed_level", [4, 99], ids=["sweep", "cluster without sweeps"])
+@virtual_time
+async def test_a_delete_removes_the_records_that_move_within_its_selection(needed_level):
+    """One moves behind the position, and one after it was found. A third leaves the selection, and stays."""
+    async with ranked_accounts() as accounts:
+        client = accounts.client
+        await accounts.batch([Set(str(rank), Account(rank, coins=0)) for rank in range(5, 20)])
+
+        async def after_moves(operations, **options):
+            del client.batch
+            await accounts.batch([Set("23", Account(-1)), Set("0", Account(-2)), Set("1", Account(100))])
+            return await client.batch(operations, **options)
+
+        client.batch = after_moves
+        with replaced("WALKS_LEVEL", needed_level):
+            assert await accounts.delete_matches("by_rank", Between(-9, 50), filter={"coins": 1}) == 8
+        assert [each.key async for each in accounts.scan(filter={"coins": 1})] == [b"1"]
+
+
+@virtual_time
+async def test_a_delete_that_other_writes_always_precede_is_incomplete():
+    async with ranked_accounts() as accounts:
+        between_requests(accounts.client, lambda: accounts.set("0", Account(0)))
+        with replaced("DELETE_ROUNDS_MAX", 3), pytest.raises(Incomplete, match="at least 2 records"):
+            await accounts.delete_range(prefix="", filter={"rank": {"$lt": 3}})
