@@ -265,3 +265,27 @@ async def test_a_delete_removes_a_record_that_does_not_fit_if_its_tested_fields_
         await client.set("b/2", '{"due": "2030-01-01T00:00:00Z"}')
         assert await bills.delete_range(prefix="", filter={"due": {"$lt": NOON}}) == 1
         assert await client.exists("b/2")
+
+
+class Lowered:
+    def __get__(self, instance, owner):
+        return "" if instance is None else instance.lowered
+
+    def __set__(self, instance, value):
+        instance.lowered = value.lower()
+
+
+@dataclass
+class Note:
+    topic: str = Lowered()
+    keep: bool = 1
+
+
+@virtual_time
+async def test_a_delete_knows_a_descriptor_and_a_number_as_the_default_of_a_bool():
+    async with client_of() as client:
+        notes = client.collection(Note, prefix="n/")
+        await client.set("n/1", '{"topic": "TAX"}')
+        for name, value in (("topic", "tax"), ("keep", True)):
+            assert await notes.delete_range(prefix="", filter={name: {"$ne": value}}) == 0
+            assert await notes.count(filter={name: value}) == 1

@@ -268,9 +268,9 @@ def _is_same_array(tests: Sequence[Test], value: Any) -> bool:
 
 
 def _is_related(field: FieldDescriptor, relation: str, meant: Any, shown: Any) -> bool:
-    """As for the nodes, a value of another type is neither equal nor ordered."""
+    """As for the nodes, a value of another type is neither equal nor ordered. But a bool may have the default 1."""
     value = comparable(shown)
-    if isinstance(value, bool) != isinstance(meant, bool) or is_nan(value):
+    if (isinstance(value, bool) != isinstance(meant, bool) and field.kinds != [bool]) or is_nan(value):
         return False
     if isinstance(value, datetime) and isinstance(meant, datetime):
         if (value.utcoffset() is None) != (meant.utcoffset() is None):

@@ -458,6 +458,8 @@ def _is_compared_alike(default: Any, field: ModelField) -> bool:
     """A default is not validated, and its JSON has neither aliases nor infinities."""
     if isinstance(default, list | tuple | AbstractSet):
         return all(_is_compared_alike(each, field) for each in default)
+    if kinds_of(field) == [bool]:
+        return default is None or default is msgspec.UNSET or isinstance(default, bool)
     if isinstance(default, datetime):
         return default.utcoffset() is not None
     if isinstance(default, float):

@@ -42,6 +42,9 @@ def is_read_by_code(field: ModelField) -> bool:
     owner = field.owner
     if field_validators(field) or any(not _is_hook_of_library(each.function) for each in model_validators(owner)):
         return True
+    attribute = inspect.getattr_static(owner, field.name, None)
+    if inspect.isdatadescriptor(attribute) and not inspect.ismemberdescriptor(attribute):  # such as a property
+        return True
     if is_pydantic(owner) and not _reads_as_usual(field):
         return True
     return any(_is_unknown(each) or _converts(each) for each in _parts(field))
