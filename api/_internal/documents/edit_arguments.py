@@ -27,7 +27,7 @@ EXAMPLES = {
 }
 
 LIST_KINDS = (EditKind.REMOVE, EditKind.APPEND, EditKind.ADD_MISSING)
-OPERAND_NAMES = {Decimal: "$numberDecimal", date: "$date", UUID: "$uuid"}
+OPERAND_NAMES: Mapping[type, str] = {Decimal: "$numberDecimal", date: "$date", UUID: "$uuid"}
 
 
 @dataclass(frozen=True, slots=True)

@@ -157,7 +157,7 @@ def edits_in(sent: kv_pb2.Edits) -> list[Edit]:
 
 
 def _edit_in(sent: kv_pb2.Edit) -> Edit:
-    if sent.kind not in NAMED_KINDS:
+    if int(sent.kind) not in NAMED_KINDS:
         raise _invalid("an edit has no kind, or one that this version does not know")
     kind = EditKind(sent.kind)
     if not sent.converting_operand:
