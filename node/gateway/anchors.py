@@ -10,11 +10,20 @@ from collections.abc import Sequence
 
 from xxhash import xxh3_128_digest
 
-from ...api.errors import RingholdError
+from ...api._internal.wire.commands import ANCHOR_WANTED
+from ...api.errors import Reason, RingholdError, error_for
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS
 from ..statemachine.operations import Command
 from .outcomes import check_answered, read_outcome
 from .routing.router import Router
+
+NO_ANCHORS = (0, ANCHOR_WANTED)
+
+
+def wanted_anchor(anchor_ms: int) -> RingholdError:
+    """The answer to ANCHOR_WANTED. A client asks, because it must know the anchor to resolve a lost attempt."""
+    message = "nothing was applied: send the request again with the anchor of this error"
+    return error_for(Reason.REQUEST_EXPIRED, message, {"anchor": str(anchor_ms)})
 
 
 async def first_attempts_ms(

@@ -10,7 +10,7 @@ import msgspec
 
 from ...api._internal.access_rules import Permissions
 from ...api._internal.documents.edits import fit_to_level, work_to_check
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id
+from ...api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, command_id
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
@@ -23,7 +23,7 @@ from ..runtime.slices import COMMANDS_S_MAX, ITEM_WORK, Slice
 from ..statemachine.cost import CHECKING_WORK_MAX, checking_work, parsing_work
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import Command, key_of
-from .anchors import first_attempts_ms
+from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
 from .gathering import Gathering, GatheringRoom
 from .mutations import (
     MUTATIONS,
@@ -140,7 +140,7 @@ class BatchInProgress:
         for each in self._commands:
             if each.positions:  # else all of its mutations were rejected
                 by_partition.setdefault(each.partition, []).append(each)
-                if not each.anchor and (request.request_id or not each.request_id.startswith(shared_id)):
+                if each.anchor in NO_ANCHORS and (request.request_id or not each.request_id.startswith(shared_id)):
                     unanchored.setdefault(each.partition, []).append(each)
         anchoring = [(some, by_partition.pop(partition)) for partition, some in unanchored.items()]
         independent: list[BatchCommand] = []
@@ -302,20 +302,25 @@ class BatchInProgress:
     async def _anchor_and_run(self, unanchored: Sequence[BatchCommand], commands: Sequence[BatchCommand]) -> None:
         """Run the commands of one partition. The caller has given those in `unanchored` an id, but no anchor."""
         group = group_of_partition(commands[0].partition)
+        anchors: list[int] = []
         try:
             for start in range(0, len(unanchored), OPERATIONS_PER_SLICE):
                 if self._is_large:
                     await next_slice()
-                some = unanchored[start : start + OPERATIONS_PER_SLICE]
-                ids = [each.request_id for each in some]
-                anchors = await first_attempts_ms(self._router, group, ids, self._owner, self._deadline)
-                for command, anchor in zip(some, anchors, strict=True):
-                    command.anchor = anchor
+                ids = [each.request_id for each in unanchored[start : start + OPERATIONS_PER_SLICE]]
+                anchors += await first_attempts_ms(self._router, group, ids, self._owner, self._deadline)
         except RingholdError as error:
             self._fail((position for each in commands for position in each.positions), error)
             return
         if self._is_large:
             await next_slice()
+        for command, anchor in zip(unanchored, anchors, strict=True):
+            if command.anchor == ANCHOR_WANTED:
+                self._fail(command.positions, wanted_anchor(anchor))
+            else:
+                command.anchor = anchor
+        answered = {each.positions[0] for each in unanchored if each.anchor == ANCHOR_WANTED}
+        commands = [each for each in commands if each.positions[0] not in answered]
         if share_keys(commands):
             await self._run_in_order(commands)
         else:

@@ -15,7 +15,7 @@ import msgspec
 
 from ...api._internal.access_rules import Permissions
 from ...api._internal.documents.edits import fit_to_level
-from ...api._internal.wire.commands import REQUEST_ID_BYTES
+from ...api._internal.wire.commands import ANCHOR_WANTED, REQUEST_ID_BYTES
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import keys_of_transaction
 from ...api.limits import KIB, Limits
@@ -34,7 +34,7 @@ from ..statemachine.encoding import Outcome, Verdict, decode_row
 from ..statemachine.levels import TRANSACTIONS_LEVEL, check_enabled, owner_at
 from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
-from .anchors import first_attempts_ms
+from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
 from .batches import BatchInProgress, check_batch
 from .delete_filtered import FilteredDeletes, scan_of
 from .delete_matches import MatchDeletes
@@ -245,7 +245,7 @@ class Gateway:
             check_enabled(operation, topology.feature_level)
             command = Command(request_id, request.anchor, operation, 1, owner=owner, has_patches=has_patches)
             partition = partition_of(request.key, topology.partitions)
-            if not command.anchor_ms and request.request_id:
+            if command.anchor_ms in NO_ANCHORS and request.request_id:
                 await self._anchor(command, partition, deadline)
             applied = await self.submitter.submit(group_of_partition(partition), command, deadline)
             result = applied_outcome(applied, changes=1).results[0]
@@ -260,9 +260,10 @@ class Gateway:
     async def _anchor(self, command: Command, partition: int, deadline: float) -> None:
         """For a caller that has chosen the id, and so may repeat the request at any gateway."""
         group = group_of_partition(partition)
-        (command.anchor_ms,) = await first_attempts_ms(
-            self.router, group, [command.request_id], command.owner, deadline
-        )
+        (anchor_ms,) = await first_attempts_ms(self.router, group, [command.request_id], command.owner, deadline)
+        if command.anchor_ms == ANCHOR_WANTED:
+            raise wanted_anchor(anchor_ms)
+        command.anchor_ms = anchor_ms
 
     async def _patch_and_read(
         self, request: kv_pb2.PatchRequest, deadline: float, user: Permissions | None
@@ -422,7 +423,7 @@ class Gateway:
         owner = owner_at(topology.feature_level, user)
         has_patches = any(operation[0] in PATCH_KINDS for operation in chain(*lists))
         command = Command(request_id, request.anchor, transaction, len(keys), owner=owner, has_patches=has_patches)
-        if not command.anchor_ms and request.request_id:
+        if command.anchor_ms in NO_ANCHORS and request.request_id:
             await self._anchor(command, partition, deadline)
         other_key = next((key for key in keys if partition_of(key, topology.partitions) != partition), None)
         if other_key is None:

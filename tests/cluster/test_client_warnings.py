@@ -2,11 +2,13 @@
 
 from dataclasses import dataclass
 from decimal import Decimal
+from random import Random
 
 import pytest
 from support.nodes import run_ringhold
 
 from ringhold import AsyncClient, Client, Conflict, Index, Set
+from ringhold.api.client._core.retry_state import draw_request_id
 
 PREFIX = "warned/"
 
@@ -144,7 +146,8 @@ def test_the_maximum_of_money_as_text(client):
     ],
 )
 def test_a_request_id_without_an_anchor(client, write):
-    """It looks like a key for idempotency, but a call in the next minute would be another write."""
-    write(client, None)
+    """An id of the program's own counts once. One that a client has drawn, as InDoubt has it, needs its anchor."""
+    own = b"%d" % id(write)
+    assert write(client, own) == write(client, own)
     with pytest.warns(UserWarning, match="without an anchor"):
-        write(client, b"%d" % id(write))
+        write(client, draw_request_id(Random()))

@@ -3,6 +3,7 @@
 import random
 from typing import Any
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -218,6 +219,7 @@ operations = st.lists(
 )
 
 
+@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 @given(operations=operations, timeout_s=deadlines, script=scripts, seed=st.integers(0, 9))
 def test_a_batch_retries_whole_commands_and_ends_within_its_deadline(
     operations: list[Any], timeout_s: float, script: list[Any], seed: int

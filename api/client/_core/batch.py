@@ -5,6 +5,7 @@ Like a single mutation (see calls.py), a batch needs an anchor for each partitio
 
 from collections.abc import Mapping, Sequence
 
+from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import KeyNotFound, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import OPERATION_KINDS, Operation, add_operation
@@ -59,24 +60,40 @@ class BatchCall(Call[list[OperationResult]]):
             partitions = self._partitions or [routing.partition_of(key) for key in self._keys]
             self._groups = group_operations(self._operations, self._keys, partitions, self._request_id)
         for group in self._groups:
-            if isinstance(group.retries, MutationRetryState) and group.retries.anchor is None:
-                group.retries.anchor = routing.log_time_ms(group.partition, now)
+            retries = group.retries
+            if isinstance(retries, MutationRetryState) and not retries.must_ask_for_anchor(routing.feature_level):
+                retries.anchor = retries.anchor or routing.log_time_ms(group.partition, now)
         without_anchor = [group for group in self._groups if group.needs_anchor and not group.is_complete]
         if without_anchor and not self._has_requested_anchors:
-            # The response to a Get carries the log time of the partition, so one key of each group is read.
             self._has_requested_anchors, self._sent = True, without_anchor
-            request = kv_pb2.BatchRequest()
-            for group in without_anchor:
-                request.operations.add().get.key = self._keys[group.positions[0]]
-            return self._send(request, now, self._handle_anchors, self._handle_preparation_error)
+            return self._send(self._anchors_request(), now, self._handle_anchors, self._handle_preparation_error)
         return self._send_operations(now)
 
     # Anchors
 
+    def _anchors_request(self) -> kv_pb2.BatchRequest:
+        """Asks for the anchor of a named group. Of another it reads one key, whose response carries the log time."""
+        request = kv_pb2.BatchRequest(request_id=self._request_id)
+        for group in self._sent:
+            if not group.is_named:
+                request.operations.add().get.key = self._keys[group.positions[0]]
+                continue
+            for position in group.positions:
+                request.operations.append(self._request.operations[position])
+                getattr(request.operations[-1], OPERATION_KINDS[type(self._requests[position])]).anchor = ANCHOR_WANTED
+        return request
+
     def _handle_anchors(self, response: kv_pb2.BatchResponse, now: float) -> Effect[list[OperationResult]]:
+        if len(response.results) != sum(len(group.keys) if group.is_named else 1 for group in self._sent):
+            return self._handle_preparation_error(wrong_number_of_results(), now)
+        results = iter(response.results)
         # A group that still has no anchor is left out of the next attempt, and requests one again after it.
-        for group, result in zip(self._sent, response.results, strict=False):
+        for group in self._sent:
             assert isinstance(group.retries, MutationRetryState)
+            if group.is_named:
+                group.record_wanted_anchor({at: self._error_of(at, next(results), now) for at in group.keys})
+                continue
+            result = next(results)
             error = self._error_of(group.positions[0], result, now) if result.HasField("error") else None
             if error is None:
                 self._context.routing.observe_header(result.get.header, self._address, now)
@@ -127,9 +144,7 @@ class BatchCall(Call[list[OperationResult]]):
     def _handle_response(self, response: kv_pb2.BatchResponse, now: float) -> Effect[list[OperationResult]]:
         positions = self._sent_positions()
         if len(response.results) != len(positions):
-            return self._handle_error(
-                error_for(Reason.UNKNOWN, "a batch response has the wrong number of results"), now
-            )
+            return self._handle_error(wrong_number_of_results(), now)
         received = dict(zip(positions, response.results, strict=True))
         errors = [group.record_results(self._results_of(group, received, now)) for group in self._sent]
         failures = [error for error in errors if error is not None]
@@ -188,3 +203,7 @@ class BatchCall(Call[list[OperationResult]]):
                 group.record_deadline()
             results.update(group.results)
         return Finish([results[position] for position in range(len(self._operations))])
+
+
+def wrong_number_of_results() -> RingholdError:
+    return error_for(Reason.UNKNOWN, "a batch response has the wrong number of results")

@@ -8,6 +8,7 @@ that concerns failures. The clients carry out the effects. See docs/reference/py
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
+from copy import deepcopy
 from dataclasses import dataclass, field
 from functools import cached_property
 from math import inf
@@ -18,6 +19,7 @@ from msgspec import Struct
 
 from ..._internal.backoff import longest_pause_s
 from ..._internal.values.paths import VALUES_LEVEL
+from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
@@ -617,13 +619,18 @@ class MutationCall(Call[Result]):
     def _first_request(self, state: PartitionState, now: float) -> Message | None:
         retries, request = self._retries, self._request
         if retries.anchor is None:
-            if now - state.observed_at > self._context.config.anchor_age_s_max:
+            if retries.is_named or now - state.observed_at > self._context.config.anchor_age_s_max:
                 return None
             retries.anchor = state.log_time_ms
         request.request_id, request.anchor = retries.request_id, retries.anchor
         return request
 
     def _attempt(self, now: float) -> Effect[Result]:
+        if self._retries.must_ask_for_anchor(self._context.routing.feature_level):
+            question = deepcopy(self._request)  # it needs the same rights, and reaches the same partition
+            question.request_id = self._retries.request_id
+            question.anchor = ANCHOR_WANTED
+            return self._send(question, now, self._handle_response, self._handle_preparation_error)
         if self._retries.anchor is None:
             self._retries.anchor = self._context.routing.log_time_ms(self._partition(), now)
         if self._retries.anchor is None:
@@ -641,6 +648,8 @@ class MutationCall(Call[Result]):
     def _handle_preparation_error(self, error: RingholdError, now: float) -> Effect[Result]:
         if isinstance(error, KeyNotFound):
             self._retries.set_anchor(log_time_in(error))
+            return self._next_step(now)
+        if self._retries.take_wanted_anchor(error):
             return self._next_step(now)
         final = self._anchor_retries.record_error(error)
         if final is not None:

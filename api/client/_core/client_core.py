@@ -24,7 +24,7 @@ from ..._internal.arguments import (
     wrong_type,
 )
 from ..._internal.host.system import asks_for_traces
-from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
+from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ..._internal.wire.transactions import keys_of_transaction
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, queries_pb2, usage_pb2
@@ -47,7 +47,7 @@ from .calls import (
 from .cluster_operations import ClusterOperation
 from .config import ClientConfig
 from .pages import Pages
-from .retry_state import ChangeRetryState, ReadRetryState
+from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id, is_drawn, warn_of_missing_anchor
 from .routing import Routing
 from .split_batch import SplitBatch
 from .usage import Usage, UsageCall, usage_of
@@ -128,9 +128,7 @@ class ClientCore:
         request = kv_pb2.PatchRequest(return_record=True)
         patch._fill(request)
         fill_condition(request, patch.if_absent, patch.if_present, patch.if_version)
-        timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(patch.request_id)
-        if patch.request_id and not patch.anchor:
-            warn_of_missing_anchor()
+        timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(patch.request_id, patch.anchor)
         return PreviousRecordCall(
             self._context, request.key, timeout_s, request, wire.patched_record, request_id, check_anchor(patch.anchor)
         )
@@ -143,9 +141,7 @@ class ClientCore:
         parse: Callable[[Any], Any] = wire.version_or_number
         if with_previous is not False and check_bool("return_previous", with_previous):
             request.return_previous, kind, parse = True, PreviousRecordCall, wire.with_previous
-        if request_id and not anchor:
-            warn_of_missing_anchor()
-        timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(request_id)
+        timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(request_id, anchor)
         return kind(self._context, request.key, timeout_s, request, parse, request_id, check_anchor(anchor))
 
     def transact(
@@ -161,11 +157,8 @@ class ClientCore:
             from .decimal_comparisons import DecimalTransactionCall, decimal_relations
 
             kind = DecimalTransactionCall if decimal_relations(request) else MutationCall
-        if request_id and not anchor:
-            warn_of_missing_anchor()
-        call = kind(
-            self._context, keys[0], timeout_s, request, parse, self._request_id(request_id), check_anchor(anchor)
-        )
+        request_id = self._request_id(request_id, anchor)
+        call = kind(self._context, keys[0], timeout_s, request, parse, request_id, check_anchor(anchor))
         return call.with_other_keys(keys[1:])
 
     def ticket(self) -> "Ticket":
@@ -194,14 +187,13 @@ class ClientCore:
     def batch(self, operations: Iterable[Operation], request_id: bytes | None, timeout: Duration | None) -> SplitBatch:
         checked = check_operations(operations)
         for each in checked:
-            if (request_id or getattr(each, "request_id", None)) and isinstance(each, Mutation) and not each.anchor:
-                warn_of_missing_anchor()
-                break
+            if (given := getattr(each, "request_id", None) or request_id) and isinstance(each, Mutation):
+                check_repetition(given, each.anchor)
         return SplitBatch(
             context=self._context,
             operations=checked,
             timeout_s=self.call_timeout_s(timeout),
-            request_id=self._request_id(request_id),
+            request_id=check_request_id(request_id) or self._request_id(None),
         )
 
     def bulk_read(
@@ -295,17 +287,14 @@ class ClientCore:
         """The timeout of a call: `timeout`, or the client's default if it is None."""
         return self._timeout_s if timeout is None else check_seconds("timeout", timeout)
 
-    def _request_id(self, request_id: bytes | None) -> bytes:
-        return (request_id is not None and check_request_id(request_id)) or self._context.rng.randbytes(
-            REQUEST_ID_BYTES
-        )
+    def _request_id(self, request_id: bytes | None, anchor: int | None = None) -> bytes:
+        if request_id is None or not check_request_id(request_id):
+            return draw_request_id(self._context.rng)
+        check_repetition(request_id, anchor)
+        return request_id
 
 
-def warn_of_missing_anchor() -> None:
-    """The client must know the anchor to resolve a lost write, so it can't leave the choice to a gateway."""
-    from .hints import warn_program  # a program without warnings starts faster
-
-    warn_program(
-        "a request_id without an anchor does not keep another call from counting again: give the request_id and the "
-        "anchor of InDoubt, or record the id with if_absent in a transaction"
-    )
+def check_repetition(request_id: object, anchor: int | None) -> None:
+    """Warns if a program gives the id of InDoubt, and has forgotten its anchor."""
+    if not anchor and isinstance(request_id, bytes) and is_drawn(request_id):
+        warn_of_missing_anchor("if the client has drawn it")

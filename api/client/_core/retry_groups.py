@@ -13,7 +13,7 @@ from ..._internal.wire.commands import command_id
 from ...errors import InDoubt, KeyNotFound, RingholdError
 from ..operations import Get, Operation
 from ..results import Record
-from .retry_state import MutationRetryState, ReadRetryState
+from .retry_state import MutationRetryState, ReadRetryState, without_doubt
 
 OperationResult: TypeAlias = Record | int | RingholdError
 """The result of an operation of a batch: a Record of a Get, a version, the number of an Increment, or an error."""
@@ -39,6 +39,10 @@ class RetryGroup:
     @property
     def needs_anchor(self) -> bool:
         return isinstance(self.retries, MutationRetryState) and self.retries.anchor is None
+
+    @property
+    def is_named(self) -> bool:
+        return isinstance(self.retries, MutationRetryState) and self.retries.is_named
 
     @property
     def has_no_effect(self) -> bool:
@@ -73,6 +77,18 @@ class RetryGroup:
         """Records that an attempt failed as a whole. Returns the same as `record_results`."""
         return self.record_results(dict.fromkeys(self.positions, error))
 
+    def record_wanted_anchor(self, errors: Mapping[int, RingholdError]) -> None:
+        """Records the answers to ANCHOR_WANTED. An operation that is invalid or denied has its own error instead."""
+        assert isinstance(self.retries, MutationRetryState)
+        for error in errors.values():
+            if self.retries.take_wanted_anchor(error):
+                return
+            if ReadRetryState().record_error(error) is None:
+                self.retries.record_anchor_error(without_doubt(error))
+                return
+        self.results |= errors
+        self.is_complete = True
+
     def record_deadline(self) -> None:
         """Gives each operation without a result the error for the passed deadline."""
         for position in self.positions:
@@ -102,7 +118,11 @@ def group_operations(
             retries = MutationRetryState(operation.request_id, key, operation.anchor)
             groups.append(RetryGroup(retries, partition, {position: key}))
         elif partition in commands:
-            commands[partition].keys[position] = key
+            group = commands[partition]
+            group.keys[position] = key
+            if operation.anchor and group.needs_anchor:  # as for a gateway, the first one counts
+                group.retries = MutationRetryState(request_id, key, operation.anchor)
         else:
-            commands[partition] = RetryGroup(MutationRetryState(request_id, key), partition, {position: key})
+            retries = MutationRetryState(request_id, key, operation.anchor)
+            commands[partition] = RetryGroup(retries, partition, {position: key})
     return [*groups, *commands.values()]

@@ -4,8 +4,10 @@ Once an attempt at a mutation may have reached a leader, only an outcome from th
 do not prove that the first attempt was not applied. See docs/reference/grpc.md.
 """
 
+from random import Random
 from typing import Protocol
 
+from ..._internal.wire.commands import ANCHOR_WANTED_LEVEL, REQUEST_ID_BYTES
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,
@@ -24,6 +26,10 @@ UNINFORMATIVE_REASONS = frozenset({Reason.TIMED_OUT, Reason.NO_ENDPOINT, Reason.
 
 ANCHOR_MIN = 1
 """The anchor if the log time of the partition is unknown. The leader refuses it as too old and returns its log time."""
+
+DRAWN_MARK = b"\xffRh\x01"
+"""Ends the ids that clients draw. No first attempt is noted for them, so a repetition needs the anchor."""
+DRAWN_BYTES = REQUEST_ID_BYTES - len(DRAWN_MARK)
 
 LOGGED_REFUSALS = frozenset(
     {
@@ -75,6 +81,8 @@ class MutationRetryState:
     `anchor` is None until the client has chosen it. The client never leaves the choice to the gateway, because a lost
     attempt could then be neither retried nor resolved. If the first attempt is rejected because its anchor has expired,
     the client replaces the anchor and retries, once. It does not replace an anchor that the caller passed.
+
+    `is_named`: the caller has given an id of its own and no anchor, so the anchor is that of the id's first attempt.
     """
 
     _last: RingholdError | None = None
@@ -85,6 +93,22 @@ class MutationRetryState:
         self.anchor = anchor or None
         self._key = key
         self._may_replace_anchor = not anchor
+        self.is_named = not anchor and not is_drawn(request_id)
+
+    def must_ask_for_anchor(self, feature_level: int) -> bool:
+        """Whether it needs the answer to ANCHOR_WANTED. If a gateway may have none, it warns and does without."""
+        if self.is_named and feature_level < ANCHOR_WANTED_LEVEL:
+            self.is_named = False
+            warn_of_missing_anchor(f"below feature level {ANCHOR_WANTED_LEVEL}")
+        return self.is_named and self.anchor is None
+
+    def take_wanted_anchor(self, error: RingholdError) -> bool:
+        """Sets the anchor for good if the error is the answer to ANCHOR_WANTED, and returns whether it is."""
+        if error.reason != Reason.REQUEST_EXPIRED or not (anchor := number_in(error.details, "anchor")):
+            return False
+        self.anchor = anchor
+        self.keep_anchor()
+        return True
 
     @property
     def may_be_applied(self) -> bool:
@@ -154,6 +178,24 @@ class ChangeRetryState:
         error = InDoubt(Reason.IN_DOUBT, message)
         error.__cause__ = self._doubt
         return error
+
+
+def draw_request_id(rng: Random) -> bytes:
+    return rng.randbytes(REQUEST_ID_BYTES)[:DRAWN_BYTES] + DRAWN_MARK
+
+
+def is_drawn(request_id: bytes) -> bool:
+    """Also with the suffix of a batch's later command."""
+    return request_id[DRAWN_BYTES:REQUEST_ID_BYTES] == DRAWN_MARK
+
+
+def warn_of_missing_anchor(when: str) -> None:
+    from .hints import warn_program  # a program without warnings starts faster
+
+    warn_program(
+        f"a request_id without an anchor does not keep another call from counting again {when}: give the request_id "
+        "and the anchor of InDoubt, or record the id with if_absent in a transaction"
+    )
 
 
 def without_doubt(error: RingholdError) -> RingholdError:

@@ -272,6 +272,7 @@ def test_a_failed_read_of_the_anchor_is_not_an_unknown_outcome() -> None:
     assert ended.error.reason == "TIMED_OUT"
 
 
+@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_retries_have_the_same_request_id_and_anchor() -> None:
     """If no attempt gets an answer, the error is InDoubt, with the request_id, the anchor and the key."""
     for reason in AMBIGUOUS:
@@ -445,6 +446,7 @@ def test_a_timeout_of_zero_fails_without_an_attempt() -> None:
     assert effect.error.reason == "TIMED_OUT"
 
 
+@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_a_batch_retries_failed_commands_as_a_whole() -> None:
     """The mutations of a partition are sent again together, with the same id and anchor. The other results are kept."""
     even, odd = key_led_by("a:1"), key_led_by("b:1")
@@ -495,6 +497,7 @@ def test_a_batch_with_some_results_leaves_a_node_without_peers() -> None:
     assert (effect.address, keys_of(effect.request)) == ("b:1", [other])
 
 
+@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_each_operation_of_a_batch_has_its_own_result() -> None:
     """One has an unknown result, one is refused, one is invalid and one succeeds."""
     names = [b"unknown", b"refused", b"wrong", b"fine"]

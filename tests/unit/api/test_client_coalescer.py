@@ -133,6 +133,7 @@ async def test_concurrent_mutations_with_one_request_id_take_effect_once(
     assert caught.value.reason == "REQUEST_ID_REUSED"
 
 
+@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 async def test_an_unknown_outcome_has_the_ids_of_the_callers_mutation(
     impatient_client: AsyncClient, cluster: FakeCluster
 ) -> None:

@@ -36,6 +36,7 @@ def sets(keys: Sequence[bytes], value: bytes = b"v") -> list[Operation]:
     return [Set(key, value) for key in keys]
 
 
+@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_each_leader_gets_its_operations() -> None:
     """They have their order and the request_id of the batch, so that a repeated batch has the same commands."""
     operations = [*sets(KEYS), *map(Get, KEYS), *map(Delete, reversed(KEYS))]

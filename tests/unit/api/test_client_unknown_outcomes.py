@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pytest
 from support.client_core import PARTITIONS, batch_results, core_with_topology, error, fail_attempts, only_call
 
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, command_id
@@ -11,6 +12,7 @@ from ringhold.api.errors import RingholdError
 from ringhold.ring.hashing import partition_of
 
 
+@pytest.mark.filterwarnings("ignore:a request_id without an anchor")
 def test_each_unknown_outcome_of_a_batch_has_its_key_and_command() -> None:
     """The client splits the mutations of a partition into commands in the same way as the gateway."""
     core = core_with_topology()
@@ -32,7 +34,7 @@ def batch_whose_second_command_fails(returned: RingholdError) -> tuple[Any, Any]
     """The call, and its effect after a response in which only the first command is applied."""
     keys = [key for key in (b"k%d" % n for n in range(900)) if partition_of(key, PARTITIONS) == 1]
     keys = keys[: MUTATIONS_PER_COMMAND_MAX + 1]
-    call = only_call(core_with_topology().batch([Set(key, "v") for key in keys], b"batch id", None))
+    call = only_call(core_with_topology().batch([Set(key, "v") for key in keys], None, None))
     response = batch_results(call.start(0.0).request, {keys[-1]: returned})
     return call, call.handle(ResponseReceived(response), 0.0)
 
@@ -62,7 +64,7 @@ def test_errors_of_a_leader_have_the_log_time_of_the_partition() -> None:
 
 def anchor_after_a_set(returned: RingholdError) -> int:
     core = core_with_topology()
-    call = core.mutate(Set("k", "v", request_id=b"first"), 0.5)
+    call = core.mutate(Set("k", "v"), 0.5)
     call.start(0.0)
     call.handle(AttemptFailed(returned), 0.0)
     effect: Any = core.mutate(Set("k", "v")).start(0.0)
@@ -71,8 +73,21 @@ def anchor_after_a_set(returned: RingholdError) -> int:
 
 def anchor_after_a_batch(returned: RingholdError) -> int:
     core = core_with_topology()
-    call = only_call(core.batch([Set("k", "v")], b"first", 0.5))
+    call = only_call(core.batch([Set("k", "v")], None, 0.5))
     effect: Any = call.start(0.0)
     call.handle(ResponseReceived(batch_results(effect.request, {b"k": returned})), 0.0)
     effect = core.mutate(Set("k", "v")).start(0.0)
     return int(effect.request.anchor)
+
+
+def test_a_repeated_batch_has_the_anchor_of_its_operations() -> None:
+    """With the present log time it would be another command."""
+    call = only_call(core_with_topology().batch([Set("k", "1"), Set("k", "2", anchor=5)], b"batch id", None))
+    assert [each.set.anchor for each in call.start(0.0).request.operations] == [5, 5]
+
+
+def test_an_id_alone_is_not_enough_below_feature_level_4() -> None:
+    """A gateway of version 0.3.0 can't tell the anchor of the first attempt."""
+    with pytest.warns(UserWarning, match="below feature level 4"):
+        effect: Any = core_with_topology().mutate(Set("k", "v", request_id=b"own")).start(0.0)
+    assert effect.request.anchor == 7_000

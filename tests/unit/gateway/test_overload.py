@@ -121,7 +121,7 @@ async def test_a_refused_mutation_is_not_overtaken(monkeypatch: pytest.MonkeyPat
             respond(Reply(failure=Failure(reason="OVERLOADED")))
 
         monkeypatch.setattr(service, "serve", refuse_once)
-        sets = [kv_pb2.SetRequest(key=key, value=name, request_id=name) for name in (b"first", b"second")]
+        sets = [kv_pb2.SetRequest(key=key, value=name, request_id=name, anchor=1) for name in (b"first", b"second")]
         batch = kv_pb2.BatchRequest(operations=[kv_pb2.Operation(set=each) for each in sets])
         response = await cluster.nodes["a"].gateway.batch(batch, cluster.deadline)
         assert [result.error.reason for result in response.results] == ["OVERLOADED"] * 2
