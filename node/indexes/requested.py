@@ -13,9 +13,8 @@ from ...api._internal.indexes.index_definitions import (
 from ...api._internal.indexes.index_derivation import check_defaults
 from ...api._internal.indexes.index_fields import invalid_definition
 from ...api._internal.indexes.selections import requested_definition
-from ...api._internal.indexes.time_zones import abbreviated
+from ...api._internal.indexes.time_zones import by_name, have_other_transitions
 from ...api._internal.values.paths import VALUES_LEVEL
-from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.v1 import indexes_pb2
 from ..statemachine.levels import check_zones_enabled, not_enabled
 
@@ -59,13 +58,10 @@ def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition) -> bo
     return _compared(parse_requested(sent)) == _compared(existing) and sent.rules in (0, existing.rules)
 
 
+def asks_for_successor(sent: indexes_pb2.IndexDefinition, successor: IndexDefinition) -> bool:
+    """A rebuild is how an index gets new transitions of its zone, so here they count."""
+    return asks_for(sent, successor) and not have_other_transitions(parse_requested(sent).texts, successor.texts)
+
+
 def _compared(definition: IndexDefinition) -> tuple[object, ...]:
-    texts = (definition.filter_text, *map(str, definition.fields))
-    return definition.prefix, definition.unique, *map(abbreviated, texts)
-
-
-def other_definition(existing: IndexDefinition) -> RingholdError:
-    message = f"index {existing.name!r} has another definition: drop it first, or rebuild it"
-    if existing.has_named_zone:
-        message += ". An update of the database of zones may have changed the transitions of its zone"
-    return error_for(Reason.CHANGE_REFUSED, message)
+    return definition.prefix, definition.unique, *map(by_name, definition.texts)

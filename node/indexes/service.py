@@ -32,7 +32,7 @@ from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
 from .coordinator import CatalogCoordinator
-from .requested import asks_for, latest_rules_at, new_definition, other_definition, parse_requested, sent_definition
+from .requested import asks_for, asks_for_successor, latest_rules_at, new_definition, parse_requested, sent_definition
 from .rights import (
     check_drop,
     check_may_constrain,
@@ -110,7 +110,8 @@ class IndexService:
             if entry.is_dropped:
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped: try again later")
             if not asks_for(sent, definition_of(entry)):
-                raise other_definition(definition_of(entry))
+                message = f"index {name!r} has another definition: drop it first, or rebuild it"
+                raise error_for(Reason.CHANGE_REFUSED, message)
             index = describe_with_successor(entry, catalog, copies, user)
             if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
                 return pb2.CreateIndexResponse(index=index)
@@ -196,7 +197,7 @@ class IndexService:
             check_reads_all(user, wanted.prefix)
             check_may_constrain(user, wanted.prefix)
             if successor is not None and not successor.has_failed:
-                if asks_for(sent, definition_of(successor)):
+                if asks_for_successor(sent, definition_of(successor)):
                     return pb2.RebuildIndexResponse(index=index)
                 message = f"index {request.name!r} is being rebuilt with another definition: wait, or cancel that"
                 raise error_for(Reason.CHANGE_REFUSED, message)

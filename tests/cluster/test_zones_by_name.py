@@ -1,11 +1,12 @@
 """Every feature that takes a zone takes its name. On a real node."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime
 
 import pytest
 
-from ringhold import Client, Index, InvalidRequest
+from ringhold import ChangeRefused, Client, Index, InvalidRequest
+from ringhold.api._internal.indexes.time_zones import TimeZone
 
 ZONE = "Europe/Moscow"
 """It was four hours ahead in 2012. Today's rule says three."""
@@ -60,3 +61,21 @@ def test_an_edit(client):
     client.set("edited", '{"at":"2012-01-31T20:30:00Z"}')
     client.patch("edited", minimum={"at": {"$date": "2012-02-01T00:00", "$zone": ZONE}})
     assert client.get("edited").value == b'{"at":"2012-02-01T00:00"}'
+
+
+def test_a_program_starts_after_an_update_of_the_database(client):
+    """It is warned until it rebuilds the index, and deletes nothing by it."""
+    history = TimeZone.parse(ZONE).history
+    earlier = replace(history, moments_s=(*history.moments_s[:-1], history.moments_s[-1] + 60))
+    name, field = "updated.zoned.model", f"at:datetime:zone={ZONE}"
+    client.create_index(name, prefix="updated/", fields=[f"{field}~{earlier.encode()}"])
+    sales = client.collection(Sale, prefix="updated/", index_prefix="updated.")
+    for declare in (sales.ensure_indexes, lambda: client.create_index(name, prefix="updated/", fields=[field])):
+        with pytest.warns(UserWarning, match="other transitions of its zone"):
+            declare()
+    assert not client.query({"at": DAY}, prefix="updated/", order_by=field)
+    with pytest.raises(ChangeRefused, match="other transitions"):
+        sales.delete_matches("zoned.model", datetime(2012, 2, 1, tzinfo=UTC))
+    assert len(sales.rebuild_indexes()) == 1
+    sales.ensure_indexes()
+    client.drop_index(name)

@@ -86,9 +86,13 @@ class IndexDefinition:
             and len(self.filter.text.encode()) - self.filter.transitions_bytes > FILTER_BYTES_MAX
         ):
             raise invalid_definition(f"the filter of an index has at most {FILTER_BYTES_MAX} bytes")
-        texts = "".join((self.name, self.filter_text, *map(str, self.fields)))
+        texts = "".join((self.name, *self.texts))
         size = len(self.prefix) + len(texts.encode(errors="replace"))
         object.__setattr__(self, "places", ceil(size / DEFINITION_BYTES))
+
+    @property
+    def texts(self) -> tuple[str, ...]:
+        return self.filter_text, *map(str, self.fields)
 
     @property
     def has_named_zone(self) -> bool:

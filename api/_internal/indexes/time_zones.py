@@ -7,6 +7,7 @@ two nodes could derive different entries (P15). Whoever reads a name first there
 
 import re
 from calendar import monthrange
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime, timedelta, timezone
 from functools import lru_cache
@@ -144,20 +145,34 @@ class TimeZone:
 
 
 def are_alike(zone: TimeZone | None, other: TimeZone | None) -> bool:
-    """Whether an index with one zone serves a program that names the other. See `ZoneHistory.digest`."""
-    return (zone and zone.short_text) == (other and other.short_text)
+    """Whether an index with one zone serves a program that names the other, perhaps from another database."""
+    return (zone and by_name(zone.text)) == (other and by_name(other.text))
+
+
+def by_name(text: str) -> str:
+    """A field or a filter without transitions. An update of the database must not make it another definition."""
+    return _with_zones_as(text, lambda zone: zone.text.partition("~")[0])
+
+
+def have_other_transitions(texts: Iterable[str], others: Iterable[str]) -> bool:
+    """Whether the named zones in fields and filters differ from those in others. See `ZoneHistory.digest`."""
+    own, other = ({abbreviated(zone[0]) for zone in _RESOLVED.finditer(" ".join(each))} for each in (texts, others))
+    return own != other
 
 
 def abbreviated(text: str) -> str:
     """A field, a filter or a message with the short text of each zone: for people, and to compare definitions."""
+    return _with_zones_as(text, lambda zone: zone.short_text)
 
-    def short_text(found: re.Match[str]) -> str:
+
+def _with_zones_as(text: str, spell: Callable[[TimeZone], str]) -> str:
+    def spelled(found: re.Match[str]) -> str:
         try:
-            return _with_transitions(*found.groups()).short_text
+            return spell(_with_transitions(*found.groups()))
         except ValueError:  # it only looks like a zone
             return found[0]
 
-    return _RESOLVED.sub(short_text, text) if "~" in text else text
+    return _RESOLVED.sub(spelled, text) if "~" in text else text
 
 
 def _of_rule(text: str) -> TimeZone | None:

@@ -62,6 +62,7 @@ from .._core.declared_indexes import (
     rebuild_request,
     rebuilt_index,
     running_successor,
+    warn_of_other_zones,
 )
 from .._core.earlier_nodes import needs_later_rules, require_later_rules
 from .._core.pages import Pages
@@ -1106,7 +1107,7 @@ class Client:
         """
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
-        if needs_later_rules(requested_definition(request)):
+        if needs_later_rules(sent := requested_definition(request)):
             require_later_rules(self._run(self._core.bulk_read(TopologyRequest(), timeout)))
         response = self._run(self._core.repeatable_change(request, timeout))
         index: DeclaredIndex | None = declared_index_of(response.index)
@@ -1115,6 +1116,7 @@ class Client:
             index = self._index_after_pause(name, pauses, timeout)
         if index is None or (wait and index.state is not DeclaredIndexState.READY):
             raise not_built(name, index)
+        warn_of_other_zones(index, (sent.filter, *sent.fields), "rebuild it, and give its fields and its filter again")
         return index
 
     def rebuild_index(

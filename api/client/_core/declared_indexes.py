@@ -13,7 +13,7 @@ from ..._internal.indexes.index_definitions import (
     why_outdated,
 )
 from ..._internal.indexes.index_fields import with_resolved_zone
-from ..._internal.indexes.time_zones import abbreviated
+from ..._internal.indexes.time_zones import abbreviated, have_other_transitions
 from ...errors import Conflict, Reason, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
@@ -222,6 +222,21 @@ def outdated_text(index: DeclaredIndex) -> str:
 def definition_text(fields: Iterable[str], prefix: bytes, *, unique: bool, filter: str | None) -> str:
     matching = f" where {filter}" if filter else ""
     return abbreviated(f"{'unique ' if unique else ''}{list(fields)} under {format_key(prefix)}{matching}")
+
+
+def has_other_zones(index: DeclaredIndex, wanted: Iterable[str]) -> bool:
+    """`wanted` are the filter and the fields that a program declares."""
+    return have_other_transitions((index.filter or "", *index.fields), wanted)
+
+
+def warn_of_other_zones(index: DeclaredIndex, wanted: Iterable[str], remedy: str) -> None:
+    if has_other_zones(index, wanted):
+        from .hints import warn_program  # a program without warnings starts faster
+
+        warn_program(
+            f"index {index.name!r} has other transitions of its zone than this machine's database, so it can be wrong "
+            f"for times at which they differ. On a machine with the newer database, {remedy}"
+        )
 
 
 def not_built(name: str, index: DeclaredIndex | None) -> Conflict:

@@ -15,12 +15,12 @@ from ..._internal.arguments import check_bool, check_str
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES, IndexDefinition, index_filter
 from ..._internal.indexes.index_fields import IndexField, parse_path, parse_zone
-from ..._internal.indexes.time_zones import are_alike
+from ..._internal.indexes.time_zones import are_alike, by_name
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..results import Record, Value
-from .declared_indexes import DeclaredIndex, definition_text
+from .declared_indexes import DeclaredIndex, definition_text, has_other_zones, warn_of_other_zones
 from .hints import warn_program
 from .model_paths import reads_numbers_from_text, with_substitutes
 from .models import (
@@ -299,10 +299,15 @@ class ModelIndex:
 
     def _has_same_records(self, found: DeclaredIndex) -> bool:
         wanted = self.definition
-        return (found.prefix, found.unique, found.filter or "") == (wanted.prefix, wanted.unique, wanted.filter_text)
+        return (found.prefix, found.unique) == (wanted.prefix, wanted.unique) and self._has_same_filter(found)
+
+    def _has_same_filter(self, found: DeclaredIndex) -> bool:
+        return by_name(found.filter or "") == by_name(self.definition.filter_text)
 
     def is_current(self, found: DeclaredIndex) -> bool:
-        has_fields = found.fields == self.fields_under(LATEST_RULES)
+        if has_other_zones(found, self.definition.texts):
+            return False
+        has_fields = [*map(by_name, found.fields)] == [*map(by_name, self.fields_under(LATEST_RULES))]
         return self.is_served_by(found) and has_fields and found.rules >= LATEST_RULES
 
     def check_definition(self, found: DeclaredIndex, latest_rules: int) -> None:
@@ -313,7 +318,8 @@ class ModelIndex:
         wanted = self.definition
         fields = self.fields_under(max(latest_rules, found.rules))
         is_alike = self._has_same_records(found)
-        if is_alike and found.fields == fields:
+        if is_alike and [*map(by_name, found.fields)] == [*map(by_name, fields)]:
+            warn_of_other_zones(found, wanted.texts, REBUILD)
             return
         has = definition_text(found.fields, found.prefix, unique=found.unique, filter=found.filter)
         needs = definition_text(fields, wanted.prefix, unique=wanted.unique, filter=wanted.filter_text)
@@ -339,14 +345,21 @@ class ModelIndex:
         """Raises ChangeRefused if an existing index may have a record under a value that the model does not show."""
         folded = [IndexField.parse(text).is_caseless for text in found.fields]
         folds_more = any(its and not own.is_caseless for its, own in zip(folded, self.definition.fields, strict=False))
-        if folds_more or (found.filter or "") != self.definition.filter_text:
+        if folds_more or not self._has_same_filter(found):
             raise ChangeRefused(
                 Reason.CHANGE_REFUSED,
                 f"index {found.name!r} has another filter or more caseless fields than {self._model.__name__} "
                 f"declares, so other records could be deleted than are meant. First {REBUILD}",
             )
+        if has_other_zones(found, self.definition.texts):
+            raise ChangeRefused(
+                Reason.CHANGE_REFUSED,
+                f"index {found.name!r} has other transitions of a zone than {self._model.__name__} has on this "
+                f"machine, so other records could be deleted than are meant. First {REBUILD}",
+            )
+        declared = [*map(by_name, self.fields_under(LATEST_RULES))]
         for text in found.fields:
-            if text not in self.fields_under(LATEST_RULES) and IndexField.parse(text).has_substitutes:
+            if by_name(text) not in declared and IndexField.parse(text).has_substitutes:
                 raise ChangeRefused(
                     Reason.CHANGE_REFUSED,
                     f"index {found.name!r} has the field {text}, whose default or earlier names are not those of "

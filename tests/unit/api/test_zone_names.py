@@ -14,7 +14,7 @@ from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.indexes.time_zones import TimeZone, abbreviated
 from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
-from ringhold.node.indexes.requested import asks_for, new_definition
+from ringhold.node.indexes.requested import asks_for, asks_for_successor, new_definition
 from ringhold.node.statemachine.catalog import definition_of, entry_of
 
 ODD_ZONES = ["Europe/Dublin", "Asia/Gaza", "Asia/Tokyo", "Pacific/Apia", "America/Nuuk", "Australia/Lord_Howe"]
@@ -84,13 +84,15 @@ def test_an_index_needs_feature_level_4(parts):
 
 @pytest.mark.parametrize(("place", "is_same"), [(0, True), (-1, False)])
 def test_an_index_from_another_database(place, is_same):
-    """Only a difference since 1970 makes it another index."""
+    """It can be declared again. Only a difference since 1970 makes it another rebuild."""
     history = TimeZone.parse("Europe/Berlin").history
     moments_s = list(history.moments_s)
     moments_s[place] += 60
     field = f"at:datetime:zone=Europe/Berlin~{replace(history, moments_s=tuple(moments_s)).encode()}"
     sent = indexes_pb2.IndexDefinition(name="i", fields=["at:datetime:zone=Europe/Berlin"])
-    assert asks_for(sent, IndexDefinition.parse("i", b"", [field])) == is_same
+    existing = IndexDefinition.parse("i", b"", [field])
+    assert (asks_for(sent, existing), asks_for_successor(sent, existing)) == (True, is_same)
+    assert not asks_for(sent, IndexDefinition.parse("i", b"", ["at:datetime:zone=Europe/Paris"]))
 
 
 def test_the_short_form_of_messages_can_be_given_again():
