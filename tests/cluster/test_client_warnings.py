@@ -117,6 +117,7 @@ def test_a_number_against_money_as_text(client, count):
     client.set(PREFIX + "2", '{"price": "1.09"}')
     scope = {"prefix": PREFIX, "allow_scan": True}
     assert count(client, filter={"price": {"$gt": Decimal(2)}, "age": 5}, **scope) == 0
+    assert count(client, filter={"$or": [{"price": 2}, {"price": "2"}]}, **scope) == 0
     with pytest.warns(UserWarning, match="as text in 'price'.*Decimal") as caught:
         assert count(client, filter={"price": {"$gt": 1}}, **scope) == 0
     assert [each.filename for each in caught] == [__file__]
@@ -151,3 +152,18 @@ def test_a_request_id_without_an_anchor(client, write):
     assert write(client, own) == write(client, own)
     with pytest.warns(UserWarning, match="without an anchor"):
         write(client, draw_request_id(Random()))
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("method", ["find", "count_matches"])
+def test_a_value_of_the_wrong_type_and_a_mistyped_name(client, method):
+    """A mere miss gets no warning, nor does a text that the index converts, or an index without entries yet."""
+    ask = getattr(client, method)
+    client.set(PREFIX + "2", "{}", {"warned_year": "1927"})
+    client.create_index("warned.age", prefix=PREFIX, fields=["age:number"])
+    assert not any([ask("warned", 2), ask("warned_year", "1928"), ask("warned.age", "5"), ask("unused so far", 1)])
+    mistakes = [("warned", "1", "by a text"), ("warned_year", 1927, "by a number"), ("warned.aeg", 0, "'warned.age'")]
+    for name, value, said in mistakes:
+        with pytest.warns(UserWarning, match=said):
+            assert not ask(name, value)
+        assert not ask(name, value)

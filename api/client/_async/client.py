@@ -5,7 +5,9 @@ import json
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
+from decimal import Decimal
 from functools import cached_property
+from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, overload
 
@@ -737,6 +739,8 @@ class AsyncClient:
         matches: AsyncMatches[Any] = AsyncMatches(pages, lambda: self._page(pages, page_timeout_s))
         if where:
             matches._after_empty_page(lambda: self._explain_no_matches(where))
+        if not (page_token or allow_partial or pages.stale or hash_tag or limit == 0):  # a probe needs all leaders
+            matches._explain_none = lambda: self._explain_no_entries(name, value)
         return matches
 
     def query(
@@ -833,6 +837,25 @@ class AsyncClient:
                     f"the query finds nothing, because {name!r} in its conditions is no declared index and has no "
                     "entries. A condition names an index, not a field: declare an index on the field"
                 )
+
+    async def _explain_no_entries(self, name: str, value: object) -> None:
+        """Warns if a query without matches has a mistyped name, or a number where the index has texts or vice versa."""
+        from .._core.hints import PROBE_TIMEOUT_S, is_numeric_text, warn_program
+
+        async def first_value(start: IndexValue, end: IndexValue) -> object:
+            matches = self.find(name, start=start, end=end, limit=1, with_records=False, timeout=PROBE_TIMEOUT_S)
+            return next((each.decoded_index_value for each in await matches._next_page() or ()), None)
+
+        if (meant := self._suspicions.meant_index(name)) and await self._is_no_index(name, PROBE_TIMEOUT_S):
+            warn_program(f"nothing is found in index {name!r}, which is not declared and has no entries: try {meant!r}")
+        is_text = is_numeric_text(value)
+        if (is_text or type(value) in (int, float, Decimal)) and self._suspicions.take("index value", (name, is_text)):
+            with suppress(RingholdError):  # also that of a field with a conversion, which has no texts
+                text = await first_value("-", ":")  # all that begin with a sign or a digit
+                if is_text and text is None and await first_value(-inf, inf) is not None:
+                    warn_program(f"nothing is found in index {name!r} by a text, because it has numbers")
+                elif not is_text and is_numeric_text(text) and await first_value(-inf, inf) is None:
+                    warn_program(f"nothing is found in index {name!r} by a number, because it has numbers as text")
 
     async def _explain_no_records(self, filter: str, prefix: bytes) -> None:
         """Warns if a filter that has matched nothing compares a number with a field that has numbers as text."""
@@ -945,6 +968,8 @@ class AsyncClient:
         count: int = sum([page.count async for page in self._all_pages(request, timeout)])
         if where and not count:
             await self._explain_no_matches(where)
+        if not count and not hash_tag:
+            await self._explain_no_entries(name, value)
         return count
 
     async def count_by_value(
@@ -1118,6 +1143,7 @@ class AsyncClient:
             index = await self._index_after_pause(name, pauses, timeout)
         if index is None or (wait and index.state is not DeclaredIndexState.READY):
             raise not_built(name, index)
+        self._suspicions.note_index(name, sent.fields)
         warn_of_other_zones(index, (sent.filter, *sent.fields), "rebuild it, and give its fields and its filter again")
         return index
 

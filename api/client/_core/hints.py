@@ -1,14 +1,15 @@
 """Warnings about calls that succeed, but probably do not do what the program means."""
 
 import inspect
+import re
 import warnings
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any, Literal, TypeAlias
 
 PACKAGE = __name__.partition(".")[0]
 
-Suspicion: TypeAlias = Literal["condition", "dotted name", "numeric text", "unique index"]
+Suspicion: TypeAlias = Literal["condition", "dotted name", "index name", "index value", "numeric text", "unique index"]
 
 SUBJECTS_MAX = 256
 """Of one kind of suspicion. A program may have any number of names, and must not pay a request for each."""
@@ -19,12 +20,33 @@ DEPTH_MAX = 8
 PROBE_TIMEOUT_S = 2.0
 """Of a request that only serves a warning."""
 
+SIMILARITY_MIN = 0.8
+"""Of a mistyped name: one letter in five may be wrong."""
+
+_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?")
+
 
 class Suspicions:
     """What a client has looked into. That takes a request, so it is done once for each subject."""
 
     def __init__(self) -> None:
         self._subjects: defaultdict[Suspicion, set[Hashable]] = defaultdict(set)
+        self._declared: dict[str, str] = {}
+        """The indexes that the client has declared, by their names and by their first fields."""
+
+    def note_index(self, name: str, fields: Sequence[str]) -> None:
+        if len(self._declared) < SUBJECTS_MAX:
+            self._declared[name] = name
+            self._declared.setdefault(fields[0].partition(":")[0], name)
+
+    def meant_index(self, name: str) -> str | None:
+        """Another declared index that a name resembles, once. Any other name may just have no explicit entries yet."""
+        if not self._declared or self._declared.get(name) == name or not self.take("index name", name):
+            return None
+        from difflib import get_close_matches
+
+        similar = get_close_matches(name, list(self._declared), n=1, cutoff=SIMILARITY_MIN)
+        return self._declared[similar[0]] if similar else None
 
     def take(self, kind: Suspicion, subject: Hashable) -> bool:
         """Whether the caller is the first to ask about the subject."""
@@ -33,6 +55,10 @@ class Suspicions:
             return False
         subjects.add(subject)
         return True
+
+
+def is_numeric_text(value: object) -> bool:
+    return type(value) is str and _NUMBER.fullmatch(value) is not None
 
 
 def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:

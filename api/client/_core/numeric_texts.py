@@ -1,37 +1,36 @@
 """Warns of numbers that are stored as text, such as money, where a filter or a measure takes them for mere texts."""
 
-import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from typing import TYPE_CHECKING
 
 from ..._internal.filters.conditions import And, Compare, Condition, OneOf, Or
 from ..._internal.filters.documents import FieldReader
 from ..._internal.values.paths import Path, values_at
-from .hints import warn_program
+from .hints import is_numeric_text, warn_program
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import NamedAggregation
     from ..._internal.aggregates.results import Aggregate
 
 SAMPLE_RECORDS = 10
-_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?")
-
-
-def is_numeric_text(value: object) -> bool:
-    return type(value) is str and _NUMBER.fullmatch(value) is not None
 
 
 def compared_with_numbers(condition: Condition) -> set[Path]:
-    """The paths at which a text fails the condition, because it wants a plain number."""
+    """The paths at which a text fails the condition, because it wants a plain number and nothing else."""
+    compared = list(_comparisons(condition))
+    return {path for path, _ in compared} - {path for path, is_number in compared if not is_number}
+
+
+def _comparisons(condition: Condition) -> Iterator[tuple[Path, bool]]:
+    """The path of each operand, and whether that is a plain number."""
     match condition:
         case And() | Or():
-            return {path for part in condition.parts for path in compared_with_numbers(part)}
+            for part in condition.parts:
+                yield from _comparisons(part)
         case Compare() | OneOf():
-            operands = condition.operands if isinstance(condition, OneOf) else (condition.operand,)
-            if operands and all(type(each.value) in (int, Decimal) and not each.conversion for each in operands):
-                return {condition.path}
-    return set()
+            for each in condition.operands if isinstance(condition, OneOf) else (condition.operand,):
+                yield condition.path, type(each.value) in (int, Decimal) and not each.conversion
 
 
 def warn_of_compared_texts(paths: Sequence[Path], sample: Sequence[bytes]) -> None:
