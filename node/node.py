@@ -406,6 +406,8 @@ class RunningNode:
         await membership.bootstrap.run()
         for group in load_replica_records(self._parts.engine):
             replication.replica_set.open(group, is_new=group in self.topology_store.groups_created_here)
+            if self.topology_store.topology.may_have_only_copy(replication.groups.node_id, group):
+                replication.replica_set.keep_if_lost(group)
         self._are_groups_open = True
         self._resume_tallies()
         self.scrubber.start()

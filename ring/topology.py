@@ -188,6 +188,13 @@ class Topology:
         """Whether all replicas are on their targets, and no node is JOINING or LEAVING."""
         return not self.moving and all(node.state in _SETTLED_STATES for node in self.nodes)
 
+    def may_have_only_copy(self, node_id: str, group: int) -> bool:
+        """Whether the group may have no complete replica but that of this node."""
+        targets, holders = self.targets_of(group), dict(self.moving).get(group, ())
+        if self.replication_factor == 1:
+            return node_id in (*targets, *holders)
+        return targets == (node_id,) or (node_id in holders and len(holders) < self.replication_factor)
+
     def targets_of(self, group: int) -> tuple[str, ...]:
         """The ids of the target nodes of a group, the preferred leader first."""
         return self.system_voters if group == SYSTEM_GROUP else self.targets[partition_of_group(group)]

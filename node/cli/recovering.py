@@ -2,6 +2,7 @@
 
 import asyncio
 import secrets
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -10,9 +11,12 @@ import typer
 from rich.box import SIMPLE_HEAD
 from rich.table import Table
 
+from ...api.bulk.exporting import encoding_of, write_stream
+from ...api.bulk.formats import Format
 from ...api.cli.errors import CommandFailed, UsageError
 from ...api.cli.options import open_input
 from ...api.cli.output import console, stacked, styled
+from ...ring.topology import group_of_partition
 from ..datadir.process_folders import member_folders
 from ..quorum_recovery.application import apply_plan, is_plan_pending
 from ..quorum_recovery.documents import DOCUMENT_BYTES_MAX, MalformedDocument, decode_document, decode_documents
@@ -20,9 +24,11 @@ from ..quorum_recovery.inspection import StoppedNode, UnusableFolder, open_stopp
 from ..quorum_recovery.planning import RecoveryRefused, plan_recovery
 from ..quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ..quorum_recovery.reports import NodeReport
+from ..quorum_recovery.salvage import salvaged_records
 from ..quorum_recovery.verdicts import UNSAFE_WARNING, describe_replicas, explain_verdict, summarize
 from ..storage.engine import EngineFailed
 from ..storage.folder_lock import FolderError
+from ..storage.keyspace import Kind, kind_range
 
 STYLES = {
     GroupVerdict.INTACT: "green",
@@ -94,6 +100,30 @@ def apply_to_nodes(plan: RecoveryPlan, nodes: Sequence[StoppedNode]) -> None:
     for node in nodes:
         asyncio.run(apply_plan(node, plan))
         typer.echo(f"{node.identity.name} now belongs to the cluster with id {plan.cluster_id}")
+
+
+def print_salvaged(node: StoppedNode, partition: int) -> None:
+    """Raises CommandFailed if the node has no record of the partition, or a damaged one."""
+    if partition >= node.topology.partitions:
+        raise UsageError(f"the cluster has the partitions 0 to {node.topology.partitions - 1}")
+    group, damaged = group_of_partition(partition), 0
+    if not node.engine.scan(*kind_range(Kind.ROW, group), limit=1):
+        raise CommandFailed(f"{node.identity.name} has no records of partition {partition}")
+
+    def report(key: bytes) -> None:
+        nonlocal damaged
+        damaged += 1
+        typer.echo(f"the record of {key!r} is damaged", err=True)
+
+    pages = ([record] for record in salvaged_records(node.engine, group, report))
+    try:
+        write_stream(pages, encoding_of(Format.JSONL, "-"), sys.stdout.buffer)
+        sys.stdout.buffer.flush()
+    except OSError as error:
+        raise CommandFailed(f"the output is incomplete: {error.strerror}") from error
+    typer.echo("Writes that this replica had not applied are missing, which may be parts of transactions.", err=True)
+    if damaged:
+        raise CommandFailed(f"damaged records that are left out: {damaged}. All others were printed")
 
 
 def read_plan(path: Path) -> RecoveryPlan:

@@ -86,6 +86,8 @@ class ReplicaSet:
         self.repair = ReplicaRepair(engine=engine, replicas=replicas, records=self.records)
         self.sizes = ReplicaSizes(reader=engine, state_machines=self.state_machines, clock=clock)
         self._deleting: dict[int, None] = {}
+        self._kept: set[int] = set()
+        """The groups whose destroyed replica still has its data."""
         self._deletion_due = asyncio.Event()
 
     def _report(self, name: str, **figures: object) -> None:
@@ -144,6 +146,13 @@ class ReplicaSet:
             return
         if replica.is_sole_voter:
             self._write_loop.carry_out(replica, replica.campaign(self._clock.now()))
+
+    def keep_if_lost(self, group: int) -> None:
+        """If `open` has found no replica, keep its data until a leader replaces it: there may be no other copy."""
+        if group in self._deleting and self._engine.scan(*keyspace.kind_range(keyspace.Kind.ROW, group), limit=1):
+            del self._deleting[group]
+            self._kept.add(group)
+            self._report("lost_replica_kept", group=group, reason=self.records[group].reason)
 
     def _open(self, group: int, record: ReplicaRecord, may_vote_from: float) -> Replica[PendingCommand]:
         """Raises RaftStateLost."""
@@ -369,6 +378,9 @@ class ReplicaSet:
 
     def _create_replica(self, group: int, replica_id: int) -> Replica[PendingCommand] | None:
         """Create an empty replica. None while the previous one is being deleted: the leader repeats its offer."""
+        if group in self._kept:
+            self._kept.remove(group)
+            self._stop_and_delete(group, self.records[group])
         if group in self._deleting:
             return None
         record = ReplicaRecord(status=INSTALLING, replica_id=replica_id, reason="it is new")

@@ -140,6 +140,21 @@ def apply_plan(
     typer.echo("Plan applied. Apply it to all other surviving nodes before you start any of them.")
 
 
+@recovery.subcommand("salvage", "ringhold recover salvage --data-dir /mnt/a --partition 7 > partition-7.jsonl")
+def salvage_partition(
+    data_dir: OneFolder,
+    partition: Annotated[int, option("--partition N", "A partition that has no healthy copy.", min=0)],
+) -> None:
+    """Print the intact records of a damaged replica, as input for `import`.
+
+    Changes nothing. Names each record that can't be read, and then exits with code 1.
+    """
+    from ..recovering import locked_nodes, print_salvaged
+
+    with locked_nodes([data_dir]) as [node]:
+        print_salvaged(node, partition)
+
+
 @recovery.subcommand("trust", "ringhold recover trust --unsafe --data-dir /mnt/a --generation 7")
 def trust_node(
     data_dir: OneFolder,

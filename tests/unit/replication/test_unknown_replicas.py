@@ -18,7 +18,7 @@ from ringhold.node.raft.validation import InvalidMessage
 from ringhold.node.replication.replication import NodeProcess, Replication
 from ringhold.node.runtime.clock import LoopClock
 from ringhold.node.storage.engine import WriteBatch
-from ringhold.node.storage.keyspace import replica_key
+from ringhold.node.storage.keyspace import replica_key, row_key
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.node.storage.replica_records import INSTALLING, load_replica_record, put_new_replica
 
@@ -170,3 +170,19 @@ async def test_a_replica_is_replaced_only_by_an_entry_that_can_have_added_anothe
             with pytest.raises(InvalidMessage, match=reason):
                 nodes["n2"].replication.inbox.receive("n1", [offer], 0)
             assert nodes["n2"].replication.replica_set.is_healthy(GROUP)
+
+
+@virtual_time
+async def test_the_kept_rows_of_a_lost_replica_go_before_a_new_one_is_created() -> None:
+    engine, row = MemoryEngine(), row_key(GROUP, b"k")
+    engine.write(WriteBatch({replica_key(GROUP): b"rot", row: b"kept"}))
+    async with running_groups(engine) as (replication, _):
+        replication.replica_set.open(GROUP)
+        replication.replica_set.keep_if_lost(GROUP)
+        await pass_time(5)
+        assert engine.get(row) == b"kept"
+        send(replication, 9, loss_generation=GENERATION)
+        assert replication.replica_set.replica_id(GROUP) is None
+        await pass_time(5)
+        send(replication, 9, loss_generation=GENERATION)
+        assert (replication.replica_set.replica_id(GROUP), engine.get(row)) == (9, None)

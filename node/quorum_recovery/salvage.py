@@ -1,0 +1,45 @@
+"""Reads the intact records of a replica that no node can open any more. Changes nothing."""
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+
+from ...api.client import Record
+from ..replication.raft_storage import decode_stored_entry
+from ..statemachine.contract import load_state
+from ..statemachine.encoding import decode_row
+from ..storage import keyspace
+from ..storage.checksums import Damaged, verify_checksum
+from ..storage.engine import Engine
+from ..storage.scanning import scan_all
+
+LAST_ENTRIES_READ = 8
+
+
+def salvaged_records(engine: Engine, group: int, on_damage: Callable[[bytes], None]) -> Iterator[Record]:
+    """The records that had not expired when the replica stopped. `on_damage` gets the key of each unreadable one."""
+    now_ms = last_log_time_ms(engine, group)
+    for row_key, stored in scan_all(engine, *keyspace.kind_range(keyspace.Kind.ROW, group)):
+        _, key = keyspace.split_row_key(row_key)
+        try:
+            row = decode_row(verify_checksum(stored))
+        except Damaged:
+            on_damage(key)
+            continue
+        if 0 < row.expiry_ms <= now_ms:
+            continue
+        indexes: dict[str, list[bytes]] = {}
+        for name, value in row.indexes:
+            indexes.setdefault(name, []).append(value)
+        ttl_s = (row.expiry_ms - now_ms) / 1000 if row.expiry_ms else None
+        yield Record(key, row.value, row.version, row.create_version, indexes, ttl_s=ttl_s)
+
+
+def last_log_time_ms(engine: Engine, group: int) -> int:
+    """By the state and the log, either of which may be damaged. Too early a time only makes records last longer."""
+    times = [0]
+    with suppress(Damaged):
+        times.append(load_state(engine, group).log_time_ms)
+    for _, stored in engine.scan(*keyspace.kind_range(keyspace.Kind.LOG, group), limit=LAST_ENTRIES_READ, reverse=True):
+        with suppress(Damaged):
+            times.append(decode_stored_entry(0, stored).content.log_time_ms)
+    return max(times)
