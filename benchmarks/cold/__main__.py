@@ -67,7 +67,8 @@ class Pages(SteadyLoad):
             raise BenchmarkFailed(f"the customer of record {number} has other records")
 
 
-LOADS = {"warm_gets": Gets, "gets": Gets, "pages": Pages, "sets": Sets}
+LOADS = {"gets": Gets, "warm_gets": Gets, "pages": Pages, "sets": Sets}
+"""Warm Gets follow the cold ones, so that they also show whether warming ends."""
 WORKLOADS = (*LOADS, "queue")
 
 
@@ -137,6 +138,12 @@ def table_bytes_in(folder: Path) -> int:
     return sum(file.stat().st_size for file in folder.rglob("*") if file.suffix in (".sst", ".sqlite"))
 
 
+def cache_tables(folder: Path) -> None:
+    """Copies share RocksDB's tables with the loaded folder, so copying has not brought them into the page cache."""
+    for file in folder.rglob("*.sst"):
+        file.read_bytes()
+
+
 def figures_of(name: str, workload: str, turns: Mapping[str, Sequence[Turn]]) -> Iterator[Figure]:
     own, key = turns["own"], f"{name}_{workload}"
     ratio = median(new.per_s / old.per_s for new, old in zip(own, turns[RELEASE], strict=True))
@@ -158,6 +165,7 @@ async def measure(
         for name, source in {"own": None, RELEASE: options.folder / RELEASE_COMMIT}.items():
             copy_folder(loaded, folder / f"{engine}-{name}")
             systems[name] = await stack.enter_async_context(started(folder / f"{engine}-{name}", engine, source, disk))
+        await asyncio.to_thread(cache_tables, loaded)
         for workload in filter(LOADS.__contains__, options.workloads):
             disk.set_cache(0 if workload == "warm_gets" else data_bytes // DATA_PER_CACHE)
             loads = {name: LOADS[workload](system.client, options.records, rng) for name, system in systems.items()}

@@ -46,7 +46,8 @@ class Warming:
     def cold_keys(self, keys: Sequence[bytes], further: FurtherKeys | None = None) -> Sequence[bytes]:
         """Those of the keys that the caller should pass to `Engine.warm` before it reads them. Raises EngineFailed."""
         uncached = self._engine.uncached(keys)
-        if self._now() >= self._probe_at:
+        # While the rows are cold, a read of cached keys leaves the probe to the next read: only probes end the warming.
+        if self._now() >= self._probe_at and (uncached or not self.is_cold):
             self._probe_at = self._now() + PROBE_INTERVAL_S
             for key in reversed(uncached):
                 self._probe(key, further)

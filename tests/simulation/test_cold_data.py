@@ -115,4 +115,5 @@ def test_warming_ends_within_one_pause_of_the_threads():
     assert state.cold_keys(KEYS), "one cached batch says little about the next"
     for key in KEYS[: warming.SCORE_MAX]:
         state.cold_keys([key])
+        state.cold_keys([])  # a Get asks again, when the row cache has the probed key
     assert not state.is_cold
