@@ -202,7 +202,7 @@ class BatchInProgress:
             if asked.return_record:
                 raise record_not_allowed()
             command.has_patches = True
-            work += work_to_check(asked.edits.fields)
+            work += work_to_check(asked.edits.fields, len(asked.edits.forms))
         if len(encoded) > LIGHT_OPERATION_BYTES_MAX:
             work += checking_work(encoded, has_patches=type(asked) is kv_pb2.PatchRequest)
         command.positions.append(position)

@@ -133,7 +133,8 @@ def requested_edits(edits: kv_pb2.Edits, limits: Limits, *, upsert: bool = False
     if not (edits.merge or edits.fields or replaces_ttl):
         raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to merge, an edit or a new TTL")
     edited = Edited(edits_in(edits), filter_text)
-    limits.check_value(b"".join([edits.merge, *(each.operand for each in edited.edits)]))
+    operands = [max(each.operand, each.converting_operand, key=len) for each in edits.fields]
+    limits.check_value(b"".join([edits.merge, *operands, *(each.omit_default for each in edits.forms)]))
     check_edited(edits.merge, edited)
     return encode_edited(edits.merge, edited, upsert=upsert, replaces_ttl=replaces_ttl)
 

@@ -9,11 +9,11 @@ import re
 
 from ...api._internal.access_rules import Permissions
 from ...api._internal.aggregates.aggregations import Aggregation
-from ...api._internal.documents.edits import EditKind
+from ...api._internal.documents.edits import ZONED_KINDS
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_definitions import IndexDefinition
 from ...api._internal.indexes.time_zones import NAMED_ZONES_LEVEL
-from ...api._internal.values.paths import VALUES_LEVEL, has_escapes
+from ...api._internal.values.paths import VALUES_LEVEL, has_escaped_dot
 from ...api.errors import Reason, RingholdError, error_for
 from ...ring.topology import FEATURE_LEVEL
 from .operations import COMPARE_FIELD, CONDITIONAL, EDIT, OPCODES, PATCH, PATCH_KINDS, parse_operations, split_operation
@@ -91,8 +91,7 @@ def _has_later_zone(opcode: int, requested: bytes) -> bool:
     if opcode == COMPARE_FIELD:
         operands = [decode_relation(requested)[2]]
     else:
-        converting = (EditKind.MINIMUM, EditKind.MAXIMUM, EditKind.REMOVE_WHERE)
-        operands = [each.operand for each in decode_edited(requested)[1].edits if each.kind in converting]
+        operands = [each.operand for each in decode_edited(requested)[1].edits if each.kind in ZONED_KINDS]
     return any(map(_LATER_ZONE.search, operands))
 
 
@@ -103,8 +102,8 @@ def _needs_values_level(opcode: int, requested: bytes) -> bool:
     if b"\\" not in requested:
         return False
     if opcode == PATCH:
-        return any(map(has_escapes, decode_requested(requested)[1]))
-    return opcode == COMPARE_FIELD and has_escapes(decode_relation(requested)[0])
+        return any(map(has_escaped_dot, decode_requested(requested)[1]))
+    return opcode == COMPARE_FIELD and has_escaped_dot(decode_relation(requested)[0])
 
 
 def check_zones_enabled(asked: Filter | Aggregation | IndexDefinition, feature_level: int) -> None:

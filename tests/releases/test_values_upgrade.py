@@ -13,7 +13,9 @@ STORED = {"a.b": 1, "prices": [1.5], "total": "20.90", "laps": [5]}
 ESCAPED = {"add": {r"a\.b": 1}}
 EDITS = (ESCAPED, {"remove": {"prices": [Decimal("1.5")]}}, {"minimum": {"total": "100.00"}})
 OLD, NEW = UUID(int=1), UUID(int=2)
-RELEASED = {"remove": {"ids": [OLD]}, "add_missing": {"ids": [NEW]}, "maximum": {"day": "20260131"}}
+LITERAL = {"$date": "2026-01-31"}
+GREATER = {"day": "20260131", r"CORP\$svc": 1, r"a\:b": 1}
+RELEASED = {"remove": {"ids": [OLD]}, "add_missing": {"ids": [NEW, LITERAL]}, "maximum": GREATER}
 PATCHES = (
     lambda client, edits: client.patch("each", **edits),
     lambda client, edits: client.patch_matches({}, prefix="each", allow_scan=True, **edits),
@@ -33,9 +35,9 @@ WITH_ZONES = (
 def assert_released_edits_work(client):
     records = client.with_codec("json")
     for patch in PATCHES:
-        records.set("each", {"ids": [OLD], "day": "20251231"})
+        records.set("each", {"ids": [OLD], "day": "20251231", r"a\:b": 0})
         patch(client, RELEASED)
-        assert records.get("each").value == {"ids": [str(NEW)], "day": "20260131"}
+        assert records.get("each").value == {"ids": [str(NEW), LITERAL], **GREATER}
     records.delete("each")
 
 

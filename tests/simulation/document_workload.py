@@ -308,7 +308,7 @@ class DocumentClient(WorkloadClient):
             write.tag = self._rng.choice(TEXTS)
             # Only with that feature do tags have capitals.
             tags = {"tags": [{"$caseless": write.tag} if self._draw.has("partial_indexes") else write.tag]}
-            patch = replace(patch, remove=tags, add_missing=tags)
+            patch = replace(patch, remove=tags, add_missing={"tags": [write.tag]})
             if self._draw.has("ttls") and self._rng.random() < 2 * TTL_CHANCE:
                 patch = replace(patch, ttl=self._rng.choice([None, *TTLS_S]), keep_ttl=False)
         return Step(write, patch)

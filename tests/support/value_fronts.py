@@ -73,8 +73,9 @@ class Grpc:
         return pages
 
     def _edits(self, edit, path, operand):
-        form = "converting_operand" if isinstance(operand, list) else "operand"
-        return {"fields": [{"kind": f"EDIT_KIND_{edit.upper()}", "path": path, form: text_of(operand).encode()}]}
+        forms = ("operand", "converting_operand") if isinstance(operand, list) else ("operand",)
+        operands = dict.fromkeys(forms, text_of(operand).encode())
+        return {"fields": [{"kind": f"EDIT_KIND_{edit.upper()}", "path": path, **operands}]}
 
     def create_index(self, name, prefix, field):
         definition = {"name": name, "prefix": prefix.encode(), "fields": [field], "unique": True}

@@ -12,9 +12,9 @@ from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
 from ..arguments import Duration, check_bool, check_str, to_bytes, to_ttl_ms, wrong_type
 from ..filters.parsing import ConditionParser, filter_text
-from .edits import CONVERTING_KINDS, NAMED_KINDS, EditKind
+from .edits import CONVERTING_KINDS, NAMED_KINDS, ZONED_KINDS, EditKind, with_resolved_zones
 from .json_values import digits_of, encode_json, to_json_types
-from .lists import has_converting
+from .lists import has_converting, joined
 
 EXAMPLES = {
     EditKind.ADD: '{"total": 5}',
@@ -61,7 +61,8 @@ def fill_edits(edits: kv_pb2.Edits, arguments: Mapping[str, Any]) -> None:
         name = f"{kind.name.lower()}[{path!r}]"
         text = operand_text(kind, name, operand)
         compared = _list_text(operand, _compared_form) if kind in CONVERTING_KINDS else b""
-        add_edit(edits, kind, to_bytes(name, path).decode(), text, compared=compared)
+        text = with_resolved_zones(text) if kind in ZONED_KINDS else text
+        add_edit(edits, kind, to_bytes(name, path).decode(), text, compared=with_resolved_zones(compared))
 
 
 def add_edit(
@@ -95,8 +96,11 @@ def operand_text(kind: EditKind, name: str, operand: Any) -> bytes:
 
 
 def _list_text(values: Iterable[Any], form: Callable[[object], Any]) -> bytes:
-    texts = [each.text if isinstance(each, JsonText) else encode_json(each, form) for each in values]
-    return b"[%b]" % b",".join(sorted(texts) if isinstance(values, AbstractSet) else texts)
+    def text_of(value: Any, form: Callable[[object], Any] = to_json_types) -> bytes:
+        return value.text if isinstance(value, JsonText) else encode_json(value, form)
+
+    ordered = sorted(values, key=text_of) if isinstance(values, AbstractSet) else values
+    return joined([text_of(each, form) for each in ordered])
 
 
 def _compared_form(value: object) -> Any:

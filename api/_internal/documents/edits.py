@@ -4,6 +4,7 @@ They mean what MongoDB's operators do, but a field of another type is an error. 
 """
 
 import json
+import math
 import re
 from collections.abc import Callable, Sequence
 from decimal import Decimal
@@ -16,14 +17,14 @@ from msgspec import Raw
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import KIB
 from ...proto.ringhold.v1 import kv_pb2
-from ..filters.parsing import Filter, parse_filter
+from ..filters.parsing import NAMED_ZONES_MAX, Filter, parse_filter
 from ..indexes.conversions import NUMBER_CHARACTERS_MAX as CONVERTED_CHARACTERS_MAX
 from ..indexes.conversions import Conversion, convert_text
 from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
 from ..slicing import NEEDS_MEMORY, Sliced
 from ..values.comparisons import converted
-from ..values.paths import VALUES_LEVEL, has_escapes, names_of
+from ..values.paths import VALUES_LEVEL, has_escaped_dot, names_of
 from .json_texts import DEPTH_MAX, has_many_values, is_strict, is_too_deep, masked, unmasked
 from .lists import OPERAND_BYTES_MAX, Lists, joined, text_in, type_of
 from .merge_patch import (
@@ -47,6 +48,7 @@ PARSED_FILTER_WORK_FACTOR = 256
 LOGICAL_OPERATORS = ("$and", "$or", "$nor")
 
 _HEXADECIMAL_NUMBER = re.compile(rb'"[0-9]+[eE][0-9]+"')
+_ZONE_NAME = re.compile(rb'("\$zone"\s*+:\s*+)("(?!UTC")[A-Z<][^",]{0,80}+")')
 _decode_members = msgspec.json.Decoder(dict[str, Raw]).decode
 
 
@@ -62,12 +64,19 @@ class EditKind(IntEnum):
     MAXIMUM = 7
     REMOVE_CONVERTED = 8
     ADD_MISSING_CONVERTED = 9
+    STORE_NULL = 10
+    ROUND_TO_DOUBLE = 11
+    OMIT_DEFAULT = 12
 
 
 CONVERTING_KINDS = {EditKind.REMOVE: EditKind.REMOVE_CONVERTED, EditKind.ADD_MISSING: EditKind.ADD_MISSING_CONVERTED}
-"""What the log has for an edit with a `converting_operand`."""
+"""What the log has for an edit with a `converting_operand`. Its operand is a list of both operands."""
 PLAIN_KINDS = {converting: plain for plain, converting in CONVERTING_KINDS.items()}
-NAMED_KINDS = tuple(kind for kind in EditKind if kind not in PLAIN_KINDS)
+FORM_KINDS = (EditKind.STORE_NULL, EditKind.ROUND_TO_DOUBLE, EditKind.OMIT_DEFAULT)
+"""What it has for a `FieldForm`."""
+ZONED_KINDS = (EditKind.MINIMUM, EditKind.MAXIMUM, EditKind.REMOVE_WHERE)
+"""Those whose operand is in the notation of filters."""
+NAMED_KINDS = tuple(kind for kind in EditKind if kind not in (*PLAIN_KINDS, *FORM_KINDS))
 """Those that are arguments of a patch."""
 
 
@@ -85,7 +94,7 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def needs_values_level(self) -> bool:
-        return has_escapes(self.path) or self.kind in PLAIN_KINDS
+        return has_escaped_dot(self.path) or self.kind not in NAMED_KINDS
 
     @property
     def label(self) -> str:
@@ -100,11 +109,16 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
         if stored is None and self.is_strict:
             raise NotPatchable("the field is missing")
         operand = self.operand.strip()
+        if self.kind in FORM_KINDS:
+            return _in_form(self.kind, stored or b"", operand)
         if self.kind is EditKind.ADD:
             return _added(stored, operand, is_strict=self.is_strict)
         if self.kind in (EditKind.MINIMUM, EditKind.MAXIMUM):
             kept = _extreme(self, unmasked(stored) if stored and is_masked else stored)
             return (yield from masked(kept)) if is_masked else kept
+        return (yield from self._edited_list(stored, operand, patcher, is_masked=is_masked))
+
+    def _edited_list(self, stored: bytes | None, operand: bytes, patcher: Patcher, *, is_masked: bool) -> Sliced[bytes]:
         if stored is not None and not stored.startswith(b"["):
             raise NotPatchable("it is not a list")
         if self.kind is not EditKind.APPEND and has_many_values(stored or b"", operand):
@@ -119,7 +133,7 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
             patcher.spend(len(operand))
             return joined([inner for each in (stored or b"[]", operand) if (inner := each[1:-1].strip())])
         elements = yield from patcher.elements(stored or b"[]")
-        values = yield from lists.values((yield from patcher.elements(operand)), converts=self.kind in PLAIN_KINDS)
+        values = yield from lists.values(operand, converts=self.kind in PLAIN_KINDS)
         if self.is_strict and len({*map(type_of, elements), *(type_of(each.text) for each in values)}) > 1:
             raise NotPatchable("the list has elements of another type")
         search = lists.without if self.named_kind is EditKind.REMOVE else lists.with_missing
@@ -134,26 +148,33 @@ def check_edits(edits: Sequence[Edit]) -> None:
         if not is_valid_path(edit.path):
             raise _invalid(f"{format_key(edit.path.encode())} is not a path like tags or cart.items, of {PATH_LIMITS}")
         # The record must stay within the depth that later patches and indexes can read.
-        if is_too_deep(b"[" * len(names_of(edit.path)) + edit.operand):
+        if is_too_deep(b"[" * (len(names_of(edit.path)) - (edit.kind in PLAIN_KINDS)) + edit.operand):
             raise _invalid(f"{edit.label} would nest the record more than {DEPTH_MAX} levels deep")
         if not is_strict(edit.operand):
             raise _invalid(f"{edit.label}: the operand is not valid JSON in UTF-8")
         _check_operand(edit, edit.operand.strip())
 
 
-def work_to_check(edits: Sequence[Edit] | Sequence[kv_pb2.Edit]) -> int:
+def work_to_check(edits: Sequence[Edit] | Sequence[kv_pb2.Edit], forms: int = 0) -> int:
     """The work of `check_edits`, besides that for the size of the operands."""
     filter_bytes = sum(len(each.operand) for each in edits[:EDITS_MAX] if each.kind == EditKind.REMOVE_WHERE)
     return (
-        min(len(edits), EDITS_MAX) * EDIT_WORK_BYTES + min(filter_bytes, FILTERS_BYTES_MAX) * PARSED_FILTER_WORK_FACTOR
+        min(len(edits) + forms, EDITS_MAX) * EDIT_WORK_BYTES
+        + min(filter_bytes, FILTERS_BYTES_MAX) * PARSED_FILTER_WORK_FACTOR
     )
 
 
 def edits_in(sent: kv_pb2.Edits) -> list[Edit]:
     """Raises InvalidRequest for too many, and for an unknown kind."""
-    if len(sent.fields) > EDITS_MAX:
-        raise _invalid(f"a patch has at most {EDITS_MAX} edits and sums, this one has {len(sent.fields)}")
-    return list(map(_edit_in, sent.fields))
+    if (count := len(sent.fields) + len(sent.forms)) > EDITS_MAX:
+        raise _invalid(f"a patch has at most {EDITS_MAX} edits and sums, this one has {count}")
+    return [*map(_edit_in, sent.fields), *map(_form_in, sent.forms)]
+
+
+def _form_in(sent: kv_pb2.FieldForm) -> Edit:
+    if (name := sent.WhichOneof("form")) is None:
+        raise _invalid("a field has no form, or one that this version does not know")
+    return Edit(EditKind[name.upper()], sent.path, sent.omit_default or b"null")
 
 
 def _edit_in(sent: kv_pb2.Edit) -> Edit:
@@ -161,15 +182,35 @@ def _edit_in(sent: kv_pb2.Edit) -> Edit:
         raise _invalid("an edit has no kind, or one that this version does not know")
     kind = EditKind(sent.kind)
     if not sent.converting_operand:
-        return Edit(kind, sent.path, sent.operand, sent.strict)
+        operand = with_resolved_zones(sent.operand) if kind in ZONED_KINDS else sent.operand
+        return Edit(kind, sent.path, operand, sent.strict)
     if kind not in CONVERTING_KINDS:
         raise _invalid("only remove and add_missing take a converting_operand")
-    return Edit(CONVERTING_KINDS[kind], sent.path, sent.converting_operand, sent.strict)
+    both = joined([sent.operand, with_resolved_zones(sent.converting_operand)])
+    return Edit(CONVERTING_KINDS[kind], sent.path, both, sent.strict)
+
+
+def with_resolved_zones(operand: bytes) -> bytes:
+    """Gives each `$zone` its transitions, so that no leader asks its own database. Raises InvalidRequest."""
+    if b"$zone" not in operand:
+        return operand
+    if len(_ZONE_NAME.findall(operand)) > NAMED_ZONES_MAX:
+        raise _invalid(f"an operand names a zone at most {NAMED_ZONES_MAX} times: give the times an offset")
+
+    def resolved(found: re.Match[bytes]) -> bytes:
+        try:
+            return b'%b"%b"' % (found[1], TimeZone.parse(json.loads(found[2])).text.encode())
+        except ValueError:  # whoever reads the operand says what is wrong with it
+            return found[0]
+
+    return _ZONE_NAME.sub(resolved, operand)
 
 
 def fit_to_level(sent: kv_pb2.Edits, feature_level: int) -> None:
     """Below VALUES_LEVEL, leaves what a gateway of version 0.3.0 sees, so that both log the same bytes (P3)."""
     if feature_level < VALUES_LEVEL:
+        if sent.forms:  # clearing a field would make an absent message present
+            sent.ClearField("forms")
         for edit in sent.fields[:EDITS_MAX]:
             edit.ClearField("converting_operand")
 
@@ -185,9 +226,20 @@ def _check_operand(edit: Edit, operand: bytes) -> None:
             if not operand.startswith(b"{"):
                 raise _invalid(f'{edit.label} takes a filter, such as {{"count": 0}} or {{"$lt": 5}}')
             element_filter(operand)
-        case _:
+        case kind if kind not in FORM_KINDS:
             if not operand.startswith(b"["):
                 raise _invalid(f'{edit.label} takes a list of values, such as ["new"], also for one value')
+
+
+def _in_form(kind: EditKind, stored: bytes, default: bytes) -> bytes:
+    """A missing field is empty, also in the result."""
+    if kind is EditKind.STORE_NULL:
+        return stored or b"null"
+    if kind is EditKind.OMIT_DEFAULT:
+        return b"" if stored == default else stored
+    if (number := number_in(stored)) is None or math.isinf(number):
+        raise NotPatchable("it is no number in the range of a double")
+    return msgspec.json.encode(float(number))
 
 
 def _added(stored: bytes | None, amount: bytes, *, is_strict: bool) -> bytes:

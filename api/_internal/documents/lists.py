@@ -38,7 +38,7 @@ _TYPES = {b'"': "text", b"[": "list", b"{": "object", b"t": "bool", b"f": "bool"
 
 
 class Value(NamedTuple):
-    """What an edit looks for. `text` is the JSON that a list gets for it, and `written` that of the request."""
+    """What an edit looks for. `text` is the JSON that the `shape` reads, and `written` what a list gets for it."""
 
     text: bytes
     shape: Shape
@@ -96,16 +96,26 @@ class Lists:
                         present[shape].add((yield from self._identity(text, shape)))
             if any(identity in present[shape] for shape, identity in own.items()):
                 continue
-            texts.append(value.text)
+            texts.append(value.written)
             for shape, identities in present.items():
-                identities.add(own[shape] if shape == value.shape else (yield from self._identity(value.text, shape)))
+                is_known = shape is None or (shape == value.shape and value.text == value.written)
+                identities.add(own[shape] if is_known else (yield from self._identity(value.written, shape)))
         return joined(texts)
 
-    def values(self, texts: Sequence[bytes], *, converts: bool) -> Sliced[list[Value]]:
-        """Raises NotPatchable for an operand that a filter would refuse."""
+    def values(self, operand: bytes, *, converts: bool) -> Sliced[list[Value]]:
+        """If it `converts`, the operand is two lists: the values as stored, and as compared. Raises NotPatchable."""
+        stored = compared = yield from self._patcher.elements(operand)
+        if converts:
+            if list(map(type_of, stored)) != ["list", "list"]:
+                raise NotPatchable("operand and converting_operand must be lists")
+            compared = yield from self._patcher.elements(stored[1])
+            stored = yield from self._patcher.elements(stored[0])
+        if len(stored) != len(compared):
+            raise NotPatchable("operand and converting_operand must have the same length")
         values = []
-        for text in texts:
-            values.append((yield from self._value(text)) if converts else Value(text, None, text))
+        for written, text in zip(stored, compared, strict=True):
+            value = (yield from self._value(text)) if converts else Value(text, None, text)
+            values.append(Value(written if value.shape is None else value.text, value.shape, written))
             if len(values) % ELEMENTS_PER_PAUSE == 0:
                 yield ELEMENTS_PER_PAUSE * ELEMENT_WORK_BYTES
         return values
@@ -118,6 +128,8 @@ class Lists:
         if name := next((each for each in CONVERSIONS if each in parts), None):
             operand = _parse_operand(self._unmasked(written))
             yield len(written) * OPERAND_WORK_FACTOR
+            if operand is None:
+                return Value(written, None, written)
             return Value(parts[name], Operand(None, operand.conversion, operand.zone), written)
         texts = {}
         shapes = []
@@ -187,13 +199,12 @@ class Lists:
         return unmasked(text) if self._is_masked else text
 
 
-def _parse_operand(text: bytes) -> Operand:
-    if len(text) > OPERAND_BYTES_MAX:
-        raise NotPatchable(f"an operand has at most {OPERAND_BYTES_MAX} bytes")
+def _parse_operand(text: bytes) -> Operand | None:
+    """None for what a filter would refuse: a list can hold any object."""
     try:
-        return ConditionParser().operand(parse_json(text.decode()))
-    except InvalidRequest as error:
-        raise NotPatchable(error.message) from None
+        return ConditionParser().operand(parse_json(text.decode())) if len(text) <= OPERAND_BYTES_MAX else None
+    except InvalidRequest:
+        return None
 
 
 def joined(elements: Sequence[bytes]) -> bytes:

@@ -14,7 +14,7 @@ from msgspec import Raw
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import MIB
 from ..slicing import NEEDS_MEMORY, Result, Sliced, Surcharge, finished
-from ..values.paths import PATH_BYTES_MAX, names_of, position_of
+from ..values.paths import PATH_BYTES_MAX, member_named, names_of, position_of, written_names
 from .json_texts import (
     DEPTH_MAX,
     BrokenJson,
@@ -78,7 +78,7 @@ class FieldEdit(Protocol):
     def edited(self, stored: bytes | None, patcher: "Patcher", *, is_masked: bool) -> Sliced[bytes]:
         """The new JSON of a field, whose `stored` JSON is None if it is missing. Both are masked, or neither.
 
-        Raises NotPatchable and TooMuchWork.
+        An empty result removes the field. Raises NotPatchable and TooMuchWork.
         """
 
 
@@ -152,9 +152,8 @@ class Patcher:
             lax = yield from self._masked_if_lax(value)
         except NotPatchable:
             return None
-        first, *inner = names_of(path if lax is None else masked_path(path))
-        member = (yield from self.members(lax or value)).get(first)
-        for name in inner:
+        member: Raw | Members | None = yield from self.members(lax or value)
+        for name in written_names(path if lax is None else masked_path(path)):
             member = yield from self._within(member, name)
         if not isinstance(member, Raw):
             return None
@@ -163,7 +162,8 @@ class Patcher:
     def _within(self, member: "Raw | Members | None", name: str) -> "Sliced[Raw | Members | None]":
         position = position_of(name)
         if position is None or not isinstance(member, Raw) or memoryview(member)[0] != ord("["):
-            return ((yield from self._object(member)) or {}).get(name)
+            members = (yield from self._object(member)) or {}
+            return members.get(member_named(name, members))
         if has_many_values(member):
             yield NEEDS_MEMORY
         elements = yield from self.elements(bytes(member))
@@ -196,14 +196,16 @@ class Patcher:
                 target[name] = change
 
     def _add(self, target: Members, path: str, number: str) -> Sliced[None]:
-        *outer, last = names_of(path)
+        *outer, last = written_names(path)
         self.spend((len(outer) + 4) * CHANGE_WORK_BYTES)
-        for name in outer:
+        for written in outer:
+            name = member_named(written, target)
             inner = yield from self._object(target.get(name, {}))
             if inner is None:
                 raise NotPatchable(f"nothing can be added to {_shown(path)}: {_shown(name)} is not an object")
             target[name] = inner
             target = inner
+        last = member_named(last, target)
         stored, added = target.get(last, _ZERO), exact_number(number)
         assert added is not None, "the patch was not checked"
         try:
@@ -212,9 +214,10 @@ class Patcher:
             raise NotPatchable(f"nothing can be added to {_shown(path)}: {error}") from None
 
     def _edit(self, target: Members, edit: FieldEdit, *, is_masked: bool) -> Sliced[None]:
-        *outer, last = names_of(masked_path(edit.path) if is_masked else edit.path)
+        *outer, last = written_names(masked_path(edit.path) if is_masked else edit.path)
         self.spend((len(outer) + 4) * CHANGE_WORK_BYTES)
-        for name in outer:
+        for written in outer:
+            name = member_named(written, target)
             if name not in target and edit.skips_missing_field:
                 return
             inner = yield from self._object(target.get(name, {}))
@@ -222,14 +225,19 @@ class Patcher:
                 raise NotPatchable(f"{edit.label} is impossible: {_shown(name)} is not an object")
             target[name] = inner
             target = inner
+        last = member_named(last, target)
         if last not in target and edit.skips_missing_field:
             return
         stored = _text_of(target[last]) if last in target else None
         self.spend(len(stored or b""))
         try:
-            target[last] = Raw((yield from edit.edited(stored, self, is_masked=is_masked)))
+            edited = yield from edit.edited(stored, self, is_masked=is_masked)
         except NotPatchable as error:
             raise NotPatchable(f"{edit.label} is impossible: {error}") from None
+        if edited:
+            target[last] = Raw(edited)
+        else:
+            target.pop(last, None)
         yield self.take_work()
 
     def _object(self, member: "Raw | Members | None") -> Sliced[Members | None]:

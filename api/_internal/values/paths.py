@@ -4,7 +4,7 @@ A feature may refuse a path, but no two features may read one as different field
 """
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from enum import Enum
 from typing import Any, TypeAlias
 
@@ -53,16 +53,35 @@ def path_text(names: Iterable[str]) -> str:
 
 def written_names(path: str) -> list[str]:
     """The names with their escapes."""
-    return _SEPARATOR.split(path)
+    return _SEPARATOR.split(path) if "\\" in path else path.split(".")
 
 
 def unescaped(name: str) -> str:
     return _ESCAPE.sub(r"\1", name) if "\\" in name else name
 
 
-def has_escapes(path: str) -> bool:
+def member_named(written: str, present: Container[str]) -> str:
+    r"""The member of an object that a patch means by one of the `written_names`.
+
+    Unlike a filter it also reaches names with a backslash, which have no escapes. The object decides between the two
+    readings. If it has both or neither, a backslash escapes only where a filter needs it.
+
+    >>> [member_named(each, ()) for each in (r"feed\:rss", r"\$id", r"CORP\$backup", r"C:\*")]
+    ['feed:rss', '$id', 'CORP\\$backup', 'C:\\*']
+    """
+    name = unescaped(written)
+    if name == written or has_escaped_dot(written):
+        return name
+    if not NAME.fullmatch(written):
+        return written
+    is_needed = written == escaped_name(name) or (name[0] == "$" and written[1:] == escaped_name(name))
+    usual, other = (name, written) if is_needed else (written, name)
+    return other if other in present and usual not in present else usual
+
+
+def has_escaped_dot(path: str) -> bool:
     """A patch or a CompareField with such a path needs VALUES_LEVEL."""
-    return _ESCAPE.search(path) is not None
+    return "\\." in path
 
 
 def escaped_name(name: str) -> str:

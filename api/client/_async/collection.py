@@ -22,6 +22,7 @@ from ..._internal.arguments import (
 )
 from ..._internal.documents.edit_arguments import fill_new_ttl
 from ..._internal.indexes.selections import check_whole_index
+from ..._internal.values.paths import VALUES_LEVEL
 from ...errors import (
     ConditionNotMet,
     Conflict,
@@ -489,8 +490,9 @@ class AsyncCollection(Generic[Model]):
         timeout: Duration | None,
     ) -> int | None:
         """Returns the new version, or None if nothing has changed and the record must be loaded."""
+        may_have_forms = not 0 < self.client._core.routing.feature_level < VALUES_LEVEL
         try:
-            if keep_ttl and (parts := patch.for_cluster()) is not None:
+            if keep_ttl and (parts := patch.for_cluster()) is not None and not (may_have_forms and patch.forms()):
                 merge, sums = parts
                 return await self.client.patch(whole_key, merge, add=sums, if_version=if_version, timeout=timeout)
             if (edits := patch.edits_for_cluster()) is None:

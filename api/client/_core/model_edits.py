@@ -150,7 +150,7 @@ class ModelEdit:
 def amount_for_cluster(field: ModelField, amount: float | Decimal) -> bytes | None:
     """The operand of a strict sum, if the field is on a plain path and has no constraints. Otherwise None."""
     annotation = without_none(field.annotation)
-    if annotation not in (int, Decimal) or not -AMOUNT_MAX <= amount <= AMOUNT_MAX:
+    if annotation not in (int, float, Decimal) or not -AMOUNT_MAX <= amount <= AMOUNT_MAX:
         return None
     digits = float.__repr__(amount) if isinstance(amount, float) else str(amount)
     # A model writes a Decimal as text, and may round one that it finds as a number.

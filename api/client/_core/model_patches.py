@@ -15,11 +15,11 @@ import msgspec
 from ..._internal.arguments import check_str, to_bytes, wrong_type
 from ..._internal.documents.edit_arguments import add_edit, given_edits
 from ..._internal.documents.edits import EditKind, check_edits, edits_in
-from ..._internal.values.paths import names_of
+from ..._internal.values.paths import member_named, written_names
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Patch
-from .model_edits import ModelEdit, amount_for_cluster, default_of
+from .model_edits import ModelEdit, amount_for_cluster, default_of, without_none
 from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, key_text, members
 from .model_records import LoadedRecord, parsed, set_field
 from .model_writes import ModelWriter, has_json_form
@@ -31,7 +31,7 @@ from .models import (
     path_choices,
     unchecked_json,
 )
-from .plain_models import is_plain_path, is_plain_sum, plain_json
+from .plain_models import is_plain_path, is_plain_sum, omitted_json, plain_json
 
 Amount: TypeAlias = int | float | Decimal
 
@@ -77,13 +77,13 @@ class ModelPatch:
         edited = [path for _, path, _ in given_others]
         paths = [check_str("the name of a field", each) for each in (*self._changes, *self._amounts, *edited)]
         self.paths = paths
-        choices = {path: path_choices(self._model, path) for path in paths}
+        all_names = [[member_named(each, ()) for each in written_names(path)] for path in paths]
+        choices = {path: path_choices(self._model, path, names) for path, names in zip(paths, all_names, strict=True)}
         self._steps = {path: [each[-1] for each in steps] for path, steps in choices.items()}
         self._kinds = {
             path: [kind for field in choices[path][-1] for kind in element_types(field.annotation)]
             for path in self._amounts
         }
-        all_names = list(map(names_of, paths))
         for path, names in zip(paths, all_names, strict=True):
             if sum(other[: len(names)] == names for other in all_names) > 1:
                 raise ModelMismatch(f"the patch changes {self._label(path)} twice", path)
@@ -123,16 +123,36 @@ class ModelPatch:
             ),
             *((edit.kind, path, edit.for_cluster()) for path, edit in self._edits.items()),
         ]
-        edits = kv_pb2.Edits(merge=merge)
+        edits = kv_pb2.Edits(merge=merge, forms=self.forms())
         for kind, path, operand in operands:
             if operand is None:
                 return None
-            add_edit(edits, kind, self._stored_path(path), operand, is_strict=True)
+            counts_from_zero = path in self._amounts and self._counts_from_zero(path)
+            add_edit(edits, kind, self._stored_path(path), operand, is_strict=not counts_from_zero)
         try:
             check_edits(edits_in(edits))
         except InvalidRequest:  # beyond a limit of the cluster, which the model does not have
             return None
         return edits
+
+    def _counts_from_zero(self, path: str) -> bool:
+        """Whether a counter is missing whenever it is 0. To load it each time would let its writers conflict."""
+        field = self._steps[path][-1]
+        return is_plain_sum(field, self._amounts[path]) and omitted_json(field) == b"0"
+
+    def forms(self) -> list[kv_pb2.FieldForm]:
+        """What the cluster must do after a plain patch, so that it stores what `set` would."""
+        forms = []
+        for path, (*_, field) in self._steps.items():
+            stored = self._stored_path(path)
+            omitted = omitted_json(field)
+            if path in self._amounts and without_none(field.annotation) is float:
+                forms.append(kv_pb2.FieldForm(path=stored, round_to_double=True))
+            elif omitted not in (None, b"null"):
+                forms.append(kv_pb2.FieldForm(path=stored, omit_default=omitted))
+            elif omitted is None and path in self._changes and self._changes[path] is None:
+                forms.append(kv_pb2.FieldForm(path=stored, store_null=True))
+        return forms
 
     def _stored_path(self, path: str) -> str:
         return ".".join(step.stored_name for step in self._steps[path])
@@ -250,11 +270,11 @@ class ModelPatch:
     def _located(self, value: Any, path: str) -> tuple[Path, Any]:
         """The place of a dotted path in an object, and what is there. It ends early at a parent that is None."""
         place: Path = ()
-        for name in names_of(path):
+        for written in written_names(path):
             if value is None or value is msgspec.UNSET:
                 break
             present = members(value) or {}
-            key = name
+            key = name = member_named(written, present)
             if isinstance(value, Mapping):
                 key = next((each for each in present if key_text(each) == name), name)
             elif not is_model(type(value)) or name not in present:

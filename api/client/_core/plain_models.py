@@ -59,10 +59,7 @@ AMOUNT_MAX = 2**63
 
 def is_plain_path(steps: Sequence[ModelField]) -> bool:
     """Whether every record that fits has the field in one known place, and no code has a say about its value."""
-    *parents, last = steps
-    omits_defaults = issubclass(last.owner, msgspec.Struct) and last.owner.__struct_config__.omit_defaults
-    if omits_defaults and not (last.is_required or last.default is None):  # the cluster would store the default
-        return False
+    *parents, _ = steps
     if not all(is_plain_model(each.owner) and not each.other_names for each in steps):
         return False
     return all(
@@ -115,16 +112,25 @@ def is_of_library(defined: Any) -> bool:
 
 
 def is_plain_sum(field: ModelField, amount: float | Decimal) -> bool:
-    """The number has no constraints, and if a record lacks it, it is 0 for the model as for the cluster.
-
-    The cluster adds exactly, so it would give a float more digits than the model shows.
-    """
+    """The number has no constraints, and if a record lacks it, it is 0 for the model as for the cluster."""
     starts_at_zero = field.is_required or (type(field.default) in (int, float) and field.default == 0)
-    return field.annotation is int and starts_at_zero and -AMOUNT_MAX <= amount <= AMOUNT_MAX
+    return field.annotation in (int, float) and starts_at_zero and -AMOUNT_MAX <= amount <= AMOUNT_MAX
+
+
+def omitted_json(field: ModelField) -> bytes | None:
+    """The JSON of a value that the model does not write. msgspec knows a default by its identity, or by being empty."""
+    owner = field.owner
+    if field.is_required or not (issubclass(owner, msgspec.Struct) and owner.__struct_config__.omit_defaults):
+        return None
+    if any(each.name == field.name and each.default_factory in (list, set) for each in msgspec.structs.fields(owner)):
+        return b"[]"
+    if (text := plain_json(field, field.default)) is None:
+        return None
+    return text if round_trip(field, field.default)[2] is field.default else None
 
 
 def plain_json(field: ModelField, value: object) -> bytes | None:
-    """The JSON of a new value of a field on a plain path. None unless a merge patch with it stores that value.
+    """The JSON of a new value of a field on a plain path. None unless a merge patch with it loads as that value.
 
     In a merge patch null removes a field, and an object is merged with the stored one.
     """
@@ -132,7 +138,7 @@ def plain_json(field: ModelField, value: object) -> bytes | None:
         meant, text, found = (round_trip_by_pydantic if is_pydantic(field.owner) else round_trip)(field, value)
     except (TypeError, ValueError, RecursionError):  # the patch of the loaded object names the problem
         return None
-    if not is_same(meant, found) or text.startswith((b"{", b"null")):
+    if not is_same(meant, found) or text.startswith(b"{") or (text == b"null" and field.default is not None):
         return None
     return text
 

@@ -1,7 +1,7 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
 from ....api._internal.access_rules import Permissions
-from ....api._internal.documents.edits import fit_to_level, work_to_check
+from ....api._internal.documents.edits import fit_to_level, with_resolved_zones, work_to_check
 from ....api._internal.documents.relations import check_relation, is_converting
 from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
@@ -51,7 +51,7 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
 
 def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:
     """Raises InvalidRequest."""
-    operand = relation.operand.encode().strip(b" \t\r\n")
+    operand = with_resolved_zones(relation.operand.encode().strip(b" \t\r\n"))
     check_relation(relation.field, relation.operator, operand)
     if relation.field:
         return encode_operation(COMPARE_FIELD, key, encode_relation(relation.field, relation.operator, operand))
@@ -83,7 +83,7 @@ def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> N
     if (size := request.ByteSize()) > limits.batch_bytes_max:
         raise too_large(Reason.TRANSACTION_INVALID, "the transaction", size, limits.batch_bytes_max)
     edits = [each.patch.edits for each in (*request.then, *request.otherwise) if each.HasField("patch")]
-    if sum(work_to_check(each.fields) for each in edits) > EDITS_WORK_MAX:
+    if sum(work_to_check(each.fields, len(each.forms)) for each in edits) > EDITS_WORK_MAX:
         message = "the patches of the transaction have too many edits, or too large filters, together"
         raise InvalidRequest(Reason.PATCHES_TOO_LARGE, message)
 

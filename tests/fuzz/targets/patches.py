@@ -37,7 +37,8 @@ LIMITS = Limits()
 KEYS = (b"k", b"l")
 TEXTS = (b"{}", b'{"a":1}', b'{"a":{"b":0.1}}', b'{"a":null}', b'{"a":[{}],"b":1e400}', b'{"\\ud800":1}')
 OPERANDS = (b"[1,{}]", b"0.5", b'"0.5"', b'{"$gt":0}', b'{"$date":"2026-01-31"}', b'{"$numberDecimal":"1"}')
-OPERANDS += (b'[{"$numberDecimal":"1"},{"b":[{"$date":"2026-01-31"}]}]', b'[{"$caseless":"A"},{"$uuid":""}]')
+CONVERTING = (b'[{"$numberDecimal":"1"},{"b":[{"$date":"2026-01-31"}]}]', b'[{"$caseless":"A"},{"$uuid":""}]')
+OPERANDS += tuple(b'[["1",{}],%b]' % each for each in CONVERTING)
 PATHS = ("a", "a.b", "b", r"a\.b", "a.0", "a\\")
 
 

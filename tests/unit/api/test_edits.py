@@ -8,10 +8,12 @@ from uuid import UUID
 import pytest
 
 from ringhold import Conflict, InvalidRequest, Patch
-from ringhold.api._internal.documents.edits import Edit, EditKind
+from ringhold.api._internal.documents.edits import Edit, EditKind, edits_in
 from ringhold.api._internal.documents.merge_patch import NotPatchable, Patcher
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
+from ringhold.api._internal.indexes.time_zones import TimeZone
 from ringhold.api.client._core.record_changes import patched_value
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 
@@ -174,10 +176,8 @@ def test_a_list_edit_finds_what_a_filter_finds() -> None:
         assert (field_after(stored, "add_missing", [operand]) == stored) == is_equal, (element, operand)
 
 
-def test_converting_values_are_checked_and_limited() -> None:
+def test_converting_values_are_limited() -> None:
     """Many of one kind read the list once, but each further kind counts as work."""
-    with pytest.raises(Conflict, match=r"remove of .* is impossible: \$date 'soon'"):
-        field_after("[]", "remove", [{"$date": "soon"}])
     stored = json.dumps(list(range(2_100)))
     assert field_after(stored, "remove", list(map(Decimal, range(2_100)))) == "[]"
     with pytest.raises(InvalidRequest, match="too large"):
@@ -186,7 +186,37 @@ def test_converting_values_are_checked_and_limited() -> None:
 
 def test_what_earlier_clients_send_keeps_its_meaning() -> None:
     """Names with any character, a plain kind with an object, and the strict bound for a model's `str`."""
-    names = ("feed:rss", "DOMAIN\\ann", 'a"b', "row[0]", "*")
+    names = ("feed:rss", "DOMAIN\\ann", 'a"b', "row[0]", "*", r"CORP\$svc", r"logs\*", r"C:\$Bin", r"\d\:")
     assert json.loads(patched_value(b"{}", Patch("k", add=dict.fromkeys(names, 1)))) == dict.fromkeys(names, 1)
     edits = [Edit(EditKind.MAXIMUM, "f", b'"9"', is_strict=True), Edit(EditKind.ADD_MISSING, "g", b'[{"$date":""}]')]
     assert Patcher().patched(b'{"f":"10"}', b"", {}, edits) == b'{"f":"9","g":[{"$date":""}]}'
+
+
+@pytest.mark.parametrize("path", [r"a\:b", r"\$id", r"\*", r"a\$b"])
+def test_a_backslash_reaches_the_member_that_the_record_has(path) -> None:
+    for name in (path, path.replace("\\", "")):
+        stored = json.dumps({name: {name: 1}}).encode()
+        inner = f"{path}.{path}"
+        assert Patcher().field(stored, inner) == b"1"
+        for patch in (Patch("k", add={inner: 1}), Patch("k", maximum={inner: 2})):
+            assert json.loads(patched_value(stored, patch)) == {name: {name: 2}}
+
+
+def test_add_missing_stores_what_append_would() -> None:
+    """Also an object that is, or only looks like, the operand of a filter."""
+    values = [{"$date": "2026-01-30"}, {"$date": "soon"}, {"at": {"$numberDecimal": "1"}, "n": Decimal(2)}, NOON]
+    stored = field_after("[]", "append", values)
+    assert field_after("[]", "add_missing", 2 * values) == field_after(stored, "add_missing", values) == stored
+    assert field_after(stored, "remove", values) == "[]"
+    assert field_after("[1.5]", "add_missing", {Decimal("1.50"), "x"}) == '[1.5,"x"]'
+
+
+def test_no_leader_gets_the_bare_name_of_a_zone() -> None:
+    """The Python client resolves it, and for other clients the gateway."""
+    noon = {"$date": "2026-01-31T12:00", "$zone": "Europe/Berlin"}
+    resolved = TimeZone.parse("Europe/Berlin").text.encode()
+    request = kv_pb2.PatchRequest()
+    Patch("k", minimum={"a": noon}, remove={"b": [noon]}, remove_where={"c": {"$lt": noon}})._fill(request)
+    assert request.SerializeToString().count(resolved) == 3
+    request.edits.fields.add(kind="EDIT_KIND_MAXIMUM", path="d", operand=json.dumps(noon).replace("/", "\\/").encode())
+    assert [each.operand.count(resolved) for each in edits_in(request.edits)] == [1] * 4

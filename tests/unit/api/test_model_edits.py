@@ -179,6 +179,7 @@ class Site(msgspec.Struct, omit_defaults=True):
     score: float
     note: str | None = None
     is_open: bool = True
+    visits: int = 0
 
 
 def test_a_path_has_the_escapes_of_a_filter() -> None:
@@ -187,10 +188,24 @@ def test_a_path_has_the_escapes_of_a_filter() -> None:
     assert json.loads(stored)["hits"] == {"example.org": 2, "example": 5}
 
 
-@pytest.mark.parametrize(("changes", "add"), [({"note": None}, {}), ({"is_open": True}, {}), ({}, {"score": 1 / 3})])
-def test_the_client_patches_what_the_cluster_would_store_unlike_set(changes, add) -> None:
-    writer = ModelWriter(Site, "refuse")
+def test_a_key_with_a_backslash_keeps_it() -> None:
+    patch = patch_of(Site, add={r"hits.CORP\$svc": 1, r"hits.a\:b": 1})
+    stored = patch.applied_to(b"k", rb'{"hits":{"a\\:b":1},"score":0}')
+    assert json.loads(stored)["hits"] == {r"CORP\$svc": 1, r"a\:b": 2}
+
+
+class FullSite(Site, omit_defaults=False):
+    pass
+
+
+@pytest.mark.parametrize("model", [Site, FullSite])
+@pytest.mark.parametrize(
+    ("changes", "add"), [({"note": None}, {}), ({"is_open": True}, {}), ({}, {"score": 1 / 3}), ({}, {"visits": 1})]
+)
+def test_the_cluster_stores_what_set_would(model, changes, add) -> None:
+    """In one step, because a read and a conditional write can fail under contention."""
+    writer = ModelWriter(model, "refuse")
     patch = ModelPatch(writer=writer, changes=changes, amounts=add)
-    stored = patch.applied_to(b"k", writer.encode(Site({}, 20.0, "a", is_open=False)))
-    assert (patch.for_cluster(), patch.edits_for_cluster()) == (None, None)
-    assert stored == writer.encode(load_model(Site, stored))
+    before = writer.encode(model({}, 20.0, "a", is_open=False))
+    by_set = writer.encode(load_model(model, patch.applied_to(b"k", before)))
+    assert json.loads(by_cluster(patch, before), parse_float=str) == json.loads(by_set, parse_float=str)

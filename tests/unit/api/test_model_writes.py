@@ -240,8 +240,8 @@ class Shop:
 def test_plain_shapes_go_to_the_cluster(make):
     """Otherwise a counter that many callers change would be slow."""
     model = make([("name", str), ("place", Point), ("visits", int, 0), ("note", str | None, None)])
-    patch = patch_of(model, {"name": "a", "note": "b", "place.x": 1}, {"visits": 2})
-    assert patch.for_cluster() == (b'{"name":"a","note":"b","place":{"x":1}}', {"visits": 2})
+    patch = patch_of(model, {"name": "a", "note": None, "place.x": 1}, {"visits": 2})
+    assert patch.for_cluster() == (b'{"name":"a","note":null,"place":{"x":1}}', {"visits": 2})
 
 
 def test_only_plain_pydantic_models_go_to_the_cluster():

@@ -302,14 +302,28 @@ class PatchRequest(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., merge: _Optional[bytes] = ..., add: _Optional[_Mapping[str, str]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., upsert: bool = ..., ttl_ms: _Optional[int] = ..., return_record: bool = ..., edits: _Optional[_Union[Edits, _Mapping]] = ...) -> None: ...
 
 class Edits(_message.Message):
-    __slots__ = ("merge", "fields", "new_ttl_ms")
+    __slots__ = ("merge", "fields", "new_ttl_ms", "forms")
     MERGE_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     NEW_TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    FORMS_FIELD_NUMBER: _ClassVar[int]
     merge: bytes
     fields: _containers.RepeatedCompositeFieldContainer[Edit]
     new_ttl_ms: int
-    def __init__(self, merge: _Optional[bytes] = ..., fields: _Optional[_Iterable[_Union[Edit, _Mapping]]] = ..., new_ttl_ms: _Optional[int] = ...) -> None: ...
+    forms: _containers.RepeatedCompositeFieldContainer[FieldForm]
+    def __init__(self, merge: _Optional[bytes] = ..., fields: _Optional[_Iterable[_Union[Edit, _Mapping]]] = ..., new_ttl_ms: _Optional[int] = ..., forms: _Optional[_Iterable[_Union[FieldForm, _Mapping]]] = ...) -> None: ...
+
+class FieldForm(_message.Message):
+    __slots__ = ("path", "store_null", "round_to_double", "omit_default")
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    STORE_NULL_FIELD_NUMBER: _ClassVar[int]
+    ROUND_TO_DOUBLE_FIELD_NUMBER: _ClassVar[int]
+    OMIT_DEFAULT_FIELD_NUMBER: _ClassVar[int]
+    path: str
+    store_null: bool
+    round_to_double: bool
+    omit_default: bytes
+    def __init__(self, path: _Optional[str] = ..., store_null: bool = ..., round_to_double: bool = ..., omit_default: _Optional[bytes] = ...) -> None: ...
 
 class Edit(_message.Message):
     __slots__ = ("kind", "path", "operand", "strict", "converting_operand")
