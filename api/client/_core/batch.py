@@ -59,11 +59,15 @@ class BatchCall(Call[list[OperationResult]]):
         if not self._groups:
             partitions = self._partitions or [routing.partition_of(key) for key in self._keys]
             self._groups = group_operations(self._operations, self._keys, partitions, self._request_id)
+        without_anchor = []
         for group in self._groups:
             retries = group.retries
-            if isinstance(retries, MutationRetryState) and not retries.must_ask_for_anchor(routing.feature_level):
-                retries.anchor = retries.anchor or routing.log_time_ms(group.partition, now)
-        without_anchor = [group for group in self._groups if group.needs_anchor and not group.is_complete]
+            if not isinstance(retries, MutationRetryState) or retries.anchor is not None:
+                continue
+            if not (retries.is_named and retries.must_ask_for_anchor(routing.feature_level)):
+                retries.anchor = routing.log_time_ms(group.partition, now)
+            if retries.anchor is None and not group.is_complete:
+                without_anchor.append(group)
         if without_anchor and not self._has_requested_anchors:
             self._has_requested_anchors, self._sent = True, without_anchor
             return self._send(self._anchors_request(), now, self._handle_anchors, self._handle_preparation_error)
