@@ -51,6 +51,7 @@ CLASSES = (
     "MatchPatches",
     "Matches",
     "PageMigration",
+    "PlannedPages",
     "Query",
     "RateLimiter",
     "Results",

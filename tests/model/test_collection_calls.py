@@ -4,19 +4,30 @@ from collections import Counter
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from decimal import Decimal
+from functools import partial
 from typing import Annotated, ClassVar
 
 import msgspec
 import pytest
 from model.cluster import client_of
-from model.collection_calls import NAIVE, NOON, PRICES, SHAPES, ByName, Cents, Trial, coded
-from pydantic import AfterValidator, BaseModel, PlainSerializer, model_validator
-from support.generated_models import Colour
+from model.collection_calls import MOMENTS, NAIVE, NOON, PRICES, SHAPES, ByName, Cents, Trial, coded
+from pydantic import (
+    AfterValidator,
+    Base64Str,
+    BaseModel,
+    PlainSerializer,
+    field_serializer,
+    field_validator,
+    model_serializer,
+    model_validator,
+)
+from support.generated_models import Colour, Joined
 from support.virtual_time import virtual_time
 
 from ringhold import DuplicateValue, Index, InvalidRequest, ModelMismatch, Set
 
 
+@pytest.mark.filterwarnings("ignore:.exists is also false")
 @pytest.mark.parametrize(
     ("seeds", "rounds"),
     [
@@ -208,22 +219,138 @@ MINUTE = timedelta(minutes=1)
 
 
 class Ride(BaseModel):
+    __indexes__: ClassVar = (Index("price", "price"), Index("rider", "rider"), Index("host", "host"))
+
     price: Cents
     took: coded(timedelta, lambda it: it * MINUTE if isinstance(it, int) else it, lambda it: it // MINUTE)
     rider: coded(str, lambda it: it.removeprefix("user:"), lambda it: f"user:{it}")
+    stops: Joined
+    at: Annotated[datetime, PlainSerializer(datetime.isoformat)]
+    host: str
+    code: Base64Str = "none"
+
+    @field_serializer("host")
+    def from_the_top(self, host):
+        return ".".join(host.split(".")[::-1])
+
+    @field_validator("host")
+    @classmethod
+    def from_the_bottom(cls, host, info):
+        return cls.from_the_top(None, host) if info.mode == "json" else host
+
+
+RIDES = {
+    "1": Ride(price=Decimal(5), took=3 * MINUTE, rider="ann", stops=["a", "b"], at=NOON, host="z.com", code="YW5u"),
+    "2": Ride(price=Decimal(20), took=9 * MINUTE, rider="zoe", stops=["c"], at=MOMENTS[2], host="a.org"),
+}
+LOOKALIKES = (
+    {"price": {"$lt": 1_000}},
+    {"price": 500},
+    {"rider": "user:ann"},
+    {"rider": {"$in": ["user:ann", "user:bob"]}},
+    {"rider": {"$prefix": "user:a"}},
+    {"rider": {"$lt": "user:m"}},
+    {"rider": {"$gte": "user:m", "$lt": "user;"}},
+    {"host": "com.z"},
+    {"host": {"$prefix": "org."}},
+)
+UNINDEXED = (
+    {"rider": {"$ne": "user:ann"}},
+    {"$nor": [{"rider": {"$caseless": "USER:ANN"}}]},
+    {"stops": "a,b"},
+    {"code": {"$ne": "YW5u"}},
+)
 
 
 @virtual_time
-async def test_an_operand_in_the_stored_form_never_selects_other_records():
-    """Programs for version 0.3.0 had to give what a serializer writes."""
+async def test_an_operand_in_the_stored_form_selects_what_is_stored_so():
+    """Programs for version 0.3.0 had to give what a serializer writes. They keep their records and their indexes."""
     async with client_of() as client:
         rides = client.collection(Ride, prefix="r/")
-        await rides.set("1", Ride(price=Decimal(20), took=3 * MINUTE, rider="ann"))
-        assert await rides.delete_range(prefix="", filter={"took": {"$gt": 5}}) == 0
-        for wanted in ({"price": {"$lt": 1_000}}, {"rider": {"$ne": "user:ann"}}):
-            with pytest.raises(ModelMismatch, match="serializer"):
-                await rides.delete_range(prefix="", filter=wanted)
-        assert await rides.count(filter={"took": 3, "price": Decimal(20), "rider": "ann"}) == 1
+        stored = client.namespace("r/")
+        await rides.ensure_indexes()
+        for wanted in (*LOOKALIKES, *UNINDEXED):
+            await rides.batch([Set(*each) for each in RIDES.items()])
+            expected = await keys_of(stored.scan(filter=wanted))
+            with pytest.warns(UserWarning, match="as its serializer writes it"):
+                assert await keys_of(rides.query(wanted, allow_scan=wanted in UNINDEXED)) == expected, wanted
+            with pytest.warns(UserWarning, match="as its serializer writes it"):
+                assert await rides.delete_range(prefix="", filter=wanted) == 1, wanted
+            assert not await stored.exists(expected)
+        await rides.batch([Set(*each) for each in RIDES.items()])
+        for wanted in ({"took": {"$lt": 5}}, {"at": {"$lte": "2026-02-10"}}, {"price": Decimal(5)}, {"stops": "a"}):
+            assert await keys_of(rides.scan(filter=wanted)) == b"1", wanted
+        assert await keys_of(rides.query({"rider": "ann"})) == b"1"
+        for unclear in ({"rider": {"$gt": "m"}}, {"price": {"$gt": 9.5}}):
+            with pytest.raises(ModelMismatch, match="the value or what is stored"):
+                await rides.delete_range(prefix="", filter=unclear)
+        with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="form of another"):
+            await rides.delete_range(prefix="", filter={"host": {"$ne": "z.com"}})
+        assert await rides.count() == 2
+
+
+class Login(BaseModel):
+    tenant: str
+    name: str
+
+    @model_serializer
+    def with_tenant(self):
+        return {"tenant": self.tenant, "name": f"{self.tenant}:{self.name}"}
+
+    @model_validator(mode="before")
+    @classmethod
+    def without_tenant(cls, given):
+        return given | {"name": given["name"].rpartition(":")[2]}
+
+
+@virtual_time
+async def test_a_stored_form_that_needs_the_whole_object():
+    async with client_of() as client:
+        logins = client.collection(Login, prefix="l/")
+        await client.create_index("by_tenant", prefix="l/", fields=["tenant"])
+        await logins.set("1", Login(tenant="t", name="ann"))
+        with pytest.warns(UserWarning, match="as its serializer writes it"):
+            assert await logins.delete_range(prefix="", filter={"name": {"$ne": "t:ann"}}) == 0
+        with pytest.raises(ModelMismatch, match="form of another"):
+            await logins.delete_range(prefix="", filter={"name": {"$ne": "ann"}})
+        assert await keys_of(logins.query({"tenant": "t"})) == b"1"
+
+
+@virtual_time
+async def test_an_index_of_texts_orders_times_with_a_warning():
+    async with client_of() as client:
+        bills = client.collection(Bill, prefix="b/")
+        await bills.batch([Set(str(n), Bill("open", PRICES[0], NOON + n * MINUTE)) for n in range(4)])
+        latest = partial(bills.query, {"state": "open"}, order_by="-due", limit=2, page_size=1)
+        with pytest.raises(InvalidRequest, match="due:datetime"):
+            await keys_of(latest())
+        await client.create_index("as_text", prefix="b/", fields=["state", "due"])
+        token = None
+        for expected in (b"32", b"10"):
+            page = latest(page_token=token)
+            with pytest.warns(UserWarning, match="index of its texts"):
+                assert await keys_of(page) == expected
+            token = page.next_page_token
+
+
+@virtual_time
+async def test_a_time_with_nanoseconds_counts_as_it_loads():
+    async with client_of() as client:
+        bills = client.collection(Bill, prefix="b/")
+        await client.set("b/1", '{"state": "", "total": 1, "due": "2026-01-01T23:59:59.999999900Z"}')
+        due = (await bills.get("1")).value.due
+        for operand in (due, due.date()):
+            assert await bills.count(filter={"due": operand}) == 1
+            assert await bills.count(filter={"due": {"$lt": operand}}) == 0
+
+
+@virtual_time
+async def test_a_change_by_exists_warns_that_it_includes_none():
+    async with client_of() as client:
+        guests = client.collection(Guest, prefix="g/")
+        await guests.set("1", Guest())
+        with pytest.warns(UserWarning, match="stored as null"):
+            assert await guests.delete_range(prefix="", filter={"email": {"$exists": False}}) == 1
 
 
 class Ticket(msgspec.Struct, omit_defaults=True):

@@ -26,9 +26,9 @@ class Account:
 
 
 @asynccontextmanager
-async def ranked_accounts():
+async def ranked_accounts(**limits):
     """Their index has several pages."""
-    async with client_of(page_examined_max=4, page_bytes_max=400) as client:
+    async with client_of(**limits or {"page_examined_max": 4, "page_bytes_max": 400}) as client:
         accounts = client.collection(Account, prefix="a/")
         await accounts.ensure_indexes()
         await accounts.batch([Set(str(rank), Account(rank)) for rank in range(ACCOUNTS)])
@@ -91,3 +91,22 @@ async def test_a_delete_that_other_writes_always_precede_is_incomplete():
         between_requests(accounts.client, lambda: accounts.set("0", Account(0)))
         with replaced("DELETE_ROUNDS_MAX", 3), pytest.raises(Incomplete, match="at least 2 records"):
             await accounts.delete_range(prefix="", filter={"rank": {"$lt": 3}})
+
+
+@pytest.mark.parametrize("examined_max", [ACCOUNTS - 4, 2], ids=["under writes", "partitions in parts"])
+@virtual_time
+async def test_the_counts_of_an_index_have_each_record_once(examined_max):
+    async with ranked_accounts(page_examined_max=examined_max, page_bytes_max=400) as accounts:
+        ranks = count(ACCOUNTS)
+
+        async def move_first_to_the_end():
+            rank = next(ranks)
+            await accounts.set(str(rank % ACCOUNTS), Account(rank))
+
+        if examined_max > 2:
+            between_requests(accounts.client, move_first_to_the_end)
+        selection = {"name": "by_rank", "value": Between(0), "filter": {"coins": 1}}
+        assert await accounts.count_matches(**selection) == ACCOUNTS
+        by_value = await accounts.count_by_value(**selection)
+        assert sorted((rank % ACCOUNTS, found) for rank, found in by_value) == [(each, 1) for each in range(ACCOUNTS)]
+        assert await accounts.delete_matches(**selection, dry_run=True) == ACCOUNTS

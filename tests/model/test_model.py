@@ -11,6 +11,9 @@ from simulation.planted_bugs import ALL_BUGS
 
 from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS, USAGE
 
+# Drawn calls make these mistakes on purpose.
+pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text", "ignore:nothing is found in index")
+
 SEEDS = range(30)
 LONG_SEEDS = range(30, 130)
 

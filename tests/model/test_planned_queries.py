@@ -18,6 +18,9 @@ from ringhold import Between, Conflict, Index, InvalidRequest, Set
 from ringhold.api._internal.indexes.index_derivation import Deriver
 from ringhold.api._internal.indexes.index_values import UntypedText
 
+# Drawn calls make this mistake on purpose.
+pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text")
+
 KEYS = [f"{table}/{tag}{number}".encode() for table in "rs" for tag in ("", "{a}", "{b}") for number in range(7)]
 
 

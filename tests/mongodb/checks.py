@@ -20,6 +20,9 @@ from pymongo.errors import WriteError
 from ringhold import Conflict, InvalidRequest
 from ringhold.testing import LocalCluster
 
+# Drawn filters make this mistake on purpose.
+pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text")
+
 SEED = int(os.environ.get("MONGODB_SEED", "0"))
 DOCUMENTS = 80
 FILTERS = 6_000

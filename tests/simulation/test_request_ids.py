@@ -96,7 +96,9 @@ async def count_under_faults(simulator, rng):
     last = [await outcome_of(rng.choice(ways), simulator.clients[0], key) for key, ways in sends.items()]
     assert {each for each in outcomes + last if not isinstance(each, (InDoubt, *TRANSIENT_ERRORS))} == {1}
     # A committed transaction is in doubt if a part with an older anchor has dropped its results.
-    assert last.count(1) > len(last) / 2
+    assert all(each == 1 or "is committed" in str(each) for each in last), last
+    reads = await batch(simulator.clients[0], list(map(Get, sends)))
+    assert {each.value for each in reads} == {b"1"}
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 5))])

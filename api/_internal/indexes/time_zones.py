@@ -8,6 +8,7 @@ two nodes could derive different entries (P15). Whoever reads a name first there
 import re
 from calendar import monthrange
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime, timedelta, timezone
 from functools import lru_cache
@@ -158,6 +159,16 @@ def have_other_transitions(texts: Iterable[str], others: Iterable[str]) -> bool:
     """Whether the named zones in fields and filters differ from those in others. See `ZoneHistory.digest`."""
     own, other = ({abbreviated(zone[0]) for zone in _RESOLVED.finditer(" ".join(each))} for each in (texts, others))
     return own != other
+
+
+def changed_zones(texts: Iterable[str]) -> list[str]:
+    """The named zones in fields and filters for which the database of this machine has other transitions."""
+    changed = set()
+    for found in _RESOLVED.finditer(" ".join(texts)):
+        with suppress(ValueError):  # it only looks like a zone, or the database lacks it
+            if _with_transitions(*found.groups()).short_text != _resolved(found[1]).short_text:
+                changed.add(found[1])
+    return sorted(changed)
 
 
 def abbreviated(text: str) -> str:

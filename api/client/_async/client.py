@@ -740,7 +740,7 @@ class AsyncClient:
         if where:
             matches._after_empty_page(lambda: self._explain_no_matches(where))
         if not (page_token or allow_partial or pages.stale or hash_tag or limit == 0):  # a probe needs all leaders
-            matches._explain_none = lambda: self._explain_no_entries(name, value)
+            matches._explain_none = lambda: self._explain_no_entries(name, value, start, end)
         return matches
 
     def query(
@@ -803,14 +803,16 @@ class AsyncClient:
         InvalidRequest if there are more groups than `groups_max`, by default 10,000.
         """
         from ..._internal.aggregates.notation import NamedAggregation
-        from .._core.numeric_texts import warn_of_ordered_texts
+        from .._core.numeric_texts import ordered_texts, warn_of_ordered_texts
         from .._core.query_pages import criteria_of
         from .aggregates import fetch_aggregate
 
         named = NamedAggregation.parse(measures, group_by, skip_invalid=skip_invalid)
         criteria = criteria_of(filter, prefix, hash_tag, allow_scan)
         aggregate = await fetch_aggregate(self, criteria, named, groups_max, timeout)
-        warn_of_ordered_texts(named, aggregate)
+        for path, result in ordered_texts(named, aggregate):
+            if self._suspicions.take("ordered text", (criteria.prefix, path)):
+                warn_of_ordered_texts(path, result, await self._sample(criteria.prefix))
         if criteria.filter and not aggregate.total.count:
             await self._explain_no_records(criteria.filter, criteria.prefix)
         return aggregate
@@ -838,9 +840,9 @@ class AsyncClient:
                     "entries. A condition names an index, not a field: declare an index on the field"
                 )
 
-    async def _explain_no_entries(self, name: str, value: object) -> None:
+    async def _explain_no_entries(self, name: str, *selection: object) -> None:
         """Warns if a query without matches has a mistyped name, or a number where the index has texts or vice versa."""
-        from .._core.hints import PROBE_TIMEOUT_S, is_numeric_text, warn_program
+        from .._core.hints import PROBE_TIMEOUT_S, is_numeric_text, values_in, warn_program
 
         async def first_value(start: IndexValue, end: IndexValue) -> object:
             matches = self.find(name, start=start, end=end, limit=1, with_records=False, timeout=PROBE_TIMEOUT_S)
@@ -848,8 +850,10 @@ class AsyncClient:
 
         if (meant := self._suspicions.meant_index(name)) and await self._is_no_index(name, PROBE_TIMEOUT_S):
             warn_program(f"nothing is found in index {name!r}, which is not declared and has no entries: try {meant!r}")
-        is_text = is_numeric_text(value)
-        if (is_text or type(value) in (int, float, Decimal)) and self._suspicions.take("index value", (name, is_text)):
+        values = list(values_in(selection))
+        is_text = all(map(is_numeric_text, values))
+        is_number = all(type(each) in (int, float, Decimal) for each in values)
+        if is_text != is_number and self._suspicions.take("index value", (name, is_text)):
             with suppress(RingholdError):  # also that of a field with a conversion, which has no texts
                 text = await first_value("-", ":")  # all that begin with a sign or a digit
                 if is_text and text is None and await first_value(-inf, inf) is not None:
@@ -860,14 +864,21 @@ class AsyncClient:
     async def _explain_no_records(self, filter: str, prefix: bytes) -> None:
         """Warns if a filter that has matched nothing compares a number with a field that has numbers as text."""
         from ..._internal.filters.parsing import parse_filter
-        from .._core.hints import PROBE_TIMEOUT_S
-        from .._core.numeric_texts import SAMPLE_RECORDS, compared_with_numbers, warn_of_compared_texts
+        from .._core.numeric_texts import compared_with_numbers, warn_of_compared_texts
 
         compared = sorted(compared_with_numbers(parse_filter(filter).root))
         if paths := [each for each in compared if self._suspicions.take("numeric text", (prefix, each))]:
-            with suppress(RingholdError):  # the query has succeeded, and must not fail for a warning
-                sample = await self.scan(prefix=prefix, limit=SAMPLE_RECORDS, timeout=PROBE_TIMEOUT_S)._next_page()
-                warn_of_compared_texts(paths, [each.value for each in sample or ()])
+            warn_of_compared_texts(paths, await self._sample(prefix))
+
+    async def _sample(self, prefix: bytes) -> list[bytes]:
+        """The values of some records, for a warning."""
+        from .._core.hints import PROBE_TIMEOUT_S
+        from .._core.numeric_texts import SAMPLE_RECORDS
+
+        with suppress(RingholdError):  # the query has succeeded, and must not fail for a warning
+            page = await self.scan(prefix=prefix, limit=SAMPLE_RECORDS, timeout=PROBE_TIMEOUT_S)._next_page()
+            return [each.value for each in page or ()]
+        return []
 
     async def _is_no_index(self, name: str, timeout_s: float) -> bool:
         """False if that is not known: the query has succeeded, and must not fail for a warning."""
@@ -969,7 +980,7 @@ class AsyncClient:
         if where and not count:
             await self._explain_no_matches(where)
         if not count and not hash_tag:
-            await self._explain_no_entries(name, value)
+            await self._explain_no_entries(name, value, start, end)
         return count
 
     async def count_by_value(

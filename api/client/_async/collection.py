@@ -90,13 +90,23 @@ from ..operations import (
 )
 from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
 from .collection_deletes import AsyncDeletion
-from .collection_indexes import AsyncCollectionIndexes
-from .collection_matches import certain_filter, count_tested, count_values, pages_of, tested, walked
+from .collection_indexes import AsyncCollectionIndexes, AsyncPlannedPages
+from .collection_matches import (
+    certain_filter,
+    count_tested,
+    count_values,
+    pages_of,
+    records_of,
+    request_of,
+    selected_entries,
+    tested,
+    walked,
+)
 from .deprecated import add_to_collection
 from .iterators import AsyncResults
 from .match_patches import AsyncMatchPatches
 from .migrations import AsyncPageMigration
-from .queries import AsyncQuery, Send
+from .queries import AsyncQuery
 from .run import Result
 from .watch import AsyncWatch
 
@@ -595,6 +605,7 @@ class AsyncCollection(Generic[Model]):
         """
         check_options(options, RangeOptions.__optional_keys__)
         wanted = self._take_filter(options)
+        wanted.warn_before_changes()
         if wanted.sent is not None:
             options["filter"] = wanted.sent
         if wanted.is_plain:
@@ -719,32 +730,14 @@ class AsyncCollection(Generic[Model]):
         wanted = selection.filter
         criteria = selection.criteria()
         results = tested(wanted, lambda: query(**criteria), lambda: query(**selection.earlier_criteria()))
-        served: str | None = None
-
-        async def checked(send: Send, request: Any, accept: Callable[[Any], Any]) -> Any:
-            """The request keeps its filter, to which the client's tokens belong. All pages are sent with the same."""
-
-            async def fetch(text: str) -> Any:
-                nonlocal served
-                sent = copy(request)
-                sent.criteria.filter = text
-                page = await send(sent, accept)
-                served = text
-                return page
-
-            def filter_of(chosen: PlannedSelection) -> str:
-                return str(request.criteria.filter if chosen is selection else chosen.criteria()["filter"])
-
-            if served is not None:
-                return await fetch(served)
-            return await self._indexes.planned(selection, lambda it: fetch(filter_of(it)), options.get("timeout"))
 
         def in_order(record: Record) -> Record[Model] | None:
             if (found := self._fitting(record, on_mismatch, wanted)) is not None:
                 selection.order.check_next(found.value, record.key)
             return found
 
-        results._sent_through(checked)
+        pages = AsyncPlannedPages(indexes=self._indexes, selection=selection, timeout=options.get("timeout"))
+        results._sent_through(pages.fetch)
         if not wanted.is_plain:
             results._count = partial(self._count_planned, selection, options)
         return results._of_records(in_order)
@@ -839,7 +832,8 @@ class AsyncCollection(Generic[Model]):
         count = partial(self.client.count_matches, **query)
         if wanted.is_plain:
             return await count()
-        return await count_tested(wanted, lambda text: count(filter=text), lambda: pages_of(self.client.find(**query)))
+        entries = partial(selected_entries, self.client, self._indexes.named(name), query)
+        return await count_tested(wanted, lambda text: count(filter=text), lambda: records_of(entries()))
 
     async def count_by_value(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
@@ -849,7 +843,7 @@ class AsyncCollection(Generic[Model]):
         if not wanted.is_plain:
             count = partial(self.client.count_matches, **query)
             if (certain := await certain_filter(wanted.divided(), lambda text: count(filter=text))) is None:
-                return await count_values(wanted, self.client.find(**query), query["value"])
+                return await count_values(self.client, self._indexes.named(name), query, wanted)
             query["filter"] = certain
         return await self.client.count_by_value(**query)
 
@@ -868,15 +862,15 @@ class AsyncCollection(Generic[Model]):
         records that do not fit.
         """
         query, wanted = await self._checked_query(name, value, options)
+        wanted.warn_before_changes()
         await self._indexes.check_for_deleting((name, *(options.get("where") or ())), options.get("timeout"))
         others = map(self._indexes.named, options.get("where") or ())
         selections = [(self._indexes.named(name), query["value"]), *zip(others, query["where"].values(), strict=True)]
         entries = SelectedEntries(self.model, selections)
         if wanted.is_plain and entries.is_plain:
             return await self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
-        selecting: Any = {option: each for option, each in query.items() if option not in ("name", "value")}
         request = DeleteMatchesRequest(
-            query=wire.options_request(query["name"], query["value"], selecting),
+            query=request_of(query),
             key_prefix=self.prefix,
             whole_index=check_bool("whole_index", whole_index),
             dry_run=True,
@@ -895,8 +889,8 @@ class AsyncCollection(Generic[Model]):
             return await deletion.run(find, sweep, can_move=can_move)
         count = 0
         repeated = set()
-        async for page in find():
-            for record in (each for each in page if is_meant(each, each)):
+        async for page in records_of(selected_entries(self.client, index, query)):
+            for record in (each for each in page if each.key.startswith(self.prefix) and is_meant(each, each)):
                 if can_move and has_several_entries(index.definition, record.value):
                     repeated.add(record.key)
                 else:
@@ -914,6 +908,7 @@ class AsyncCollection(Generic[Model]):
         check_options(options, ResumableOptions.__optional_keys__)
         selection = PlannedSelection(keys=self._keys, given=check_filter(filter))
         wanted = selection.filter
+        wanted.warn_before_changes()
         given = cast("PatchMatchesOptions", options)
         request = request_without_edits(selection.criteria()["filter"], given, selection.prefix)
         patch = ModelPatch(writer=self._writer, changes=changes, amounts=options.get("add"), edits=options)

@@ -1,17 +1,19 @@
 """Reads and counts what a filter selects, where the client must test the loaded objects (P21)."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ..._internal.arguments import Duration
-from ..._internal.indexes.index_values import decode_index_value, split_fields
-from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
+from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields
+from ...errors import AccessDenied, InvalidRequest, Reason
+from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from .._core import wire
+from .._core.model_indexes import ModelIndex
 from .._core.model_selections import ModelFilter
 from ..operations import Between, StartsWith
 from ..results import Match, Record, ValueCount
-from .iterators import AsyncMatches, AsyncResults
+from .iterators import AsyncResults
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -88,14 +90,64 @@ async def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[
     return total
 
 
-async def count_values(wanted: ModelFilter, matches: AsyncMatches[Record], selection: object) -> list[ValueCount]:
+def request_of(query: Mapping[str, Any]) -> GetByIndexRequest:
+    """For the arguments of `find`."""
+    options: Any = {option: each for option, each in query.items() if option not in ("name", "value")}
+    return wire.options_request(query["name"], query["value"], options)
+
+
+async def selected_entries(
+    client: "AsyncClient", index: ModelIndex, query: Mapping[str, Any]
+) -> AsyncIterator[list[tuple[bytes, Record]]]:
+    """The index values and the records of a `find`. As for a count by the nodes, a partition is read at one moment."""
+    timeout = query.get("timeout")
+    matches = client.find(**query)
+    page = await matches._next_page()
+    if matches.next_page_token is not None and not index.is_one_value(query["value"]):
+        request = request_of(query)
+        request.count_only = request.walk = True
+        while (response := await _walked_page(client, request, timeout)) is not None:
+            entries = response.walked
+            for start in range(0, len(entries.keys), RECORDS_PER_READ_MAX):
+                some = slice(start, start + RECORDS_PER_READ_MAX)
+                found = await client.get_many(entries.keys[some], timeout=timeout)
+                yield [(value, it) for value, it in zip(entries.values[some], found, strict=True) if it is not None]
+            if not response.next_page_token:
+                return
+            request.page_token = response.next_page_token
+    while page is not None:
+        yield [(each.index_value, each.record) for each in page]
+        page = await matches._next_page()
+
+
+async def _walked_page(
+    client: "AsyncClient", request: GetByIndexRequest, timeout: Duration | None
+) -> GetByIndexResponse | None:
+    """None below feature level 4, and for a user who may not count."""
+    try:
+        response: GetByIndexResponse = await client._run(client._core.bulk_read(request, timeout))
+    except AccessDenied:
+        if request.page_token:
+            raise
+        return None
+    return response if response.HasField("walked") else None
+
+
+async def records_of(entries: AsyncIterator[list[tuple[bytes, Record]]]) -> AsyncIterator[list[Record]]:
+    async for page in entries:
+        yield [record for _, record in page]
+
+
+async def count_values(
+    client: "AsyncClient", index: ModelIndex, query: Mapping[str, Any], wanted: ModelFilter
+) -> list[ValueCount]:
     """As `count_by_value`: by the field after those for which the selection has values, or else by the last."""
-    given = selection if isinstance(selection, tuple) else ()
+    given = query["value"] if isinstance(query["value"], tuple) else ()
     leading = sum(not isinstance(each, Between | StartsWith) for each in given)
     counts: dict[bytes | None, int] = {}
-    async for match in matches:
-        if wanted.matches(match.record):
-            value = split_fields(match.index_value)[: leading + 1][-1] if matches.is_compound else match.index_value
+    async for page in selected_entries(client, index, query):
+        for whole in (value for value, record in page if wanted.matches(record)):
+            value = split_fields(whole)[: leading + 1][-1] if whole.startswith(COMPOUND) else whole
             counts[value] = counts.get(value, 0) + 1
     ordered = sorted(counts, key=lambda each: (each is not None, each))
     return [ValueCount(None if each is None else decode_index_value(each), counts[each]) for each in ordered]

@@ -4,6 +4,7 @@
 from collections.abc import Callable, Iterable, Mapping
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
+from copy import copy
 from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import Duration, check_bool, check_str
@@ -19,6 +20,7 @@ from ...errors import (
     Unsupported,
     format_key,
 )
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core.declared_indexes import DeclaredIndex, IndexListing
 from .._core.model_checks import MissedRecords, RecordChecker, misplacement
 from .._core.model_declarations import indexes_of_model
@@ -28,6 +30,7 @@ from .._core.model_shards import CollectionKeys, ShardedKeys
 from .._core.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
 from .probes import warn_of_missing_unique
+from .queries import Send
 from .run import Result
 
 if TYPE_CHECKING:
@@ -255,3 +258,55 @@ class CollectionIndexes:
         for index in map(self.named, names):
             if found := existing.get(index.definition.name):
                 index.check_for_deleting(found)
+
+
+class PlannedPages:
+    """Sends the requests of one query, all with the filter and the order by which the first was served.
+
+    A request keeps its own, to which the client's tokens belong.
+    """
+
+    def __init__(self, *, indexes: CollectionIndexes, selection: PlannedSelection, timeout: Duration | None) -> None:
+        self._indexes = indexes
+        self._selection = selection
+        self._timeout = timeout
+        self._filter: str | None = None
+        self._is_unconverted = False
+
+    def fetch(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
+        selection = self._selection
+
+        def with_filter(text: str) -> Any:
+            sent = copy(request)
+            sent.criteria.filter = text
+            page = self._in_order(send, sent, accept)
+            self._filter = text
+            return page
+
+        def filter_of(chosen: PlannedSelection) -> str:
+            return str(request.criteria.filter if chosen is selection else chosen.criteria()["filter"])
+
+        if self._filter is not None:
+            return with_filter(self._filter)
+        return self._indexes.planned(selection, lambda it: with_filter(filter_of(it)), self._timeout)
+
+    def _in_order(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
+        order = self._selection.order
+        if not (request.order_by and order.may_be_unconverted):
+            return send(request, accept)
+        unconverted = copy(request)
+        unconverted.order_by[:] = order.unconverted
+        if self._is_unconverted:
+            return send(unconverted, accept)
+        try:
+            return send(request, accept)
+        except InvalidRequest as error:
+            if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
+                raise
+            try:
+                page = send(unconverted, accept)
+            except InvalidRequest:
+                raise error from None  # it proposes the better index
+        self._is_unconverted = True
+        order.warn_of_texts()
+        return page

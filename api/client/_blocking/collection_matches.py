@@ -1,18 +1,20 @@
 # Written by `make client` from _async/collection_matches.py: change that module instead.
 """Reads and counts what a filter selects, where the client must test the loaded objects (P21)."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ..._internal.arguments import Duration
-from ..._internal.indexes.index_values import decode_index_value, split_fields
-from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
+from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields
+from ...errors import AccessDenied, InvalidRequest, Reason
+from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from .._core import wire
+from .._core.model_indexes import ModelIndex
 from .._core.model_selections import ModelFilter
 from ..operations import Between, StartsWith
 from ..results import Match, Record, ValueCount
-from .iterators import Matches, Results
+from .iterators import Results
 
 if TYPE_CHECKING:
     from .client import Client
@@ -89,14 +91,62 @@ def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[], Ite
     return total
 
 
-def count_values(wanted: ModelFilter, matches: Matches[Record], selection: object) -> list[ValueCount]:
+def request_of(query: Mapping[str, Any]) -> GetByIndexRequest:
+    """For the arguments of `find`."""
+    options: Any = {option: each for option, each in query.items() if option not in ("name", "value")}
+    return wire.options_request(query["name"], query["value"], options)
+
+
+def selected_entries(
+    client: "Client", index: ModelIndex, query: Mapping[str, Any]
+) -> Iterator[list[tuple[bytes, Record]]]:
+    """The index values and the records of a `find`. As for a count by the nodes, a partition is read at one moment."""
+    timeout = query.get("timeout")
+    matches = client.find(**query)
+    page = matches._next_page()
+    if matches.next_page_token is not None and not index.is_one_value(query["value"]):
+        request = request_of(query)
+        request.count_only = request.walk = True
+        while (response := _walked_page(client, request, timeout)) is not None:
+            entries = response.walked
+            for start in range(0, len(entries.keys), RECORDS_PER_READ_MAX):
+                some = slice(start, start + RECORDS_PER_READ_MAX)
+                found = client.get_many(entries.keys[some], timeout=timeout)
+                yield [(value, it) for value, it in zip(entries.values[some], found, strict=True) if it is not None]
+            if not response.next_page_token:
+                return
+            request.page_token = response.next_page_token
+    while page is not None:
+        yield [(each.index_value, each.record) for each in page]
+        page = matches._next_page()
+
+
+def _walked_page(client: "Client", request: GetByIndexRequest, timeout: Duration | None) -> GetByIndexResponse | None:
+    """None below feature level 4, and for a user who may not count."""
+    try:
+        response: GetByIndexResponse = client._run(client._core.bulk_read(request, timeout))
+    except AccessDenied:
+        if request.page_token:
+            raise
+        return None
+    return response if response.HasField("walked") else None
+
+
+def records_of(entries: Iterator[list[tuple[bytes, Record]]]) -> Iterator[list[Record]]:
+    for page in entries:
+        yield [record for _, record in page]
+
+
+def count_values(
+    client: "Client", index: ModelIndex, query: Mapping[str, Any], wanted: ModelFilter
+) -> list[ValueCount]:
     """As `count_by_value`: by the field after those for which the selection has values, or else by the last."""
-    given = selection if isinstance(selection, tuple) else ()
+    given = query["value"] if isinstance(query["value"], tuple) else ()
     leading = sum(not isinstance(each, Between | StartsWith) for each in given)
     counts: dict[bytes | None, int] = {}
-    for match in matches:
-        if wanted.matches(match.record):
-            value = split_fields(match.index_value)[: leading + 1][-1] if matches.is_compound else match.index_value
+    for page in selected_entries(client, index, query):
+        for whole in (value for value, record in page if wanted.matches(record)):
+            value = split_fields(whole)[: leading + 1][-1] if whole.startswith(COMPOUND) else whole
             counts[value] = counts.get(value, 0) + 1
     ordered = sorted(counts, key=lambda each: (each is not None, each))
     return [ValueCount(None if each is None else decode_index_value(each), counts[each]) for each in ordered]

@@ -13,7 +13,7 @@ from ..._internal.indexes.index_definitions import (
     why_outdated,
 )
 from ..._internal.indexes.index_fields import with_resolved_zone
-from ..._internal.indexes.time_zones import abbreviated, have_other_transitions
+from ..._internal.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
 from ...errors import Conflict, Reason, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
@@ -212,8 +212,13 @@ def rebuilt_index(wanted: DeclaredIndex, index: DeclaredIndex | None) -> Declare
 
 
 def outdated_text(index: DeclaredIndex) -> str:
-    """How the answers of an index can differ from those under the latest rules. Empty if they can't."""
-    if index.rules >= POSITION_RULES or index.state is DeclaredIndexState.DROPPING:
+    """How the answers of an index can differ from those under the latest rules and zones. Empty if they can't."""
+    if index.state is DeclaredIndexState.DROPPING:
+        return ""
+    if zones := changed_zones((index.filter or "", *index.fields)):
+        remedy = "give its fields and its filter again when you rebuild it"
+        return f"has other transitions of {', '.join(zones)} than this machine's database: {remedy}"
+    if index.rules >= POSITION_RULES:
         return ""
     reasons = why_outdated(IndexDefinition.parse(index.name, index.prefix, index.fields, index.unique, index.rules))
     return f"has the rules of an earlier release: it {', and '.join(reasons)}" if reasons else ""

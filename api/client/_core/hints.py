@@ -7,9 +7,14 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any, Literal, TypeAlias
 
+from ..._internal.arguments import NoDefault
+from ..operations import AnyOf, Between
+
 PACKAGE = __name__.partition(".")[0]
 
-Suspicion: TypeAlias = Literal["condition", "dotted name", "index name", "index value", "numeric text", "unique index"]
+Suspicion: TypeAlias = Literal[
+    "condition", "dotted name", "index name", "index value", "numeric text", "ordered text", "unique index"
+]
 
 SUBJECTS_MAX = 256
 """Of one kind of suspicion. A program may have any number of names, and must not pay a request for each."""
@@ -59,6 +64,15 @@ class Suspicions:
 
 def is_numeric_text(value: object) -> bool:
     return type(value) is str and _NUMBER.fullmatch(value) is not None
+
+
+def values_in(selections: Sequence[object]) -> Iterator[object]:
+    """The values and the bounds in the arguments of a `find`."""
+    for each in selections:
+        if isinstance(each, AnyOf | Between):
+            yield from values_in(each.values if isinstance(each, AnyOf) else (each.start, each.end))
+        elif not isinstance(each, NoDefault | None):
+            yield each
 
 
 def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:

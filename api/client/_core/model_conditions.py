@@ -20,13 +20,13 @@ import msgspec
 from ..._internal.arguments import wrong_type
 from ..._internal.filters.conditions import And, Compare, Condition, ElementMatch, Exists, Not, OneOf, Or, Prefix
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
-from ..._internal.filters.parsing import ConditionParser, invalid_filter, parse_filter, parse_json
+from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_filter, parse_filter, parse_json
 from ..._internal.values.comparisons import Operator, equality_test, order_test, prefix_test
 from ..._internal.values.paths import MISSING, Path, position_of
 from ..operations import Filter
 from .model_descriptors import FieldDescriptor, Written, descriptor_at
 from .model_objects import SCALARS, SEQUENCES, is_same, key_text, members
-from .model_operands import Notation, Serialized, doubts_about, meant_by, meant_prefix, time_operand
+from .model_operands import Notation, Serialized, doubts_about, meant_by, meant_in_filter, meant_prefix, time_operand
 from .models import is_model, is_root_model, model_fields
 from .plain_models import json_form
 
@@ -113,6 +113,9 @@ class ObjectTests:
         self._outline = Outline()
         self.uses: list[tuple[FieldDescriptor, Any]] = []
         self._nulls: list[Written] = []
+        self._takes_stored_forms = True
+        self.tested_for_none: list[FieldDescriptor] = []
+        """The fields for which `$exists` is false although the model writes a null."""
 
     def doubts(self) -> list[list[Written] | None]:
         """Those about each field and each operand of the tests so far. See `FieldDescriptor.doubts`."""
@@ -125,6 +128,7 @@ class ObjectTests:
 
     def of_elements(self, names: Path, given: Filter) -> Test:
         """The test of `remove_where`, for an element of the list with these names."""
+        self._takes_stored_forms = False
         with limited_depth():
             written = parse_json(given) if isinstance(given, str) else decoded_filter(given)
             if isinstance(written, Mapping) and tests_the_element(written):
@@ -145,6 +149,8 @@ class ObjectTests:
         if isinstance(condition, Exists):
             self._nulls += field.with_null() if field.omits_none else []
             absent = None if path and field.is_missing_if_none else MISSING
+            if absent is None and not field.omits_none:
+                self.tested_for_none.append(field)
             return lambda value: any(it is not MISSING and it is not absent for it in shown_at(value, path))
         if isinstance(condition, ElementMatch):
             test = self._of_array(field, condition)
@@ -162,8 +168,12 @@ class ObjectTests:
 
     def _comparison(self, field: FieldDescriptor, condition: Compare | OneOf | Prefix) -> Test:
         places = condition.operands if isinstance(condition, OneOf) else (condition.operand,)
-        read = meant_prefix if isinstance(condition, Prefix) else meant_by
-        meant = [read(field, self._outline.operands[int(each.value)]) for each in places]
+        given = [self._outline.operands[int(each.value)] for each in places]
+        relation = "$prefix" if isinstance(condition, Prefix) else getattr(condition, "operator", Operator.EQUAL)
+        if self._takes_stored_forms:
+            meant = [meant_in_filter(field, relation, each) for each in given]
+        else:
+            meant = [(meant_prefix if relation == "$prefix" else meant_by)(field, each) for each in given]
         self.uses += [(field, each) for each in meant]
         if isinstance(condition, Prefix):
             return _notation_test(field, "$prefix", meant[0])
@@ -171,8 +181,6 @@ class ObjectTests:
             return _relation_test(field, condition.operator, meant[0])
         hashed = frozenset(comparable(each) for each in meant if type(each) in _HASHED)
         others = [_relation_test(field, Operator.EQUAL, each) for each in meant if type(each) not in _HASHED]
-        if field.is_recoded and field.kinds == [str]:
-            others.append(partial(_refuse_stored_text, field, hashed))
         return partial(any_holds, [partial(_is_among, hashed), *others])
 
 
@@ -243,11 +251,12 @@ def _is_among(wanted: frozenset[Any], shown: Any) -> bool:
     return isinstance(value, _HASHED) and not isinstance(value, bool) and not is_nan(value) and value in wanted
 
 
-def _refuse_stored_text(field: FieldDescriptor, wanted: frozenset[Any], shown: Any) -> bool:
-    """Programs for version 0.3.0 give the stored text, and their `$ne` would select the record that it is to spare."""
-    if isinstance(shown, str) and _is_among(wanted, written := field.written(shown)):
-        raise field.error(f"has a serializer that writes {written!r}: compare it with {shown!r}, as the object has it")
-    return False
+def check_is_not_shown(field: FieldDescriptor, text: str, value: Any, written: bytes) -> None:
+    """If an object has the very text that was taken for a stored form, `$ne` would select what it is to spare."""
+    is_text = partial(_is_among, frozenset([text]))
+    is_shown = any(_holds_for_it_or_an_element(is_text, each) for each in shown_at(value, field.names))
+    if is_shown and not parse_filter(filter_text({field.stored: text})).matches(written):
+        raise field.error(f"is {text!r}, which may also be the stored form of another: give what its serializer writes")
 
 
 def _relation_test(field: FieldDescriptor, relation: str, meant: Any) -> Test:

@@ -24,12 +24,14 @@ from ..._internal.filters.parsing import parse_field_path
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.values.comparisons import as_number, as_number_or_its_text, converted
 from ..._internal.values.paths import MISSING, Path, escaped_name, path_text, position_of
-from .model_encodings import is_read_by_code, is_written_by_code, written_for
+from .model_encodings import is_read_by_code, is_written_by_code, loaded_for, written_for
 from .model_indexes import INDEXED_AS_THEY_ARE, NUMBERS, is_number, kinds_of, may_omit_default
 from .model_objects import members
 from .model_paths import (
     constant_default,
     declaration_of,
+    decorated_with,
+    field_validators,
     is_built_from_defaults,
     may_replace_default,
     names_read,
@@ -283,7 +285,13 @@ class FieldDescriptor:
     @property
     def is_recoded(self) -> bool:
         """Whether a serializer may write another value than a validator makes of it again."""
-        return self.has_serializer and self.is_written_by_code and self.is_read_by_code
+        return self.is_written_by_code and self.is_read_by_code
+
+    @property
+    def has_only_model_serializer(self) -> bool:
+        """Whether the whole object is written by code, and no validator of the field could undo a change of it."""
+        has_validators = any(it.mode != "after" for each in self._fields for it in field_validators(each))
+        return not has_validators and any(decorated_with(each.owner, "model_serializers") for each in self._fields)
 
     @cached_property
     def has_other_unit(self) -> bool:
@@ -384,6 +392,19 @@ class FieldDescriptor:
             value = kind(str(value))
         return written_for(self._encoded, value) if self._encoded else json_form(value, self.within)
 
+    def loaded(self, stored: Any) -> Any:
+        """The value or the element that the field's own validators make of JSON. MISSING if that is unknown."""
+        field = self._last[-1]
+        if not any(map(is_array, alternatives(field.annotation))):
+            return loaded_for(field, stored)
+        elements = loaded_for(field, [stored])
+        return next(iter(elements), MISSING) if isinstance(elements, list | tuple | AbstractSet) else MISSING
+
+    def is_split(self, stored: str) -> bool:
+        """Whether a text loads as a list, and not as its only element."""
+        elements = loaded_for(self._last[-1], stored)
+        return isinstance(elements, list | tuple | AbstractSet) and list(elements) != [stored]
+
     @property
     def samples(self) -> Sequence[Any]:
         """Some ascending values of the field. Empty if none are known."""
@@ -411,7 +432,7 @@ class FieldDescriptor:
             return all(each.__name__.endswith(("Url", "EmailStr")) or each in (str, *NUMBERS) for each in self.classes)
         written = [self.written(each) for each in self.samples]
         if MISSING in written:
-            return not self.is_read_by_code
+            return not self.is_read_by_code or self.has_unknown_order
         if self.order_conversion is Conversion.NUMBER:
             written = list(map(as_number_or_its_text, written))
         elif self.order_conversion is Conversion.DATETIME:
@@ -419,6 +440,22 @@ class FieldDescriptor:
         is_one_type = len(set(map(type, written))) == 1 or None not in map(as_number, written)
         is_ordered = is_one_type and not isinstance(written[0], NoneType | list | dict)
         return is_ordered and all(low <= high for low, high in pairwise(written))
+
+    @cached_property
+    def has_unknown_order(self) -> bool:
+        """Whether a serializer that can't be run alone may have changed it."""
+        is_single = not any(each.is_array for each in self.steps)
+        return self.is_recoded and is_single and any(self.written(each) is MISSING for each in self.samples)
+
+    @property
+    def is_ordered_as_stored(self) -> bool:
+        """Whether an index without `order_conversion` also has the order, as it does for times with one offset."""
+        if self.order_conversion is None:
+            return True
+        written = [self.written(each) for each in self.samples]
+        if None not in map(as_number, written):
+            return bool(written)
+        return all(isinstance(each, str) for each in written) and written == sorted(written)
 
     def all_values(self) -> Written | None:
         """Operators that each record of the model meets, with a value that an index has. None if there are none."""

@@ -6,15 +6,18 @@ The lists name what is known to be harmless, so a new feature of a library makes
 import inspect
 from collections.abc import Sequence
 from enum import Enum
+from functools import lru_cache
 from typing import Any, get_args, get_origin
 
 from typing_extensions import is_typeddict
 
+from ..._internal.documents.json_values import encode_json
 from ..._internal.filters.parsing import parse_json
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
 from .model_paths import ANNOTATED_VALIDATORS, alias_paths, decorated_with, field_validators, model_validators
 from .models import (
+    MODELS_CACHED_MAX,
     NO_DEFAULT,
     ModelField,
     alternatives,
@@ -117,6 +120,34 @@ def written_for(fields: Sequence[ModelField], value: Any) -> Any:
     except (TypeError, ValueError, LookupError, AttributeError, InvalidRequest):
         return MISSING
     return written
+
+
+def loaded_for(field: ModelField, stored: Any) -> Any:
+    """What the validators of a field make of JSON. MISSING if they refuse it, or need more than the field."""
+    if field.default is NO_DEFAULT or (validator := _validator_of(field.owner, field.name)) is None:
+        return MISSING
+    try:
+        return validator.validate_json(encode_json(stored))
+    except (TypeError, ValueError, LookupError, AttributeError, ArithmeticError):
+        return MISSING
+
+
+@lru_cache(MODELS_CACHED_MAX)
+def _validator_of(owner: Any, name: str) -> Any:
+    """Only the schema of pydantic has the decorated validators together with the annotated ones."""
+    from pydantic_core import SchemaValidator, core_schema
+
+    schema = getattr(owner, "__pydantic_core_schema__", {})
+    definitions = schema.get("definitions", [])
+    config = None
+    while schema and "fields" not in schema:
+        config = schema.get("config", config)
+        schema = schema.get("schema") or next((it for it in definitions if it["ref"] == schema.get("schema_ref")), {})
+    fields = schema.get("fields", {})
+    named = fields if isinstance(fields, dict) else {each["name"]: each for each in fields}
+    if name not in named:
+        return None
+    return SchemaValidator(core_schema.definitions_schema(named[name]["schema"], definitions), config)
 
 
 def _with_only(field: ModelField, member: Any) -> Any:

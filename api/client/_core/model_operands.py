@@ -5,10 +5,10 @@ Functions raise ModelMismatch for an operand that does not fit, and NotStored fo
 
 import json
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
-from datetime import date, datetime, timedelta
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from typing import Any, get_origin
@@ -16,13 +16,15 @@ from uuid import UUID
 
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
 from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_filter, parse_json
-from ..._internal.indexes.conversions import Conversion, convert_text, day_of
+from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_fields import parse_zone
 from ..._internal.values.comparisons import equality_test
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
+from .hints import warn_program
 from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_opaque
 from .model_indexes import NUMBERS, conversion_of, fits
+from .model_stored_forms import Form, form_of
 from .models import ModelMismatch, is_mapping
 from .plain_models import json_form, loaded_as
 
@@ -36,9 +38,19 @@ class Notation:
 
 @dataclass(frozen=True, slots=True)
 class Serialized:
-    """An operand that is no value of its field, but may be what the field's serializer writes."""
+    """An operand that is compared with what the serializer of its field writes."""
 
     written: Any
+    form: Form = Form.STORED
+
+
+def meant_in_filter(field: FieldDescriptor, relation: str, given: Any) -> Any:
+    """Like `meant_by` and `meant_prefix`, but a value of the field's type can also be in the stored form."""
+    meant = meant_prefix(field, given) if relation == "$prefix" else meant_by(field, given)
+    if isinstance(meant, Serialized):
+        return meant
+    form = form_of(field, relation, given)
+    return meant if form is Form.OBJECT else Serialized(untyped(given), form)
 
 
 def meant_by(field: FieldDescriptor, given: Any) -> Any:
@@ -73,11 +85,29 @@ def _typed(field: FieldDescriptor, given: Any) -> Any:
     return value
 
 
-def check_unit(field: FieldDescriptor, meant: Any) -> None:
-    """For version 0.3.0 a plain number was in the unit of the record, so its programs would select other records."""
-    if type(meant) in (int, float) and meant and field.has_other_unit:
-        problem = f"has a serializer that stores another unit, so {meant!r} could mean either"
-        raise field.error(f"{problem}: give a Decimal, in the unit of the object")
+def check_forms(uses: Sequence[tuple[FieldDescriptor, Any]]) -> None:
+    """For the operands of one condition. Raises if their form is unclear, and warns if it may surprise."""
+    stored = [(field, meant) for field, meant in uses if isinstance(meant, Serialized)]
+    surprising = dict.fromkeys(field for field, meant in stored if meant.form is Form.LOOKALIKE)
+    for field, meant in stored:
+        if meant.form is Form.UNCLEAR and field not in surprising:
+            remedy = "a Decimal in the unit of the object, or " if field.has_other_unit else ""
+            problem = f"has a serializer, so {meant.written} could mean the value or what is stored"
+            raise field.error(f"{problem}: give {remedy}a whole value as the model writes it")
+    for field in surprising:
+        warn_of_stored_form(field)
+
+
+def warn_of_stored_form(field: FieldDescriptor) -> None:
+    remedy = ". A Decimal is in the unit of the object" if field.has_other_unit else ""
+    warn_program(f"{field.label} is compared as its serializer writes it, and not as the object has it{remedy}")
+
+
+def is_form_unknown(field: FieldDescriptor, meant: Any) -> bool:
+    """Whether only whole objects can show that the model writes the field in another form."""
+    value = meant.written if isinstance(meant, Notation) else meant
+    is_plain = type(value) in (str, int, float) and all(each in (str, *NUMBERS) for each in field.kinds)
+    return is_plain and field.is_recoded and field.written(value) is MISSING
 
 
 def _is_of(kind: Any, value: Any) -> bool:
@@ -162,7 +192,7 @@ def _is_written_as_usual(field: FieldDescriptor, value: Any) -> bool:
     """Without a validator to undo it, a serializer that keeps the type of the JSON also changes what is loaded."""
     written = field.written(value)
     if written is MISSING:
-        return not field.is_read_by_code
+        return not field.is_read_by_code or field.has_only_model_serializer
     usual = _usual_operand(field, value, is_bound=False)
     is_same_type = type(written) is type(usual) or {type(written), type(usual)} == {int, Decimal}
     if is_same_type and not field.is_read_by_code:
@@ -220,6 +250,8 @@ def doubts_about(field: FieldDescriptor, meant: Any) -> list[Written] | None:
         value = ConditionParser().operand(value).value
     if isinstance(value, date) and field.kinds == [date] and field.within is not None:
         return _midnights_near(field, value)
+    if isinstance(value, date) and field.kinds == [datetime]:
+        return _times_near(field, meant) if field.within is None or hasattr(value, "nanosecond") else []
     if isinstance(value, list | Mapping) and value:
         return [] if field.classes == {str} and not field.is_set else None
     is_rounded = field.is_untyped or float in field.classes or (Decimal in field.classes and field.within is not None)
@@ -230,6 +262,19 @@ def doubts_about(field: FieldDescriptor, meant: Any) -> list[Written] | None:
     low, high = (_number_operand(field, math.nextafter(nearest, each)) for each in (-math.inf, math.inf))
     near = {"$gt": low, "$lt": high, "$ne": _number_operand(field, nearest)}
     return [*field.with_value(near), *(field.with_value({"$elemMatch": near}) if field.is_untyped else ())]
+
+
+def _times_near(field: FieldDescriptor, meant: Notation | date) -> list[Written] | None:
+    """The nodes cut off nanoseconds, and msgspec rounds them. So a time can load as the next microsecond."""
+    operand = ConditionParser().operand(meant.written if isinstance(meant, Notation) else time_operand(field, meant))
+    value = operand.value
+    if value.year in (date.min.year, date.max.year):
+        return []
+    if isinstance(value, datetime):
+        near = [value - timedelta.resolution, value]
+    else:
+        near = [start_of_day(value, operand.zone, days) - timedelta.resolution for days in (0, 1)]
+    return field.with_value({"$in": [time_operand(field, each.astimezone(UTC)) for each in near]})
 
 
 def _midnights_near(field: FieldDescriptor, day: date) -> list[Written] | None:

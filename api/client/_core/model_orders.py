@@ -2,12 +2,14 @@
 
 import re
 from contextlib import suppress
+from datetime import datetime
 from typing import Any
 
 from ...errors import format_key
 from ..operations import OrderBy
+from .hints import warn_program
 from .model_conditions import comparable, is_nan, shown_at
-from .model_descriptors import FieldDescriptor, Written, descriptor_of
+from .model_descriptors import SAMPLES, FieldDescriptor, Written, descriptor_of
 from .model_filters import Translation
 from .models import ModelMismatch
 from .query_pages import order_fields
@@ -24,6 +26,8 @@ class ModelOrder:
         self.paths: list[str] = []
         self.stored: list[str] = []
         self.unconverted: list[str] = []
+        self._is_ordered_as_stored = True
+        self._texts_of_times: list[FieldDescriptor] = []
         self.condition: Written = {}
         self._is_descending = any(each.startswith("-") for each in texts)
         self._checked: list[FieldDescriptor] = []
@@ -36,10 +40,16 @@ class ModelOrder:
             field.check_is_stored()
             if not options and not field.keeps_order:
                 raise field.error("is not stored in the order of its values, so no index gives it: sort the objects")
+            if not options and field.has_unknown_order:
+                warn_program(f"{field.label} is ordered as its serializer writes it, which may not be its own order")
             conversion = f":{field.order_conversion}" if field.order_conversion and not options else ""
             self.paths.append(path)
             self.unconverted.append(f"{sign or '+'}{field.stored}{options}")
             self.stored.append(self.unconverted[-1] + conversion)
+            if conversion:
+                self._is_ordered_as_stored &= field.is_ordered_as_stored
+                if datetime in field.kinds and isinstance(field.written(SAMPLES[datetime][0]), str):
+                    self._texts_of_times.append(field)
             has_own_order = not (options or field.is_untyped or any(each.is_array for each in field.steps))
             if has_own_order and len(self._checked) == place:
                 self._checked.append(field)
@@ -47,6 +57,19 @@ class ModelOrder:
             # Such an index lacks the records without a value, and the model has none of those.
             if not place and is_first and (operators := field.all_values()):
                 self.condition = Translation(model).of_steps((), field.steps, operators)
+
+    @property
+    def may_be_unconverted(self) -> bool:
+        """Whether an index without the conversions of `stored` can serve in place of one with them."""
+        return self._is_ordered_as_stored and self.unconverted != self.stored
+
+    def warn_of_texts(self) -> None:
+        """For such an index. `check_next` notices a wrong order only among the results that are read."""
+        for field in self._texts_of_times:
+            warn_program(
+                f"{field.label} is ordered by an index of its texts, which is wrong for times with different offsets "
+                f"or digits: index it as {field.stored}:datetime"
+            )
 
     def check_next(self, value: Any, key: bytes) -> None:
         """Raises ModelMismatch if the object of a result belongs before that of the last one."""

@@ -8,6 +8,8 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import date
+from functools import partial
+from itertools import starmap
 from typing import Any, NamedTuple
 
 from ..._internal.filters.parsing import ConditionParser, parse_filter
@@ -26,6 +28,7 @@ from .model_conditions import (
     Test,
     all_hold,
     any_holds,
+    check_is_not_shown,
     decoded_filter,
     has_operators,
     limited_depth,
@@ -33,10 +36,11 @@ from .model_conditions import (
 from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
 from .model_indexes import CASELESS
-from .model_operands import check_unit
+from .model_operands import Serialized, check_forms, is_form_unknown, warn_of_stored_form
 from .model_orders import ModelOrder
 from .model_shards import CollectionKeys, ShardedKeys, tagged
-from .models import ModelMismatch, load_model
+from .model_stored_forms import Form
+from .models import ModelMismatch, load_model, unchecked_json
 
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """pydantic passes the last three on from a validator."""
@@ -85,6 +89,7 @@ class ModelFilter:
         self._is_indexed = is_indexed
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
+        self.tested_for_none: list[FieldDescriptor] = []
         whole = self._of_filter(checked_filter(given))
         self._test = whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
@@ -123,15 +128,21 @@ class ModelFilter:
         """Each negation lies within such a part, so to widen the part can only widen the whole filter."""
         tests = ObjectTests(self._model)
         test = tests.of_filter({name: condition})
-        for field, meant in tests.uses:
+        for field, _ in tests.uses:
             field.check_has_name()
-            check_unit(field, meant)
+        check_forms(tests.uses)
+        self.tested_for_none += tests.tested_for_none
         warn_of_case(self._model, name, condition)
         try:
             written = Translation(self._model).of_filter({name: condition})
         except NotStored as reason:
             self.unsent.append(reason)
             return Part(test, {}, {}, None)
+        operands = [(field, meant) for field, meant in tests.uses if meant is not None]
+        if operands and all(isinstance(meant, Serialized) for _, meant in operands):
+            test = _test_as_written(written, operands)
+        elif operands and all(starmap(is_form_unknown, operands)):
+            test = partial(_holds_with_warning, operands[0][0], test, _test_as_written(written, operands))
         doubts = joined(tests.doubts())
         if doubts == [] or self._is_indexed(name, condition):
             return Part(test, written, written, doubts)
@@ -200,6 +211,14 @@ class ModelFilter:
         except LOAD_ERRORS:
             return True
 
+    def warn_before_changes(self) -> None:
+        """A program may use `$exists` to change the records that lack a field, and mean to spare those with None."""
+        for field in self.tested_for_none:
+            warn_program(
+                f"$exists is also false where {field.label} is stored as null, because the objects are equal. Compare "
+                "it with None to say so, or select by what is stored with the client's own method"
+            )
+
     def options(self) -> dict[str, Any]:
         """For a method of the client. That of a subclass written for 0.2.0 takes no filter."""
         return {} if self.sent is None else {"filter": self.sent}
@@ -207,6 +226,27 @@ class ModelFilter:
     def earlier_options(self) -> dict[str, Any]:
         """What version 0.3.0 has sent, to which its page tokens belong."""
         return {} if self._given is None else {"filter": earlier_filter(self._model, self._given) or self.sent}
+
+
+def _test_as_written(written: Written, operands: Sequence[tuple[FieldDescriptor, Any]]) -> Test:
+    """It writes the whole object, because a serializer may need other fields, or make a text of a list."""
+    stored = parse_filter(text_of(written))
+    doubtful = [(field, meant) for field, meant in operands if getattr(meant, "form", None) is not Form.STORED]
+    texts = [(field, text) for field, meant in doubtful if isinstance(text := getattr(meant, "written", meant), str)]
+
+    def holds(value: Any) -> bool:
+        record = unchecked_json(value)
+        for field, text in texts:
+            check_is_not_shown(field, text, value, record)
+        return stored.matches(record)
+
+    return holds
+
+
+def _holds_with_warning(field: FieldDescriptor, as_shown: Test, as_written: Test, value: Any) -> bool:
+    if (holds := as_written(value)) != as_shown(value):
+        warn_of_stored_form(field)
+    return holds
 
 
 def checked_filter(given: Filter | None) -> Mapping[str, Any]:

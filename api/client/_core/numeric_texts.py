@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from ..._internal.filters.conditions import And, Compare, Condition, OneOf, Or
 from ..._internal.filters.documents import FieldReader
-from ..._internal.values.paths import Path, values_at
+from ..._internal.values.paths import Path, names_of, values_at
 from .hints import is_numeric_text, warn_program
 
 if TYPE_CHECKING:
@@ -44,14 +44,22 @@ def warn_of_compared_texts(paths: Sequence[Path], sample: Sequence[bytes]) -> No
             )
 
 
-def warn_of_ordered_texts(named: "NamedAggregation", aggregate: "Aggregate") -> None:
-    """Only a minimum or a maximum can be a text."""
+def ordered_texts(named: "NamedAggregation", aggregate: "Aggregate") -> Iterator[tuple[str, str]]:
+    """The path and the result of each measure that has compared numbers by their letters: a minimum or a maximum."""
     for output in named.outputs:
         if output.place is not None and is_numeric_text(aggregate[output.name]):
             field = named.aggregation.measures[output.place].field
             if field.conversion is None:
-                path = field.stored.path
-                warn_program(
-                    f'numbers are stored as text in {path!r}, so for {output.operator} "9.50" is greater than "19.90": '
-                    f"write {path}:number, or {path}:caseless for the order of texts"
-                )
+                yield field.stored.path, aggregate[output.name]
+
+
+def warn_of_ordered_texts(path: str, result: str, sample: Sequence[bytes]) -> None:
+    """Digits of one length, such as postcodes, have the same order either way."""
+    names = names_of(path)
+    documents = filter(None, map(FieldReader([names]).read_at_once, sample))
+    texts = [result, *(value for each in documents for value in values_at(each, names) if is_numeric_text(value))]
+    if not all(each.isdigit() and len(each) == len(result) for each in texts):
+        warn_program(
+            f'numbers are stored as text in {path!r}, so for $min and $max "9.50" is greater than "19.90": '
+            f"write {path}:number, or {path}:caseless for the order of texts"
+        )

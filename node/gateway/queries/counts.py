@@ -16,11 +16,12 @@ from ....api._internal.wire.page_token import GROUP_BYTES
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...statemachine.queries import WHOLE_VALUE, QuerySpec, sum_indexes
-from ...storage.keyspace import Bounds, bounds_after
+from ...storage.keyspace import Bounds, bounds_after, split_pair
 from ..records import incomplete_error
 from .coverage import Coverage, GatheredPage, PageRequest
 from .filters import filter_identity, filter_of
 from .index_query import groups_of
+from .key_walk import WalkPosition, is_walk, position_in, token_of
 from .plans import Plan
 from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys
 from .selections import fields_of
@@ -60,6 +61,8 @@ class Counts:
         self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float, plan: Plan
     ) -> kv_pb2.GetByIndexResponse:
         """Their number, or their numbers by value."""
+        if is_walk(request, topology):
+            return await self._entries(request, deadline, plan)
         spec = replace(plan.spec, count_only=True)
         if request.shares:
             share = kv_pb2.GetByIndexResponse()
@@ -84,6 +87,34 @@ class Counts:
         except ValueError as error:  # a value that another node has sent
             raise incomplete_error(plan.groups) from error
         return response
+
+    async def _entries(
+        self, request: kv_pb2.GetByIndexRequest, deadline: float, plan: Plan
+    ) -> kv_pb2.GetByIndexResponse:
+        """What a count would count, for a client that tests the records. It asks as many partitions as fit in a page.
+
+        Only a partition that fills a page alone is read in parts. `last_key` of the position is then a pair.
+        """
+        checksum = page_token.query_checksum(plan.index_name, "entries", *plan.identity(), descending=False)
+        position = WalkPosition(0, len(plan.groups))
+        if request.page_token:
+            position = position_in(request.page_token, checksum, WalkPosition)
+        if not (groups := plan.groups[position.done : position.done + position.span]):
+            raise page_token.invalid_token("the page token is damaged")
+        limit = self._limits.page_examined_max
+        spec = replace(plan.spec, limit=limit, count_only=False, with_records=False, descending=False)
+        if position.last_key:
+            spec = replace(spec, bounds=bounds_after(spec.bounds, position.last_key, descending=False))
+        page = (await self._coverage.gather(groups, spec, kv_pb2.GetByIndexRequest(), deadline)).merge(spec, groups)
+        entries = []
+        if page.more and len(groups) > 1:
+            position = replace(position, span=len(groups) // 2)
+        else:
+            entries = [split_pair(pair) for pair, _ in page.matches]
+            position = replace(position, last_key=page.resume) if page.more else position.after_groups()
+        walked = kv_pb2.WalkedKeys(values=[value for value, _ in entries], keys=[key for _, key in entries])
+        token = token_of(position if position.done < len(plan.groups) else None, checksum)
+        return kv_pb2.GetByIndexResponse(walked=walked, next_page_token=token)
 
     async def indexes(
         self, request: kv_pb2.ListIndexesRequest, topology: Topology, deadline: float

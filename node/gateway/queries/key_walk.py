@@ -47,7 +47,9 @@ class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
         return WalkPosition(self.done + self.span, self.span)
 
 
-def is_walk(request: queries_pb2.QueryRequest | kv_pb2.DeleteMatchesRequest, topology: Topology) -> bool:
+def is_walk(
+    request: queries_pb2.QueryRequest | kv_pb2.DeleteMatchesRequest | kv_pb2.GetByIndexRequest, topology: Topology
+) -> bool:
     """Below the level the flag is ignored, as by release 0.3.0. A token shows that another gateway knows the level."""
     return request.walk and (topology.feature_level >= WALKS_LEVEL or bool(request.page_token))
 

@@ -12,6 +12,7 @@ from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.indexes import time_zones, zone_histories
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.indexes.time_zones import TimeZone, abbreviated
+from ringhold.api.client._core.declared_indexes import declared_index_of, outdated_text
 from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
 from ringhold.node.indexes.requested import asks_for, asks_for_successor, new_definition
@@ -92,6 +93,10 @@ def test_an_index_from_another_database(place, is_same):
     sent = indexes_pb2.IndexDefinition(name="i", fields=["at:datetime:zone=Europe/Berlin"])
     existing = IndexDefinition.parse("i", b"", [field])
     assert (asks_for(sent, existing), asks_for_successor(sent, existing)) == (True, is_same)
+    listed = declared_index_of(
+        indexes_pb2.DeclaredIndex(definition={"name": "i", "fields": [field], "rules": 2}, state=2)
+    )
+    assert ("other transitions of Europe/Berlin" in outdated_text(listed)) != is_same
     assert not asks_for(sent, IndexDefinition.parse("i", b"", ["at:datetime:zone=Europe/Paris"]))
 
 

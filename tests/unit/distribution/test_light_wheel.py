@@ -29,6 +29,7 @@ OPTIONAL = {
     "ringhold.api._internal.tracing": {"opentelemetry"},
     "ringhold.api.client._core.traced_calls": {"opentelemetry"},
     "ringhold.api.client._core.model_edits": {"pydantic"},
+    "ringhold.api.client._core.model_encodings": {"pydantic_core"},
     "ringhold.api.client._core.plain_models": {"pydantic"},
     "ringhold.testing.pytest_plugin": {"pytest"},
 }

@@ -1,0 +1,99 @@
+"""Tells whether an operand is a value of the object, or what a serializer writes for one, if both have the same type.
+
+Version 0.3.0 has taken only the second, and its programs must select the same records. The model decides: "user:ann"
+is a stored form if it loads as "ann", and is written as "user:ann" again. See docs/internals/models.md.
+"""
+
+import math
+from collections.abc import Mapping
+from datetime import date
+from decimal import Decimal
+from enum import Enum
+from typing import Any
+from uuid import UUID
+
+from ..._internal.filters.parsing import ConditionParser
+from ..._internal.values.comparisons import as_number
+from ..._internal.values.paths import MISSING
+from .model_descriptors import FieldDescriptor
+from .model_indexes import NUMBERS
+
+PARTIAL = frozenset({"$prefix", "$lt", "$lte", "$gt", "$gte"})
+"""The operators whose operand need not be a whole value."""
+
+
+class Form(Enum):
+    OBJECT = "it is compared with the value of the object"
+    STORED = "it is compared with what the model writes"
+    LOOKALIKE = "the same, although it has the type of the field"
+    UNCLEAR = "it may be a part of either, and only another operand can tell"
+
+
+def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
+    """For an operand that fits the type of the field. `relation` is its operator."""
+    if not field.is_written_by_code or field.is_untyped:
+        return Form.OBJECT
+    if isinstance(given, list | tuple):
+        forms = (form_of(field, relation, each) for each in given)
+        return next((each for each in forms if each is not Form.OBJECT), Form.OBJECT)
+    if isinstance(given, Mapping) and given.keys() in ({"$caseless"}, {"$numberDecimal"}):
+        value = ConditionParser().operand(dict(given)).value
+        given = value if isinstance(value, str) else int(value) if value.is_finite() else None
+    if type(given) is str and field.has_serializer and all(issubclass(each, date | UUID) for each in field.classes):
+        return Form.STORED if _is_spelled_as_written(field, relation, given) else Form.OBJECT
+    if not field.is_recoded:  # a plain number stays one, so that an index without :number serves
+        is_number = type(given) in (int, float) and field.kinds == [Decimal] and as_number(field.written(1)) == 1
+        return Form.STORED if is_number and abs(given) < math.inf else Form.OBJECT
+    if type(given) is str and str in field.classes:
+        return _of_text(field, relation, given)
+    return _of_number(field, given) if type(given) in (int, float, bool) else Form.OBJECT
+
+
+def _is_spelled_as_written(field: FieldDescriptor, relation: str, given: str) -> bool:
+    """A bound counts if the written texts begin with their day, and so have an order."""
+    if relation not in PARTIAL or UUID in field.classes:
+        return _is_written_back(field, given)
+    is_ordered = all(str(field.written(each)).startswith(str(each)[:10]) for each in field.samples)
+    return is_ordered and (len(given) == len("2026-01-31") or _is_written_back(field, given))
+
+
+def _is_written_back(field: FieldDescriptor, given: Any) -> bool:
+    return (loaded := field.loaded(given)) is not MISSING and field.written(loaded) == given
+
+
+def _of_text(field: FieldDescriptor, relation: str, given: str) -> Form:
+    is_whole = relation not in PARTIAL
+    loaded = field.loaded(given)
+    if loaded is not MISSING and loaded != given and field.written(loaded) in (given, MISSING):
+        return Form.LOOKALIKE
+    if field.is_split(given):
+        return Form.LOOKALIKE
+    pairs = [(each, field.written(each)) for each in ([given] if is_whole else [given, *field.samples])]
+    rewritten = [(each, text) for each, text in pairs if isinstance(text, str) and text != each]
+    is_unknown = loaded is MISSING and pairs[0][1] is MISSING and not any(each.is_array for each in field.steps)
+    if not rewritten and not is_unknown:
+        return Form.OBJECT
+    if not any(field.loaded(text) not in (text, MISSING) for _, text in rewritten):  # only the whole model undoes it
+        return Form.LOOKALIKE
+    if is_whole:
+        return Form.OBJECT
+    begins_alike = all(text.startswith(each) for each, text in rewritten)
+    if not given or (begins_alike and relation in ("$prefix", "$lt", "$gte")):
+        return Form.STORED
+    return Form.UNCLEAR if loaded == given != field.written(given) and not begins_alike else Form.LOOKALIKE
+
+
+def _of_number(field: FieldDescriptor, given: float) -> Form:
+    """If a validator converts only integers, 1000.0 could be in either unit."""
+    if isinstance(given, bool):
+        return Form.LOOKALIKE if field.written(given) is (not given) else Form.OBJECT
+    loaded = field.loaded(given)
+    if not field.has_other_unit:
+        is_converted = loaded is MISSING or (isinstance(loaded, NUMBERS) and float(loaded) != given)
+        may_be_scaled = field.written(given) is MISSING and not field.has_only_model_serializer
+        is_single = not any(each.is_array for each in field.steps)
+        return Form.LOOKALIKE if is_converted and may_be_scaled and is_single else Form.OBJECT
+    if not given and as_number(field.written(given)) == 0:
+        return Form.STORED
+    is_kept = isinstance(given, float) and isinstance(loaded, NUMBERS) and float(loaded) == given
+    return Form.UNCLEAR if is_kept else Form.LOOKALIKE
