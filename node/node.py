@@ -535,7 +535,7 @@ class RunningNode:
         self.quota_sums.adopt(topology)
         self.replication.inbox.cluster_groups = topology.groups
         self.replication.transfers.preferred_leaders = topology.preferred_leaders
-        self.replication.membership_changes.promotions.topology = topology
+        self.replication.membership_changes.topology = topology
         self.replication.disk_health.topology = topology
         self.membership.adopt(topology)
         own = topology.node(self.settings.node.id)

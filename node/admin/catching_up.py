@@ -105,5 +105,11 @@ class CatchingUp:
         replica = self._replica_set.replicas.get(group)
         if replica is not None and replica.leader is not None:
             return True
-        voters = (replica and replica.configuration.voting_nodes) or topology.targets_of(group)
-        return 2 * sum(node == self._node_id or self._is_alive(node) for node in voters) > len(voters)
+
+        def is_up(node: str) -> bool:
+            return node == self._node_id or self._is_alive(node)
+
+        if replica is not None and replica.configuration.voters:
+            return replica.configuration.has_quorum(is_up)
+        targets = topology.targets_of(group)
+        return 2 * sum(map(is_up, targets)) > len(targets)

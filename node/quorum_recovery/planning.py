@@ -165,8 +165,8 @@ def _plan_from_replicas(group: int, replicas: Replicas, usable: Replicas, topolo
     best = _best_node(usable)
     position, previous = usable[best].log_position, usable[best].configuration
     surviving_voters = [
-        voter
-        for voter in previous.voters
+        voter.node_id
+        for voter in previous.all_voters
         if _has_replica(voter, replicas) and replicas[voter.node_id].counts_for_quorum
     ]
     newer_unusable = [
@@ -176,7 +176,7 @@ def _plan_from_replicas(group: int, replicas: Replicas, usable: Replicas, topolo
         and replicas[node_id].counts_for_quorum
         and replicas[node_id].log_position > position
     ]
-    is_intact = len(surviving_voters) >= previous.quorum and not newer_unusable
+    is_intact = previous.has_quorum(lambda node_id: node_id in surviving_voters) and not newer_unusable
     configuration = _surviving_configuration(previous, best, replicas, usable)
     if group == SYSTEM_GROUP:
         configuration = _limit_system_voters(configuration, usable)
@@ -199,13 +199,16 @@ def _surviving_configuration(previous: Configuration, best: str, replicas: Repli
 
     Replicas that are not usable are learners, too. Their nodes report them as GONE, and the leader replaces them.
     """
-    candidates = [voter for voter in previous.voters if _has_replica(voter, usable)]
+    candidates = [voter for voter in previous.all_voters if _has_replica(voter, usable)]
     if best not in {candidate.node_id for candidate in candidates}:
         candidates.append(ReplicaDescriptor(best, usable[best].replica_id))
     complete = {node_id: replica for node_id, replica in usable.items() if not replica.data_loss}
-    lost = len(previous.voters) - sum(_has_replica(voter, complete) for voter in previous.voters)
-    voters = safe_voters(candidates, usable, complete=previous.quorum - lost)
-    others = [each for each in (*candidates, *previous.voters, *previous.learners) if _has_replica(each, replicas)]
+    # A committed entry is on a majority of one half at least, but it is unknown of which.
+    holders = min(
+        half.quorum - sum(not _has_replica(voter, complete) for voter in half.voters) for half in previous.halves
+    )
+    voters = safe_voters(candidates, usable, complete=holders)
+    others = [each for each in (*candidates, *previous.all_voters, *previous.learners) if _has_replica(each, replicas)]
     learners = [each for each in dict.fromkeys(others) if each not in voters]
     return Configuration(tuple(voters), tuple(learners))
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import Annotated, ClassVar, TypeAlias
+from typing import Annotated, Any, ClassVar, TypeAlias
 
 from pydantic import PlainSerializer, PlainValidator, TypeAdapter
 
@@ -96,5 +96,5 @@ class NodeReport:
     @property
     def fingerprint(self) -> str:
         """Changes whenever the node has run, or a recovery has changed it. Earlier releases compute the same."""
-        later_fields = {"replicas": {"__all__": {"transactions"}}}
+        later_fields: dict[str, Any] = {"replicas": {"__all__": {"transactions": True, "configuration": {"outgoing"}}}}
         return fingerprint(TypeAdapter(NodeReport).dump_python(self, mode="json", exclude=later_fields))

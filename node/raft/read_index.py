@@ -6,6 +6,8 @@ messages carry group and term, so that a late response does not count for anothe
 
 from typing import Generic, TypeVar
 
+from .configuration import Configuration
+
 Pending = TypeVar("Pending")
 
 
@@ -43,9 +45,9 @@ class ReadIndexRounds(Generic[Pending]):
         if round_number == self.round and self._in_flight:
             self._acks[node_id] = None
 
-    def has_quorum(self, voters: tuple[str, ...], quorum: int) -> bool:
-        """Whether a majority has confirmed the round in flight."""
-        return bool(self._in_flight) and sum(node in self._acks for node in voters) >= quorum
+    def has_quorum(self, configuration: Configuration) -> bool:
+        """Whether a quorum has confirmed the round in flight."""
+        return bool(self._in_flight) and configuration.has_quorum(lambda node: node in self._acks)
 
     def take_confirmed(self) -> list[Pending]:
         """Ends the round in flight, and returns its reads."""

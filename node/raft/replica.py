@@ -10,8 +10,8 @@ sync are in the `Ready` of `persisted`, so they can't be sent earlier.
 
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from math import inf
-from operator import attrgetter
 from typing import Generic, TypeVar
 
 import msgspec
@@ -19,7 +19,7 @@ import msgspec
 from ...api.proto.ringhold.internal.v1.peer_pb2 import RaftKind, RaftMessage
 from ...api.proto.ringhold.storage.v1.records_pb2 import HardState, LogEntry
 from ...ring.topology import SYSTEM_GROUP
-from .configuration import Configuration, ReplicaDescriptor, quorum_value
+from .configuration import Configuration
 from .configuration_log import ConfigurationLog
 from .log import Entry, EntryUnavailable, new_entry
 from .messages import (
@@ -70,6 +70,9 @@ UNSTEADY_DELAY_S = 1.0
 TRANSFER_TIMEOUT_S = 0.5
 """If the target of a transfer is not the leader by then, the leader accepts commands again, or steps down."""
 
+HANDOVER_TIMEOUT_S = 5.0
+"""How long a leader that a joint configuration removes waits for a transfer. Then it leaves, and the others elect."""
+
 RETRY_S = 0.2
 """Interval for repeating a ReadIndex round, and an APPEND to a member that must respond in its new support epoch."""
 
@@ -89,7 +92,6 @@ QUIET_S_MIN = HEARTBEAT_INTERVAL_S
 """A replica skips a tick only if it can also wait this long for the next one."""
 
 ALL = 1 << 62
-IS_LOST = attrgetter("is_lost")
 
 Pending = TypeVar("Pending")
 """What the caller needs to complete a command or a read, such as a future. The core only hands it back."""
@@ -112,19 +114,6 @@ class LeadershipTransfer:
     has_sent_timeout_now: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class VoterReplacement:
-    """This leader has promoted a learner in the entry `index`, and removes the voter on the node `leaving` next.
-
-    `quorum` is that of the configuration before the promotion. So many of the `staying` voters can take both steps.
-    """
-
-    index: int
-    leaving: str
-    staying: tuple[str, ...]
-    quorum: int
-
-
 @dataclass(slots=True)
 class LeaderState(Generic[Pending]):
     """The state of a leader (figure 2). Each election creates a new one."""
@@ -137,8 +126,8 @@ class LeaderState(Generic[Pending]):
     """The last index, and when it was first seen."""
     reads: ReadIndexRounds[Pending] = field(default_factory=ReadIndexRounds)
     transfer: LeadershipTransfer | None = None
-    replacement: VoterReplacement | None = None
-    """Only while its promotion is the newest configuration."""
+    handover_deadline: float = inf
+    """Set once a committed joint configuration removes this leader."""
     lease_disabled: bool = False
     lease_cached_until: float = -inf
     progress: dict[str, Progress] = field(default_factory=dict)
@@ -240,11 +229,6 @@ class Replica(Generic[Pending]):
         """
         state = self.leader_state
         return state is not None and self.is_healthy and self.applied_index >= state.term_start_index
-
-    @property
-    def is_replacing_voter(self) -> bool:
-        """Whether this leader has promoted a learner, and has yet to remove the voter that it replaces."""
-        return self.leader_state is not None and self.leader_state.replacement is not None
 
     @property
     def is_transferring_leadership(self) -> bool:
@@ -392,7 +376,7 @@ class Replica(Generic[Pending]):
         for progress in state.progress.values():
             if progress.match > self.commit_index:
                 return True
-        return self.configurations.newest.quorum == 1
+        return self.configurations.newest.halves[0].quorum == 1
 
     def take_committed(self) -> list[CommittedEntry[Pending]]:
         """The next committed entries, to be applied in this order.
@@ -592,7 +576,7 @@ class Replica(Generic[Pending]):
         return self._take_ready()
 
     def _check_configurations(self, message: RaftMessage, entries: Sequence[Entry]) -> None:
-        """Raises InvalidMessage if an entry that would be accepted changes more than one voter (section 4.1)."""
+        """Raises InvalidMessage if an entry that would be accepted changes the voters unsafely (chapter 4)."""
         previous = None
         for entry in entries:
             if entry.content.HasField("configuration") and entry.index > self.commit_index:
@@ -600,8 +584,10 @@ class Replica(Generic[Pending]):
                     return
                 previous = previous or self.configurations.at(max(message.index, self.commit_index))
                 configuration = Configuration.decode(entry.content.configuration)
-                if previous.voters and not configuration.differs_by_one_voter(previous):
-                    raise InvalidMessage(f"the configuration of entry {entry.index} changes more than one voter")
+                if previous.voters and not configuration.may_follow(previous):
+                    raise InvalidMessage(
+                        f"the configuration of entry {entry.index} changes more than one voter at once"
+                    )
                 previous = configuration
 
     def _handle_leader_message(
@@ -758,8 +744,7 @@ class Replica(Generic[Pending]):
         return 0.0 if is_steady else UNSTEADY_DELAY_S * self.support.timeout_factor
 
     def _has_quorum_without(self, nodes: Container[str]) -> bool:
-        configuration = self.configuration
-        return sum(voter not in nodes for voter in configuration.voting_nodes) >= configuration.quorum
+        return self.configuration.has_quorum(lambda voter: voter not in nodes)
 
     def _election_timeout_s(self) -> float:
         return ELECTION_TIMEOUT_S * self.support.timeout_factor * self._rng.uniform(1, 2)
@@ -876,8 +861,7 @@ class Replica(Generic[Pending]):
             self._start_election(transfer=True)
 
     def _has_won(self) -> bool:
-        configuration = self.configuration
-        return sum(self._votes.get(voter, False) for voter in configuration.voting_nodes) >= configuration.quorum
+        return self.configuration.has_quorum(lambda voter: self._votes.get(voter, False))
 
     def _become_leader_if_won(self, now: float) -> None:
         if self._has_won():
@@ -1001,9 +985,7 @@ class Replica(Generic[Pending]):
         return state.lease_cached_until
 
     def _quorum_supported_until(self, state: LeaderState[Pending]) -> float:
-        configuration = self.configuration
-        times = [self._supported_until(state, node) for node in configuration.voting_nodes]
-        return quorum_value(times, configuration.quorum)
+        return self.configuration.quorum_value(partial(self._supported_until, state))
 
     def _supported_until(self, state: LeaderState[Pending], node: str) -> float:
         if node == self.node_id:
@@ -1016,7 +998,7 @@ class Replica(Generic[Pending]):
     def _tick_leader(self, state: LeaderState[Pending], now: float) -> None:
         if now < state.lease_cached_until or self._quorum_supported_until(state) > now:
             state.quorum_active_at = now
-        elif self._has_lost_quorum(state, now) and not self._can_finish_replacement(state, now):
+        elif self._has_lost_quorum(state, now):
             self._become_follower(self.term, None, now)  # check-quorum (section 6.2)
             return
         if state.transfer is not None and now >= state.transfer.deadline:
@@ -1057,6 +1039,8 @@ class Replica(Generic[Pending]):
         """
         last_index, replicated_index = self.log.last_index, min(self.replicated_index, self.log.first_index)
         if self.commit_index < last_index or state.reads or state.transfer is not None or not self.is_healthy:
+            return
+        if self.configuration.is_joint:
             return
         until = now + self.support.support_s
         for node, progress in state.progress.items():
@@ -1251,8 +1235,6 @@ class Replica(Generic[Pending]):
             self._advance_commit(state, now)
         if self.leader_state is not state:
             return  # a configuration without this leader was committed
-        if state.replacement is not None:
-            self._advance_membership(state, now)
         if state.transfer is not None:
             self._advance_transfer(state, now)
         if progress.next <= self.log.last_index:
@@ -1268,9 +1250,7 @@ class Replica(Generic[Pending]):
     def _advance_commit(self, state: LeaderState[Pending], now: float) -> None:
         """Commits the entries that a majority has durably, if the last one is of this term (section 3.6.2)."""
         configuration, configuration_index = self.configurations.newest, self.configurations.newest_index
-        index = int(quorum_value([self.match_index(node) for node in configuration.voting_nodes], configuration.quorum))
-        if state.replacement is not None and self._is_promotion_durable(state.replacement):
-            index = max(index, state.replacement.index)
+        index = int(configuration.quorum_value(self.match_index))
         if index <= self.commit_index or self.log.term(index) != self.term:
             return
         commits_configuration = self.commit_index < configuration_index <= index
@@ -1323,15 +1303,20 @@ class Replica(Generic[Pending]):
 
     def is_removable_voter(self, node: str, now: float) -> bool:
         """Whether this replica leads, and a majority of the other voters is alive and has caught up."""
+        others = [voter for voter in self.configuration.voting_nodes if voter != node]
+        return sum(self.has_caught_up(voter, now) for voter in others) > len(others) // 2
+
+    def promotable_learners(self, now: float) -> list[str]:
+        """The nodes of this leader's learners that have caught up."""
+        return [each.node_id for each in self.configuration.learners if self.has_caught_up(each.node_id, now)]
+
+    def has_caught_up(self, node: str, now: float) -> bool:
+        """Whether this replica leads, and a member supports it and lacks no more than one message can hold."""
         state = self.leader_state
         if state is None:
             return False
-        others = [voter for voter in self.configuration.voting_nodes if voter != node]
-        caught_up = sum(voter == self.node_id or self._has_caught_up(state, voter, now) for voter in others)
-        return caught_up > len(others) // 2
-
-    def _has_caught_up(self, state: LeaderState[Pending], node: str, now: float) -> bool:
-        """Whether a member supports this leader, and lacks no more than one message can hold."""
+        if node == self.node_id:
+            return True
         progress = state.progress.get(node)
         if progress is None or progress.needs_snapshot or progress.is_lost or self._supported_until(state, node) <= now:
             return False
@@ -1345,16 +1330,14 @@ class Replica(Generic[Pending]):
         These voters can store new data alone. The others then get no entries while their disks are full. Without such a
         majority they get entries, but the caller must refuse commands that need space.
         """
-        state, full_disks = self.leader_state, self.support.full_disks
-        if state is None:
-            return False
-        voters = self.configuration.voting_nodes
-        index = self.log.last_index - ENTRIES_PER_MESSAGE_MAX
-        count = int(self.node_id in voters and not self.support.is_disk_full)
-        for node in voters:
-            if node not in full_disks and self._has_caught_up(state, node, now) and self.match_index(node) >= index:
-                count += 1
-        return count >= self.configuration.quorum
+        full_disks, index = self.support.full_disks, self.log.last_index - ENTRIES_PER_MESSAGE_MAX
+
+        def can_store(node: str) -> bool:
+            if node == self.node_id:
+                return not self.support.is_disk_full
+            return node not in full_disks and self.has_caught_up(node, now) and self.match_index(node) >= index
+
+        return self.is_leader and self.configuration.has_quorum(can_store)
 
     def _handle_gone(self, node: str, message: RaftMessage, now: float) -> None:
         """Replaces a member whose node reports that its log or vote is lost.
@@ -1368,74 +1351,45 @@ class Replica(Generic[Pending]):
             self._advance_membership(state, now)
 
     def _advance_membership(self, state: LeaderState[Pending], now: float) -> None:
-        """Replaces a lost member, or promotes a learner that has caught up: one change at a time (section 4.1).
+        """Ends a joint configuration, replaces a lost member, or promotes learners: one change at a time (section 4.1).
 
-        Lost members come first. An additional voter next to one that never votes again would increase the number of
-        other voters that are needed.
+        Lost members come before learners. An additional voter next to one that never votes again would increase the
+        number of other voters that are needed.
         """
         if self.commit_index < self.configuration_index:
             return
-        if state.replacement is not None and self._may_remove_replaced(state, state.replacement, now):
-            remaining = self.configuration.without(state.replacement.leaving)
-            self._append_configuration(remaining, self.configuration_index, now)
-            return
-        if not self.configuration.learners and not any(map(IS_LOST, state.progress.values())):
-            return
-        for node, progress in sorted(state.progress.items(), key=lambda each: not each[1].is_lost):
-            change = self._change_for(state, self.configuration.members[node], progress, now)
-            if change is None:
-                continue
-            if progress.is_lost:
-                self._append_configuration(change, self.configuration_index, now)
-            else:
-                self._promote(state, node, change, now)
-            return
-
-    def _promote(self, state: LeaderState[Pending], node: str, change: Configuration, now: float) -> None:
-        before = self.configuration
-        promotion = self.config.plan_promotion(self.group, node, now)
-        if promotion is None or not self._append_configuration(change, self.configuration_index, now):
-            return
-        if promotion.replaces is not None:
-            staying = before.without(promotion.replaces).voting_nodes
-            assert self.node_id in staying, "a leader replaces itself"
-            assert len(staying) >= before.quorum, "too few voters stay for a replacement"
-            state.replacement = VoterReplacement(self.configuration_index, promotion.replaces, staying, before.quorum)
-
-    def _is_promotion_durable(self, replacement: VoterReplacement) -> bool:
-        """Whether a majority of the previous configuration has the promotion, an entry of this term. That commits it.
-
-        A candidate without the entry needs a majority of that configuration, and so a vote that it does not get
-        (section 3.6.1). Later entries need a majority of the new configuration, as always.
-        """
-        return quorum_value(map(self.match_index, replacement.staying), replacement.quorum) >= replacement.index
-
-    def _may_remove_replaced(self, state: LeaderState[Pending], replacement: VoterReplacement, now: float) -> bool:
-        """A lost member comes first: the leaving voter may have one of the last copies."""
-        return self.is_removable_voter(replacement.leaving, now) and not any(map(IS_LOST, state.progress.values()))
-
-    def _can_finish_replacement(self, state: LeaderState[Pending], now: float) -> bool:
-        """Whether enough staying voters support this leader. They could elect no other one before the removal."""
-        replacement = state.replacement
-        if replacement is None:
-            return False
-        return sum(self._supported_until(state, node) > now for node in replacement.staying) >= replacement.quorum
-
-    def _change_for(
-        self, state: LeaderState[Pending], member: ReplicaDescriptor, progress: Progress, now: float
-    ) -> Configuration | None:
         configuration = self.configuration
-        if progress.is_lost:
-            return configuration.with_replacement(member, self.log.last_index + 1, progress.loss_generation)
-        if member in configuration.learners and self._has_caught_up(state, member.node_id, now):
-            return configuration.with_promoted(member)
-        return None
+        if configuration.is_joint:
+            self._leave_joint(state, now)
+            return
+        for node, progress in state.progress.items():
+            if progress.is_lost:
+                lost = configuration.members[node]
+                replaced = configuration.with_replacement(lost, self.log.last_index + 1, progress.loss_generation)
+                self._append_configuration(replaced, self.configuration_index, now)
+                return
+        if configuration.learners and (learners := self.promotable_learners(now)):
+            change = self.config.plan_promotion(self.group, learners, now)
+            if change is not None:
+                self._append_configuration(configuration.with_change(change), self.configuration_index, now)
+
+    def _leave_joint(self, state: LeaderState[Pending], now: float) -> None:
+        """Every leader that finds a committed joint configuration ends it, whoever began it (section 4.3)."""
+        remaining = self.configuration.without_outgoing()
+        if not remaining.has_quorum(lambda node: self.has_caught_up(node, now)):
+            return  # a leaving voter may have one of the last copies of the rows
+        if self.node_id not in remaining.voting_nodes:
+            # The caller transfers the leadership, which interrupts requests for less time than an election.
+            deadline = now + HANDOVER_TIMEOUT_S * self.support.timeout_factor
+            state.handover_deadline = min(state.handover_deadline, deadline)
+            if now < state.handover_deadline:
+                return
+        self._append_configuration(remaining, self.configuration_index, now)
 
     def _append_configuration(self, configuration: Configuration, expected_index: int, now: float) -> bool:
         """Appends a configuration, which is valid at once (section 4.1), for leases, too. False if not allowed now.
 
-        One voter may differ. The previous configuration must be committed, and an entry of this term (section 4.1, as
-        corrected in 2015).
+        The previous configuration must be committed, and an entry of this term (section 4.1, as corrected in 2015).
         """
         state = self.leader_state
         if (
@@ -1443,11 +1397,10 @@ class Replica(Generic[Pending]):
             or state.transfer is not None
             or self.commit_index < max(state.term_start_index, self.configuration_index)
             or expected_index != self.configuration_index
-            or not configuration.differs_by_one_voter(self.configuration)
+            or not configuration.may_follow(self.configuration)
         ):
             return False
         self._append_new(LogEntry(configuration=configuration.encode()), now)
-        state.replacement = None
         state.lease_cached_until = -inf
         self._track_members(state, now)
         self._replicate(state, now)
@@ -1464,7 +1417,7 @@ class Replica(Generic[Pending]):
             self._ready.confirmed_reads += reads.take_all()
             return
         while True:
-            if reads.has_quorum(self.configuration.voting_nodes, self.configuration.quorum):
+            if reads.has_quorum(self.configuration):
                 self._ready.confirmed_reads += reads.take_confirmed()
             if not reads.begin_round(self.node_id, now):
                 return

@@ -9,7 +9,7 @@ from typing import Generic, Protocol, TypeVar
 import msgspec
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import HardState
-from .configuration import Configuration, Promotion, promote_at_once
+from .configuration import Configuration, VoterChange, promote_first
 from .log import Entry, Log
 from .messages import Outbound
 
@@ -93,8 +93,8 @@ class ReplicaConfig:
 
     uses_leases: bool = True
     log_bounds: LogBounds = field(default_factory=LogBounds)
-    plan_promotion: Callable[[int, str, float], Promotion | None] = promote_at_once
-    """Gets the group, the node of a learner that has caught up, and the time. None lets the learner wait."""
+    plan_promotion: Callable[[int, Sequence[str], float], VoterChange | None] = promote_first
+    """Gets the group, the nodes of the learners that have caught up, and the time. None lets them wait."""
 
 
 class Writes(msgspec.Struct):

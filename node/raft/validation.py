@@ -107,7 +107,11 @@ def check_content(index: int, content: LogEntry) -> None:
 
 def check_configuration(index: int, configuration: Configuration) -> None:
     """A configuration has at least one voter, and each node at most once (section 4.1). Raises InvalidMessage."""
-    members = (*configuration.voters, *configuration.learners)
+    outgoing = configuration.outgoing
+    if len(outgoing) > MEMBERS_MAX or len({member.node_id for member in outgoing}) < len(outgoing):
+        raise InvalidMessage(f"the configuration of entry {index} has invalid outgoing voters")
+    voters = configuration.voters[:MEMBERS_MAX]  # more are refused below
+    members = (*configuration.voters, *configuration.learners, *(each for each in outgoing if each not in voters))
     nodes = {member.node_id for member in members}
     if not configuration.voters or len(members) > MEMBERS_MAX or len(nodes) < len(members) or "" in nodes:
         raise InvalidMessage(f"the configuration of entry {index} has invalid members")

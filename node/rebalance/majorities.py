@@ -24,16 +24,17 @@ def check_majorities(before: Topology, after: Topology, placements: CollectedPla
     destroyed, unknown = [], []
     for group in before.groups:
         if group in placements.unsettled:
-            voters = set(placements.unsettled[group].voters)
+            placement = placements.unsettled[group]
+            halves = placement.joint_halves or (placement.voters,)
         elif group in placements.settled_groups:
-            voters = set(placements.topology.targets_of(group))
+            halves = (placements.topology.targets_of(group),)
         elif group not in holders:
-            voters = set(before.targets_of(group))
+            halves = (before.targets_of(group),)
         else:
             if removing.intersection((*holders[group], *before.targets_of(group))):
                 unknown.append(group)
             continue
-        if voters & removing and 2 * len(voters & remaining) <= len(voters):
+        if any(voters & removing and 2 * len(voters & remaining) <= len(voters) for voters in map(set, halves)):
             destroyed.append(group)
     if not destroyed and not unknown:
         return

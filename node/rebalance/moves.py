@@ -98,7 +98,7 @@ def copied_bytes(collected: CollectedPlacements, copies: Copies, node_id: str, g
 def move_step(placement: Placement | None, adding: Sequence[str]) -> cluster_pb2.MoveStep:
     if placement is None:
         return cluster_pb2.MOVE_STEP_UNKNOWN
-    if placement.learners:
+    if placement.copying_learners:
         return cluster_pb2.MOVE_STEP_COPYING
     return cluster_pb2.MOVE_STEP_WAITING if adding else cluster_pb2.MOVE_STEP_REMOVING
 

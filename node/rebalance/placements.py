@@ -102,14 +102,20 @@ class PlacementService:
 
 
 def encode_placement(led: LedGroup) -> GroupPlacement:
-    return GroupPlacement(
+    placement = GroupPlacement(
         group=led.group,
         configuration_index=led.configuration_index,
         is_committed=led.is_committed,
         voters=led.configuration.voting_nodes,
         learners=[learner.node_id for learner in led.configuration.learners],
         removable_voters=led.removable_voters,
+        waiting_learners=led.waiting_learners,
     )
+    if led.configuration.is_joint:
+        incoming, outgoing = led.configuration.halves
+        placement.incoming_voters.extend(incoming.voting_nodes)
+        placement.outgoing_voters.extend(outgoing.voting_nodes)
+    return placement
 
 
 def decode_placements(reply: PlacementReply, node_id: str) -> Iterable[Placement]:
@@ -123,4 +129,6 @@ def decode_placements(reply: PlacementReply, node_id: str) -> Iterable[Placement
             voters=tuple(each.voters),
             learners=tuple(each.learners),
             removable_voters=frozenset(each.removable_voters),
+            waiting_learners=frozenset(each.waiting_learners),
+            joint_halves=(tuple(each.incoming_voters), tuple(each.outgoing_voters)) if each.outgoing_voters else (),
         )

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from ...ring.topology import Topology
-from ..replication.promotions import needs_partner
+from ..replication.spread import Spread
 from .hosts import Host, host_in
 from .room import CopyRoom
 
@@ -30,8 +30,9 @@ REMOVALS_PER_ROUND_MAX = 16
 class Placement:
     """The members of a group, as reported by its leader.
 
-    `is_committed`: whether the newest configuration is committed. `removable_voters`: each voter without which a
-    majority of the others is live and has caught up.
+    `is_committed`: whether the newest configuration is committed, and not joint. `removable_voters`: each voter without
+    which a majority of the others is live and has caught up. `waiting_learners` have caught up, and can become voters
+    only together with another one. `joint_halves`: the incoming and the outgoing voters of a joint configuration.
     """
 
     group: int
@@ -41,6 +42,12 @@ class Placement:
     voters: tuple[str, ...]
     learners: tuple[str, ...] = ()
     removable_voters: frozenset[str] = frozenset()
+    waiting_learners: frozenset[str] = frozenset()
+    joint_halves: tuple[tuple[str, ...], ...] = ()
+
+    @property
+    def copying_learners(self) -> list[str]:
+        return [node for node in self.learners if node not in self.waiting_learners]
 
     @property
     def members(self) -> frozenset[str]:
@@ -80,9 +87,8 @@ def next_steps(
     removals = 0
     steps: list[MembershipStep] = []
     for placement in sorted(placements.values(), key=lambda each: (all(map(is_alive, each.voters)), each.group)):
-        targets, copying = topology.targets_of(placement.group), list(filter(is_alive, placement.learners))
-        adds_partner = len(copying) == 1 and needs_partner(topology, placement.group, placement.voters, copying[0])
-        step = next_step(targets, placement, is_alive, copies, partial(host_in, topology), adds_partner=adds_partner)
+        targets, needed = topology.targets_of(placement.group), _needed_voters(topology, placement, is_alive)
+        step = next_step(targets, placement, is_alive, copies, partial(host_in, topology), needed_voters=needed)
         if isinstance(step, AddLearner):
             copies.add(step)
         elif step is not None:
@@ -94,6 +100,15 @@ def next_steps(
     return steps
 
 
+def _needed_voters(topology: Topology, placement: Placement, is_alive: Callable[[str], bool]) -> list[str]:
+    """The surplus voters that must stay until the group has a new one, or it would depend on one host or zone."""
+    targets = topology.targets_of(placement.group)
+    if len(placement.voters) <= len(targets):
+        return []
+    spread = Spread(topology=topology, group=placement.group, voters=placement.voters, is_able=is_alive)
+    return [node for node in placement.voters if node not in targets and spread.removal(node) is None]
+
+
 def next_step(
     targets: tuple[str, ...],
     placement: Placement,
@@ -101,7 +116,7 @@ def next_step(
     copies: "RunningCopies",
     host_of: Callable[[str], Host],
     *,
-    adds_partner: bool = False,
+    needed_voters: Collection[str] = (),
 ) -> MembershipStep | None:
     """The next step for one group, or None if it must wait.
 
@@ -111,11 +126,10 @@ def next_step(
     if not placement.is_committed:
         return None
     extra_learners = [node for node in placement.learners if node not in targets]
-    extra_voters = [node for node in placement.voters if node not in targets]
+    extra_voters = [node for node in placement.voters if node not in targets and node not in needed_voters]
     if extra_learners:
         return _removal(placement, extra_learners[0])
-    copying = [node for node in placement.learners if is_alive(node)]
-    if copying and not adds_partner:
+    if any(map(is_alive, placement.copying_learners)):
         return None  # the leader makes the learner a voter when it has caught up
     missing = [node for node in targets if node not in placement.members]
     if extra_voters and len(placement.voters) > len(targets):
@@ -123,10 +137,9 @@ def next_step(
     if missing:
         # A host or zone without a voter comes first: that addition lets a voter go whose place gets another one.
         able = [node for node in missing if is_alive(node) and copies.has_disk_space(placement.group, node)]
-        neighbours = {node: _beside(node, [*placement.voters, *copying], host_of) for node in able}
+        neighbours = {node: _beside(node, [*placement.voters, *placement.waiting_learners], host_of) for node in able}
         best = [node for node, count in neighbours.items() if count == min(neighbours.values())]
-        # A partner that waited for its turn would come after the promotion.
-        node = next((node for node in best if adds_partner or copies.has_room(placement.leader, node)), None)
+        node = next((node for node in best if copies.has_room(placement.leader, node)), None)
         return (
             None if node is None else AddLearner(placement.group, placement.leader, placement.configuration_index, node)
         )
@@ -175,7 +188,7 @@ class RunningCopies:
         self._to: Counter[str] = Counter()
         self._from: Counter[str] = Counter()
         for placement in placements:
-            for node in placement.learners:
+            for node in placement.copying_learners:
                 self._count(placement.leader, node)
 
     def has_room(self, source: str, target: str) -> bool:

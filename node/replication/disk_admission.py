@@ -85,7 +85,9 @@ class DiskAdmission:
         needed = set() if replica.has_quorum_with_disk_space(now) else alive & support.full_disks
         if not support.is_disk_full and not needed:
             return
-        is_moving = len(alive - support.full_disks) + (not support.is_disk_full) >= replica.configuration.quorum
+        own = set() if support.is_disk_full else {replica.node_id}
+        with_space = (alive - support.full_disks) | own
+        is_moving = replica.configuration.has_quorum(lambda node: node in with_space)
         if support.is_disk_full:
             is_moving = is_moving and self._transfers.has_accepting_voter(replica, now)
         cause = "the leader's disk is full" if support.is_disk_full else "too many replicas are on full disks"

@@ -44,7 +44,6 @@ class LeaderTransfers:
         self.leaderships_gained = 0
         self._blockers: dict[str, None] = {}
         self._not_before: dict[int, float] = {}
-        self._requested: dict[int, str] = {}
 
     @property
     def refuses_leadership(self) -> bool:
@@ -89,14 +88,6 @@ class LeaderTransfers:
         self._not_before[replica.group] = now + TRANSFER_RETRY_S
         return replica.transfer_leadership(target, now)
 
-    def request_transfer(self, replica: Replica[Any], nodes: Iterable[str], now: float) -> bool:
-        """Have the next tick transfer a leadership to one of these nodes, if due. False if none of them can take it."""
-        steady = (node for node in nodes if node not in self._support.unsteady_links)
-        target = next((node for node in steady if self._is_transfer_target(replica, node, now)), None)
-        if target is not None:
-            self._requested[replica.group] = target
-        return target is not None
-
     def has_transfer_target(self, replica: Replica[Any], now: float) -> bool:
         """Whether another node could take over the leadership now."""
         return any(self._is_transfer_target(replica, node, now) for node in replica.configuration.voting_nodes)
@@ -114,12 +105,12 @@ class LeaderTransfers:
     def _due_target(self, replica: Replica[Any], now: float) -> str | None:
         """The node to which a leader should transfer its leadership now, if any."""
         is_excused = self.are_all_disks_slow and self._blockers.keys() == {SYNC_STUCK}
-        must_leave = (bool(self._blockers) and not is_excused) or not replica.is_healthy
-        preferred = self._requested.pop(replica.group, None) or self.preferred_leaders.get(replica.group, self._node_id)
+        is_removed = self._node_id in replica.configuration.leaving_nodes
+        must_leave = (bool(self._blockers) and not is_excused) or not replica.is_healthy or is_removed
+        preferred = self.preferred_leaders.get(replica.group, self._node_id)
         if (preferred == self._node_id and not must_leave) or replica.is_transferring_leadership:
             return None
-        # Only this leader can finish a replacement without the host of the two replicas.
-        if replica.is_healthy and (replica.is_replacing_voter or not replica.has_applied_current_term):
+        if replica.is_healthy and not replica.has_applied_current_term:
             return None
         if must_leave:
             if self._not_before.get(replica.group, 0.0) > now + LEADERSHIP_S_MIN:
@@ -150,6 +141,7 @@ class LeaderTransfers:
         return (
             replica.is_leader
             and node in replica.configuration.voting_nodes
+            and (node not in replica.configuration.leaving_nodes or not replica.is_healthy)
             and self._accepts_leadership(node, now)
             and replica.can_become_leader(node)
             and replica.match_index(node) >= replica.commit_index

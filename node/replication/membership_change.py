@@ -1,18 +1,19 @@
-"""Changes the members of groups that this node leads, by one replica at a time. The rebalancer asks for these changes.
+"""Changes the members of groups that this node leads. The rebalancer asks for these changes.
 
 The Raft core decides whether a configuration may be appended now (Ongaro's dissertation, section 4.1). This module
 decides whether the change is safe at all. See docs/internals/cluster.md.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from ..raft.configuration import Configuration
+from ...ring.topology import Topology
+from ..raft.configuration import Configuration, VoterChange, promote_first
 from ..raft.replica import Replica
 from ..runtime.clock import Clock
 from .leader_transfer import LeaderTransfers
 from .pending import PendingCommand
-from .promotions import Promotions
+from .spread import Spread
 from .write_loop import WriteLoop
 
 
@@ -24,8 +25,9 @@ class MembershipChangeRefused(Exception):
 class LedGroup:
     """A group as its leader on this node sees it.
 
-    `is_committed` means that the configuration is committed and that the leader may append the next one.
+    `is_committed` means that the configuration is committed and not joint, and that the leader may append another.
     `removable_voters` are the voters without which a majority of the others is live and has caught up.
+    `waiting_learners` have caught up, and can become voters only together with another one.
     """
 
     group: int
@@ -33,6 +35,7 @@ class LedGroup:
     configuration: Configuration
     is_committed: bool
     removable_voters: tuple[str, ...]
+    waiting_learners: tuple[str, ...]
 
 
 class MembershipChanges:
@@ -53,7 +56,7 @@ class MembershipChanges:
         self._transfers = transfers
         self._write_loop = write_loop
         self._clock = clock
-        self.promotions = Promotions(replicas=replicas, transfers=transfers)
+        self.topology: Topology | None = None
 
     def led_groups(self) -> Iterator[LedGroup]:
         """The groups that are led by healthy replicas of this node."""
@@ -61,13 +64,27 @@ class MembershipChanges:
         for group, replica in self._replicas.items():
             leader = replica.leader_state
             if leader is not None and replica.is_healthy:
+                is_committed = replica.commit_index >= max(leader.term_start_index, replica.configuration_index)
                 yield LedGroup(
                     group,
                     replica.configuration_index,
                     replica.configuration,
-                    replica.commit_index >= max(leader.term_start_index, replica.configuration_index),
+                    is_committed and not replica.configuration.is_joint,
                     tuple(node for node in replica.configuration.voting_nodes if replica.is_removable_voter(node, now)),
+                    self._waiting_learners(replica, now),
                 )
+
+    def _waiting_learners(self, replica: Replica[PendingCommand], now: float) -> tuple[str, ...]:
+        learners = replica.promotable_learners(now)
+        return tuple(learners) if learners and self.plan_promotion(replica.group, learners, now) is None else ()
+
+    def plan_promotion(self, group: int, learners: Sequence[str], now: float) -> VoterChange | None:
+        """Answers a leader on this node whose learners have caught up. None if they must wait."""
+        if self.topology is None:
+            return promote_first(group, learners, now)
+        # The node of a new leader may have yet to learn where a learner is.
+        known = [node for node in learners if self.topology.node(node) is not None]
+        return spread_of(self._replicas[group], self.topology, now).promotion(known)
 
     def add_learner(self, group: int, node_id: str, expected_index: int) -> None:
         """Append a configuration with a new learner. Raises MembershipChangeRefused."""
@@ -79,7 +96,8 @@ class MembershipChanges:
     def remove_member(self, group: int, node_id: str, expected_index: int) -> None:
         """Append a configuration without a member. Raises MembershipChangeRefused.
 
-        A leader that is to be removed transfers its leadership first.
+        A leader that is to be removed transfers its leadership first. Other voters that are no targets go, too, if the
+        group would otherwise depend on one host or zone.
         """
         replica, now = self._led_replica(group, expected_index), self._clock.now()
         if node_id not in replica.configuration.members:
@@ -89,7 +107,12 @@ class MembershipChanges:
         if node_id == replica.node_id:
             self._write_loop.carry_out(replica, self._transfers.transfer_to_best_target(replica, now))
             raise MembershipChangeRefused("the leader transfers its leadership first")
-        self._append(replica, replica.configuration.without(node_id))
+        change: VoterChange | None = VoterChange(removed=(node_id,))
+        if self.topology is not None:
+            change = spread_of(replica, self.topology, now).removal(node_id)
+        if change is None:
+            raise MembershipChangeRefused("the group would depend on one host or zone")
+        self._append(replica, replica.configuration.with_change(change))
 
     def removal_index(self, group: int, node_id: str, replica_id: int) -> int:
         """The index of an applied configuration that proves the removal of a replica; 0 if none is known here.
@@ -111,6 +134,8 @@ class MembershipChanges:
             raise MembershipChangeRefused("this node does not lead the group")
         if replica.configuration_index != expected_index:
             raise MembershipChangeRefused("the group's configuration has changed")
+        if replica.configuration.is_joint:
+            raise MembershipChangeRefused("another change is in progress")
         return replica
 
     def _append(self, replica: Replica[PendingCommand], configuration: Configuration) -> None:
@@ -118,3 +143,10 @@ class MembershipChanges:
         if ready is None:
             raise MembershipChangeRefused("another change is in progress, or the leader has not committed an entry yet")
         self._write_loop.carry_out(replica, ready)
+
+
+def spread_of(leader: Replica[PendingCommand], topology: Topology, now: float) -> Spread:
+    voters = leader.configuration.voting_nodes
+    return Spread(
+        topology=topology, group=leader.group, voters=voters, is_able=lambda node: leader.has_caught_up(node, now)
+    )

@@ -220,7 +220,7 @@ class Replication:
             support=self._support,
             rng=self._rng,
             may_vote_from=may_vote_from,
-            config=replace(self._config.replica, plan_promotion=self.membership_changes.promotions.plan),
+            config=replace(self._config.replica, plan_promotion=self.membership_changes.plan_promotion),
         )
 
     def set_feature_level(self, level: int) -> None:

@@ -1,13 +1,13 @@
 """Random faults in a simulated group: it is always safe, and recovers after the faults end."""
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import pytest
 from support.raft_group import RaftGroup
 from support.raft_node import Node
 
-from ringhold.node.raft.configuration import Configuration, Promotion, ReplicaDescriptor
+from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
 from ringhold.node.raft.states import LogBounds
 
 SEEDS_QUICK = 100
@@ -16,6 +16,7 @@ FAULTS_S = 3.0
 REQUEST_S_MAX = 8.0
 RECOVERY_S_MAX = 30.0
 NODES_MAX = 7
+EXHAUSTIVE = (pytest.mark.exhaustive, pytest.mark.timeout(1800))
 
 
 class Schedule:
@@ -76,7 +77,10 @@ class Schedule:
     def _is_complete(self) -> bool:
         """Whether all members have the whole log and are voters."""
         group = self.group
-        return group.has_converged() and not group.leader.replica.configuration.learners
+        if not group.has_converged():
+            return False
+        configuration = group.leader.replica.configuration
+        return not configuration.learners and not configuration.is_joint
 
     def _up(self) -> list[Node]:
         return [node for node in self.group.nodes.values() if node.is_up]
@@ -174,6 +178,8 @@ class Schedule:
     def _change(self, node: Node) -> Configuration:
         """The configuration of the leader with one random change."""
         before = node.replica.configuration
+        if before.is_joint:
+            return before  # which the leader refuses
         changes = [self._with_promoted, self._without_voter, self._without_learner, self._with_order]
         if self.grows:
             changes += [self._with_learner, self._with_learner]
@@ -208,43 +214,71 @@ class Schedule:
         return Configuration(tuple(self.rng.sample(before.voters, len(before.voters))), before.learners)
 
 
-class ReplacingSchedule(Schedule):
-    """Learners are added all the time, and each replaces a voter. Faults follow the promotion closely."""
+class JointSchedule(Schedule):
+    """Learners are added all the time, and several replace any voters at once. Faults follow such a change closely."""
 
     def __init__(self, seed: int, size: int) -> None:
         super().__init__(seed, size, grows=True)
         self.group.plan_promotion = self._plan_promotion
         self.fault_chance = 0.02
-        self.replacements = 0
-        self._faults = tuple(each for each in self._faults if each not in (self._damage_rows, self._lose_disk))
-        self._calm_at = self.group.time + FAULTS_S - 0.1
+        self.joint_changes = 0
+        self._learners_wanted = self.rng.choice((1, 2, 2))
+        self._calm_at = self.group.time + FAULTS_S - 0.2
 
     def _send_requests(self) -> None:
         super()._send_requests()
         for node in self._running():
-            if node.replica.is_leader and not node.replica.configuration.learners:
-                self.group.reconfigure(node, self._with_learner(node, node.replica.configuration))
+            before = node.replica.configuration
+            if node.replica.is_leader and not before.is_joint and len(before.learners) < self._learners_wanted:
+                self.group.reconfigure(node, self._with_learner(node, before))
 
-    def _plan_promotion(self, leader: Node) -> Promotion:
-        group, rng = self.group, self.rng
-        others = [name for name in leader.replica.configuration.voting_nodes if name != leader.node_id]
-        if len(others) < 2 or group.time > self._calm_at:
-            return Promotion()
-        self.replacements += 1
-        for fault in rng.choices((self._crash, self._block, self._block, self._isolate, self._transfer), k=2):
-            group.schedule(group.time + rng.uniform(0, min(0.05, 4 * group.delay_s[1])), fault)
-        return Promotion(replaces=rng.choice(others))
+    def _plan_promotion(self, leader: Node, learners: Sequence[str]) -> VoterChange | None:
+        group, rng, before = self.group, self.rng, leader.replica.configuration
+        if group.time > self._calm_at or not all(map(group.lifecycle.is_complete, before.voters)):
+            return VoterChange(promoted=(learners[0],))
+        if len(learners) < self._learners_wanted or not all(map(group.lifecycle.is_complete, before.learners)):
+            return None
+        removed = rng.sample(before.voting_nodes, rng.randint(0, len(before.voters)))
+        change = VoterChange(tuple(learners), tuple(removed))
+        self.joint_changes += before.with_change(change).is_joint
+        faults = (self._crash, self._block, self._isolate, self._transfer, self._damage_rows, self._lose_disk)
+        for fault in rng.choices(faults, k=rng.randint(0, 2)):
+            group.schedule(group.time + rng.uniform(0, rng.choice((0.005, 0.15))), fault)
+        if rng.random() < 0.4:
+            side = [leader.node_id, *learners] if rng.random() < 0.5 else learners
+            group.schedule(group.time + rng.choice((0.0, rng.uniform(0, 0.15))), lambda: self._split(side))
+        return change
+
+    def _split(self, side: Sequence[str]) -> None:
+        """Each side may have a majority of one half."""
+        for other in self.group.nodes:
+            for one in side if other not in side else ():
+                self.group.disconnect(one, other)
 
 
-@pytest.mark.parametrize("seeds", [range(15), pytest.param(range(15, 600), marks=pytest.mark.exhaustive)])
-def test_a_group_is_safe_while_its_voters_are_replaced(seeds: range) -> None:
-    """A majority of the previous configuration commits such a promotion."""
-    replacements = 0
+def run_joint_seeds(seeds: range) -> int:
+    """Returns the number of joint changes."""
+    changes = 0
     for seed in seeds:
-        schedule = ReplacingSchedule(seed, 3 if seed % 3 else 5)
-        schedule.run()
-        replacements += schedule.replacements
-    assert replacements > len(seeds) // 2
+        schedule = JointSchedule(seed, 3 if seed % 3 else 5)
+        try:
+            schedule.run()
+        except AssertionError as broken:
+            raise AssertionError(f"seed {seed}: {broken}") from broken
+        changes += schedule.joint_changes
+    return changes
+
+
+@pytest.mark.parametrize("seeds", [range(15), pytest.param(range(15, 600), marks=EXHAUSTIVE)])
+def test_a_group_is_safe_and_recovers_while_several_voters_change_at_once(seeds: range) -> None:
+    assert run_joint_seeds(seeds) > len(seeds) // 2
+
+
+@pytest.mark.exhaustive
+def test_the_schedules_find_a_quorum_that_ignores_the_outgoing_voters(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Configuration, "halves", property(lambda self: (Configuration(self.voters),)))
+    with pytest.raises(AssertionError, match=r"leader completeness|safety|has a lease"):
+        run_joint_seeds(range(100))
 
 
 def run_seeds(seeds: range) -> None:

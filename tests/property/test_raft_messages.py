@@ -24,6 +24,8 @@ CONFIGURATIONS = st.sampled_from(
         initial_configuration([]),
         initial_configuration([""]),
         Configuration((ReplicaDescriptor("n1", 2**63),)),
+        Configuration(initial_configuration(["n2"]).voters, outgoing=initial_configuration(["n1", "n2", "n3"]).voters),
+        Configuration(initial_configuration(["n2"]).voters, outgoing=initial_configuration(["n4"]).voters),
     ]
 )
 

@@ -25,6 +25,7 @@ from ringhold.node.raft.states import Ready, StalenessBound, Writes
 from ringhold.node.raft.support import DRIFT_MAX
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.replication import Replication
+from ringhold.node.replication.spread import JOINT_CONFIGURATIONS_LEVEL
 from ringhold.node.replication.write_loop import WriteLoop
 from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import ParsedCommand
@@ -137,30 +138,19 @@ class InvariantChecker:
             if not replica.is_healthy or missing > MISSING_ENTRIES_MAX:
                 self._report(f"{node.name} is promoted in group {group}, but lacks {missing} entries or its rows")
 
-    def voter_added(self, replica: Replica[Any], before: Configuration, now: float) -> None:
-        """A move must not make a group depend on a host or zone, if it does so neither before nor afterwards.
-
-        That is excused if a voter is in trouble already.
-        """
-        topology = self._current_node().replication.membership_changes.promotions.topology
-        state, support = replica.leader_state, replica.support
-        if topology is None or state is None or len(topology.targets_of(replica.group)) != len(before.voters):
+    def _check_spread(self, replica: Replica[Any], before: Configuration) -> None:
+        """No step makes a group depend on a host or zone, if it does so neither before nor at its targets."""
+        topology, after = self._current_node().replication.membership_changes.topology, replica.configuration
+        if topology is None or topology.feature_level < JOINT_CONFIGURATIONS_LEVEL:
+            if after.is_joint:
+                self._report(f"group {replica.group} has a joint configuration below its feature level")
             return
-        for node in set(before.voting_nodes) - {replica.node_id}:
-            is_well = support.is_alive(node, now) and replica.can_become_leader(node)
-            if (
-                not is_well
-                or support.refuses_leadership(node)
-                or node in {*support.unsteady_links, *support.broken_links}
-            ):
-                return
-        vital = vital_places(topology, replica.configuration.voting_nodes)
-        if state.replacement is not None:  # the leader can go on to these voters without any place but its own
-            own = vital_places(topology, [replica.node_id])
-            vital &= own | vital_places(topology, replica.configuration.without(state.replacement.leaving).voting_nodes)
-        vital -= vital_places(topology, before.voting_nodes) | vital_places(
-            topology, topology.targets_of(replica.group)
-        )
+        targets = topology.targets_of(replica.group)
+        replaces_lost_voter = any(each.node_id in before.voting_nodes for each in after.learners)
+        if replaces_lost_voter or min(len(before.voters), len(targets)) < 3:
+            return
+        vital = vital_places(topology, [each.node_id for each in after.voters])
+        vital -= vital_places(topology, [each.node_id for each in before.voters]) | vital_places(topology, targets)
         if vital:
             self._report(f"group {replica.group} would lose its majority with {min(vital)}: {replica.configuration}")
 
@@ -177,6 +167,10 @@ class InvariantChecker:
     def configuration_appended(self, replica: Replica[Any], before: Configuration, before_index: int) -> None:
         """A leader has appended a new configuration."""
         self._report(self._configurations.appended(replica.group, before, before_index, *newest_of(replica)))
+        for learner in before.learners:
+            if learner in replica.configuration.voters:
+                self.learner_promoted(replica.group, learner)
+        self._check_spread(replica, before)
 
     def replica_destroyed(self, group: int, reason: str) -> None:
         """A replica is destroyed. If the reason names a configuration, that must be committed."""
@@ -336,8 +330,6 @@ def checking_invariants() -> Iterator[InvariantChecker]:
         (seams.REPLICA_SET_FINISH_INSTALL, watch_installs),
         (seams.REPLICA_PERSISTED, watch_persisted),
         (seams.REPLICATION_MAKE_REPLICA, watch_openings),
-        (seams.REPLICA_CHANGE_FOR, watch_promotions),
-        (seams.REPLICA_PROMOTE, watch_spread),
         (seams.REPLICA_APPEND_CONFIGURATION, watch_configurations),
         (seams.REPLICA_SET_DESTROY_REPLICA, watch_destroyed_replicas),
     ]
@@ -545,33 +537,5 @@ def watch_openings(checker: InvariantChecker) -> Callable[[Any], Any]:
             return replica
 
         return make_replica
-
-    return make
-
-
-def watch_promotions(checker: InvariantChecker) -> Callable[[Any], Any]:
-    def make(original: Any) -> Any:
-        def change_for(
-            self: Replica[Any], state: LeaderState[Any], member: ReplicaDescriptor, progress: Any, now: float
-        ) -> Configuration | None:
-            change: Configuration | None = original(self, state, member, progress, now)
-            if change is not None and not progress.is_lost:
-                checker.learner_promoted(self.group, member)
-            return change
-
-        return change_for
-
-    return make
-
-
-def watch_spread(checker: InvariantChecker) -> Callable[[Any], Any]:
-    def make(original: Any) -> Any:
-        def promote(self: Replica[Any], state: LeaderState[Any], node: str, change: Configuration, now: float) -> None:
-            before = self.configuration
-            original(self, state, node, change, now)
-            if self.configuration != before and len(before.voters) >= 3:
-                checker.voter_added(self, before, now)
-
-        return promote
 
     return make

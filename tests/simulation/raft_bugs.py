@@ -6,7 +6,6 @@ from typing import Any
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState
-from ringhold.node.raft.configuration import quorum_value
 from ringhold.node.raft.log import Entry
 from ringhold.node.raft.messages import APPEND_RESPONSE
 from ringhold.node.raft.read_index import ReadIndexRounds
@@ -72,8 +71,7 @@ def old_term_committed() -> Iterator[None]:
 
     def commit(_: Any) -> Any:
         def advance_commit(self: Replica[Any], *_: Any) -> None:
-            matches = [self.match_index(node) for node in self.configuration.voting_nodes]
-            index = int(quorum_value(matches, self.configuration.quorum))
+            index = int(self.configuration.quorum_value(self.match_index))
             self.commit_index = max(self.commit_index, index)
 
         return advance_commit

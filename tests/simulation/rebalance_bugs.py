@@ -143,9 +143,13 @@ def voter_removed_before_replacement_votes() -> Iterator[None]:
         return next_step
 
     def always(_: Any) -> Any:
-        return lambda self, node, now: True
+        return lambda *_: True
 
-    with patched(seams.STEPS_NEXT_STEP, first), patched(seams.REPLICA_IS_REMOVABLE_VOTER, always):
+    with (
+        patched(seams.STEPS_NEXT_STEP, first),
+        patched(seams.REPLICA_IS_REMOVABLE_VOTER, always),
+        patched(seams.SPREAD_MAY_CHANGE_ALONE, always),
+    ):
         yield
 
 

@@ -142,7 +142,7 @@ class AtMostOnce:
 
 
 class ConfigurationSafety:
-    """A configuration changes by one voter at a time, and only when the last change is committed (Ongaro, 4.1)."""
+    """Voters change one at a time or jointly, and only when the last change is committed (Ongaro, 4.1 and 4.3)."""
 
     def __init__(self) -> None:
         self._committed: dict[int, int] = {}
@@ -162,7 +162,13 @@ class ConfigurationSafety:
             return f"group {group} changes {before} of entry {before_index}, which is not committed, to {after}"
         changed = set(before.voters) ^ set(after.voters)
         learners = set(before.learners) | set(before.voters)
-        if len(changed) > 1 or not set(after.voters) <= learners:
+        if before.outgoing:
+            overlaps = not changed and not after.outgoing
+        elif after.outgoing:
+            overlaps = set(after.outgoing) == set(before.voters)
+        else:
+            overlaps = len(changed) <= 1
+        if not overlaps or not set(after.voters) <= learners:
             return f"group {group} changes {before} to {after} in one step"
         return None
 

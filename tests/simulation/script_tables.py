@@ -37,7 +37,7 @@ BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
     "two_voter_changes_at_once": (rebalance_scripts.two_voters_leave_while_disks_are_slow, "which is not committed"),
     "voter_removed_before_replacement_votes": (
         rebalance_scripts.node_crashes_while_a_join_is_stuck,
-        "fails: NO_QUORUM",
+        "would lose its majority",
     ),
 }
 """By planted bug: a script, and a pattern of the first violation that it has with the bug."""

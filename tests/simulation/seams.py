@@ -59,12 +59,12 @@ from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.holds import Holds
 from ringhold.node.replication.leader_transfer import LeaderTransfers
 from ringhold.node.replication.membership_change import MembershipChanges
-from ringhold.node.replication.promotions import Promotions
 from ringhold.node.replication.proposals import Proposals
 from ringhold.node.replication.raft_storage import load_replica, put_writes
 from ringhold.node.replication.replica_sizes import RecordSample
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.replication import Replication
+from ringhold.node.replication.spread import Spread
 from ringhold.node.replication.write_loop import WriteLoop
 from ringhold.node.runtime.slices import Slice
 from ringhold.node.scrub import checks, scrubber
@@ -216,7 +216,6 @@ PATCHES_GUARD_OF = used_by(patches, patches.guard_of)
 PLACEMENT_SERVICE_CHANGE_REPLICAS = method(PlacementService.change_replicas)
 POSITIONS_ACCEPT = method(Positions.accept)
 POSITIONS_CACHED_BYTES_MAX = constant(positions, "CACHED_BYTES_MAX")
-PROMOTIONS_PLAN = method(Promotions.plan)
 PROPOSALS_PROPOSE = method(Proposals.propose)
 PROPOSALS_PROPOSE_REQUEST = method(Proposals.propose_request)
 QUERIES_MEETS = used_by(queries, queries.meets)
@@ -256,7 +255,6 @@ REPLICA_APPEND_CONFIGURATION = method(Replica._append_configuration)
 REPLICA_APPLIED = method(Replica.applied)
 REPLICA_BECOME_FOLLOWER = method(Replica._become_follower)
 REPLICA_BECOME_LEADER = method(Replica._become_leader)
-REPLICA_CHANGE_FOR = method(Replica._change_for)
 REPLICA_GARBAGE_COLLECTOR_QUERY_MEMBERSHIP = method(ReplicaGarbageCollector._query_membership)
 REPLICA_HANDLE_APPEND = method(Replica._handle_append)
 REPLICA_HANDLE_TIMEOUT_NOW = method(Replica._handle_timeout_now)
@@ -271,7 +269,7 @@ REPLICA_MATCH_INDEX = method(Replica.match_index)
 REPLICA_OFFER_SNAPSHOT = method(Replica._offer_snapshot)
 REPLICA_PERSISTED = method(Replica.persisted)
 REPLICA_PROBE_MEMBER = method(Replica.probe_member)
-REPLICA_PROMOTE = method(Replica._promote)
+REPLICA_PROMOTABLE_LEARNERS = method(Replica.promotable_learners)
 REPLICA_READ_INDEX = method(Replica.read_index)
 REPLICA_RECORD_SNAPSHOT_PROGRESS = method(Replica.record_snapshot_progress)
 REPLICA_REJECTS_CANDIDATE = method(Replica._rejects_candidate)
@@ -308,6 +306,7 @@ SNAPSHOT_ROWS_INIT = method(SnapshotRows.__init__)
 SNAPSHOT_ROWS_NEXT_ROWS = method(SnapshotRows.next_rows)
 SNAPSHOT_SOURCE_NEXT_CHUNK = method(SnapshotSource._next_chunk)
 SNAPSHOT_SOURCE_RESUME = method(SnapshotSource._resume)
+SPREAD_MAY_CHANGE_ALONE = method(Spread._may_change_alone)
 STEPS_NEXT_STEP = used_by(steps, steps.next_step)
 SUPPORT_FOR_WITHDRAW = method(SupportFor.withdraw)
 SUPPORT_RECEIVE_HEARTBEAT = method(Support.receive_heartbeat)

@@ -7,7 +7,6 @@ from typing import Any
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import HardState, ReplicaRecord
 from ringhold.node.own_records.topology_store import TopologyStore
 from ringhold.node.raft.messages import LEADER_KINDS
-from ringhold.node.raft.replica import Replica
 from ringhold.node.replication import raft_storage
 from ringhold.node.replication.groups import Groups
 from ringhold.node.replication.pending import ReadAnswer
@@ -252,15 +251,10 @@ def damaged_log_cut_off() -> Iterator[None]:
 def learner_promoted_before_catching_up() -> Iterator[None]:
     """A learner is promoted as soon as it has been added."""
 
-    def make(original: Any) -> Any:
-        def change_for(self: Replica[Any], state: Any, member: Any, progress: Any, now: float) -> Any:
-            if not progress.is_lost and member in self.configuration.learners:
-                return self.configuration.with_promoted(member)
-            return original(self, state, member, progress, now)
+    def make(_: Any) -> Any:
+        return lambda self, now: [each.node_id for each in self.configuration.learners]
 
-        return change_for
-
-    with patched(seams.REPLICA_CHANGE_FOR, make):
+    with patched(seams.REPLICA_PROMOTABLE_LEARNERS, make):
         yield
 
 

@@ -1,14 +1,16 @@
-"""Losing one host or zone loses no quorum, at any step of a replica's move within it."""
+"""Losing one host or zone loses no quorum, at any step of a move within it or of a change of the replication factor."""
 
 import asyncio
-from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Any
+from itertools import product
+from random import Random
+from typing import Any, NamedTuple
 
 import pytest
 from simulation import seams
-from simulation.fault_free import FaultFreeCluster, run_without_faults
+from simulation.fault_free import FaultFreeCluster
+from simulation.healing_cluster import run
 from simulation.health import leader_of
 from simulation.invariants import checking_invariants
 from simulation.loop import holds_within, simulate
@@ -19,229 +21,198 @@ from simulation.workload import WorkloadSettings
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
-from ringhold.node.raft.configuration import Configuration, Promotion
+from ringhold.node.raft.configuration import Configuration
 from ringhold.node.raft.replica import Replica
-from ringhold.node.replication.promotions import OTHER_LEADER_WAIT_S
 from ringhold.ring.topology import NodeState
 
 RECORDS = 10
 LONG = pytest.mark.long
+EXHAUSTIVE = pytest.mark.exhaustive
 
 
-def power_cut(lost: list[Machine], *, at_promotion: int, after_s: float) -> AbstractContextManager[None]:
-    """The machines lose power `after_s` after a leader has appended the n-th configuration of four voters."""
-    loop, promotions = asyncio.get_running_loop(), []
+class Change(NamedTuple):
+    """`places` has the host or zone of each node."""
+
+    places: str
+    factor_before: int
+    factor: int
+    leaving: str = ""
+
+    async def prepare(self, simulator: Simulator, label: str = "host") -> FaultFreeCluster:
+        cluster = FaultFreeCluster(simulator)
+        for machine, place in zip(cluster.machines, self.places, strict=True):
+            setattr(machine, label, place)
+            machine.boot()
+        await simulator.wait_until_healthy()
+        if self.factor_before != cluster.topology.replication_factor:
+            await cluster.change_topology(ClusterOperation(replication_factor=self.factor_before))
+            await cluster.wait_until_settled()
+        return cluster
+
+    async def begin(self, cluster: FaultFreeCluster) -> None:
+        moves = [ClusterOperation(decommission=self.leaving)] if self.leaving else []
+        await cluster.change_topology(ClusterOperation(replication_factor=self.factor), *moves)
+
+
+CHANGES = {
+    "move": Change("abca", 3, 3, leaving="n4"),
+    "3 to 5": Change("abcab", 3, 5),
+    "5 to 3": Change("abcab", 5, 3),
+    "5 to 7": Change("abcabca", 5, 7),
+    "7 to 5": Change("abcabca", 7, 5),
+    "3 to 5 and a move": Change("abcaba", 3, 5, leaving="n4"),
+    "5 to 3 and a move": Change("abcaba", 5, 3, leaving="n4"),
+}
+
+
+def at_step(step: int, after_s: float, fault: Callable[[], None]) -> AbstractContextManager[None]:
+    """Calls `fault` `after_s` after the first group has appended its n-th change of voters."""
+    loop, changed = asyncio.get_running_loop(), []
     is_due = loop.create_future()
-
-    def cut() -> None:
-        for machine in lost:
-            machine.crash(0.0, silently=True)
 
     def make(original: Any) -> Any:
         def append(self: Replica[Any], configuration: Configuration, *others: Any) -> bool:
+            before = self.configuration
             is_appended = original(self, configuration, *others)
-            if is_appended and len(configuration.voters) == 4:
-                promotions.append(self.group)
-                if len(promotions) == at_promotion:
+            if is_appended and configuration.halves != before.halves:
+                changed.append(self.group)
+                if changed.count(self.group) == step and not is_due.done():
                     is_due.set_result(None)
             return is_appended
 
         return append
 
-    is_due.add_done_callback(lambda _: loop.call_later(after_s, cut))
+    is_due.add_done_callback(lambda _: loop.call_later(after_s, fault))
     return patched(seams.REPLICA_APPEND_CONFIGURATION, make)
 
 
-async def move_and_lose(
-    label: str,
-    lost: str,
-    at_promotion: int,
-    after_s: float,
-    trouble: Callable[[FaultFreeCluster], Awaitable[None]] | None = None,
+def cut_power(machines: list[Machine]) -> None:
+    for machine in machines:
+        machine.crash(0.0, silently=True)
+
+
+async def change_and_lose(
+    name: str, label: str, lost: str, step: int, after_s: float, restarted: str = ""
 ) -> list[str]:
-    """All replicas of n1 move to n4, which shares its `label`. Returns what went wrong."""
+    """The place `lost` fails for good, and `restarted` for a second. Returns what went wrong."""
     with checking_invariants() as checker:
-        simulator = Simulator(0, checker)
-        cluster = FaultFreeCluster(simulator)
-        for machine, place in zip(cluster.machines, "abc", strict=True):
-            setattr(machine, label, place)
-            machine.boot()
-        await simulator.wait_until_healthy()
+        change = CHANGES[name]
+        simulator = Simulator(0, checker, len(change.places))
+        cluster = await change.prepare(simulator, label)
         await cluster.write_records(RECORDS)
-        new = simulator.new_machine("")
-        setattr(new, label, "a")
-        cluster.machines.append(new)
-        victims = [machine for machine in cluster.machines if getattr(machine, label) == lost]
-        with power_cut(victims, at_promotion=at_promotion, after_s=after_s):
-            if trouble is not None:
-                await trouble(cluster)
-            new.boot()
-            await cluster.wait_until(lambda: cluster.state("n4") is not None)
-            await cluster.change_topology(ClusterOperation(decommission="n1"))
+        victims = [machine for machine in cluster.machines if getattr(machine, label) in lost + restarted]
+        with at_step(step, after_s, lambda: cut_power(victims)):
+            await change.begin(cluster)
             await cluster.wait_until(lambda: not any(machine.is_up for machine in victims))
-        await pass_time(3)  # a leader without a majority has stepped down by then
-        groups = cluster.topology.groups
-        if not await holds_within(5, lambda: all(leader_of(group, cluster.machines) for group in groups)):
-            return [*map(str, simulator.history.violations), "a group has no leader"]
+        await pass_time(1)
+        for machine in victims:
+            if getattr(machine, label) in restarted:
+                machine.boot()
+        await pass_time(2)  # a leader without a majority has stepped down by then
+        if not await holds_within(8, lambda: len(plain_configurations(cluster)) == len(cluster.topology.groups)):
+            return [*map(str, simulator.history.violations), "a group is stuck"]
         await cluster.check_records(RECORDS, "n2" if lost == "c" else "n3")
         return [*map(str, simulator.history.violations)]
 
 
+def plain_configurations(cluster: FaultFreeCluster) -> list[Configuration]:
+    """Those of the groups that have a leader, and are not joint."""
+    leaders = filter(None, (leader_of(group, cluster.machines) for group in cluster.topology.groups))
+    return [leader.configuration for leader in leaders if not leader.configuration.is_joint]
+
+
 @pytest.mark.parametrize(
-    ("label", "lost", "at_promotion", "after_s"),
+    ("change", "label", "lost", "step", "after_s"),
     [
-        ("host", "a", 1, 0.004),
-        ("zone", "a", 7, 0.0),
-        *(pytest.param("host", lost, n, s, marks=LONG) for lost in "abc" for n in (2, 9) for s in (0.0, 0.004)),
+        ("move", "zone", "a", 1, 0.004),
+        ("3 to 5", "host", "a", 1, 0.002),
+        pytest.param("5 to 3", "zone", "b", 1, 0.004, marks=LONG),
+        pytest.param("3 to 5 and a move", "zone", "a", 2, 0.0, marks=LONG),
+        *(pytest.param(*each, marks=EXHAUSTIVE) for each in product(CHANGES, ["host"], "abc", (1, 2), [0.004])),
     ],
 )
-def test_every_group_survives_the_loss(label: str, lost: str, at_promotion: int, after_s: float) -> None:
-    assert simulate(move_and_lose(label, lost, at_promotion, after_s)) == []
-
-
-async def others_refuse_leadership_for_a_while(cluster: FaultFreeCluster) -> None:
-    for name in ("n2", "n3"):
-        transfers = cluster.node(name).replication.transfers
-        transfers.set_leadership_blocker("a test", True)
-        asyncio.get_running_loop().call_later(8, transfers.set_leadership_blocker, "a test", False)
-    await cluster.wait_until(lambda: len(cluster.node("n1").groups.led_groups) == len(cluster.topology.groups))
-
-
-async def the_sync_of_the_promotion_is_stuck(cluster: FaultFreeCluster) -> None:
-    def watch(machine: Machine) -> None:
-        sync, replicas = machine.engine.sync, machine.node.replication.replica_set.replicas
-
-        async def stuck_sync() -> None:
-            if any(replica.is_replacing_voter for replica in replicas.values()):
-                machine.engine.sync = sync
-                await pass_time(1.5)
-            await sync()
-
-        machine.engine.sync = stuck_sync
-
-    for machine in cluster.machines[1:3]:
-        machine.sync_s = (0.01, 0.02)  # too long for the event loop to wait
-        watch(machine)
+def test_every_group_survives_the_loss(change: str, label: str, lost: str, step: int, after_s: float) -> None:
+    assert simulate(change_and_lose(change, label, lost, step, after_s)) == []
 
 
 @LONG
-@pytest.mark.parametrize("trouble", [others_refuse_leadership_for_a_while, the_sync_of_the_promotion_is_stuck])
-def test_every_group_survives_the_loss_beside_a_passing_trouble(trouble: Any) -> None:
-    assert simulate(move_and_lose("host", "a", 1, 0.004, trouble)) == []
+@pytest.mark.parametrize("step", [1, 2])
+def test_every_group_survives_the_loss_although_all_other_hosts_restart(step: int) -> None:
+    assert simulate(change_and_lose("move", "host", "a", step, 0.02, restarted="bc")) == []
 
 
-@LONG
-def test_a_move_ends_although_the_other_hosts_never_accept_a_leadership() -> None:
-    async def scenario(cluster: FaultFreeCluster) -> None:
-        for name in ("n2", "n3"):
-            cluster.node(name).replication.transfers.set_leadership_blocker("a test", True)
-        new = cluster.simulator.new_machine("")
-        new.host = "n1"
-        cluster.machines.append(new)
-        new.boot()
-        await pass_time(OTHER_LEADER_WAIT_S)
-        await cluster.wait_until(lambda: cluster.state("n4") is NodeState.NORMAL)
-
-    run_without_faults(scenario)
-
-
-@LONG
-def test_a_fourth_voter_waits_for_the_copy_of_the_fifth() -> None:
-    """Otherwise one of three hosts would have half of the voters for as long as that copy takes."""
-
-    async def scenario(cluster: FaultFreeCluster) -> None:
-        await grow_to_five_nodes(cluster)
-        for name, delay_s in {"n1": 3, "n4": 3, "n2": 9, "n5": 9}.items():
-            delay_copies(cluster.node(name).snapshots.installer, delay_s)
-        await cluster.change_topology(ClusterOperation(replication_factor=5))
-        groups, exposed_s = set(cluster.topology.groups) - {0}, Counter()
-        async with asyncio.timeout(120):
-            while groups:
-                await pass_time(0.1)
-                for leader in filter(None, [leader_of(group, cluster.machines) for group in groups]):
-                    exposed_s[leader.group] += 0.1 * (len(leader.configuration.voters) == 4)
-                    if len(leader.configuration.voters) == 5:
-                        groups.remove(leader.group)
-        assert max(exposed_s.values()) < 1
-
-    run_without_faults(scenario)
-
-
-@LONG
-def test_a_fourth_voter_does_not_wait_for_a_fifth_whose_disk_has_filled_up() -> None:
-    async def scenario(cluster: FaultFreeCluster) -> None:
-        await grow_to_five_nodes(cluster)
-        for name, delay_s in {"n1": 3, "n4": 3, "n2": 1_000, "n5": 1_000}.items():
-            delay_copies(cluster.node(name).snapshots.installer, delay_s)
-        await cluster.change_topology(ClusterOperation(replication_factor=5))
-
-        def configurations() -> list[Any]:
-            leaders = [leader_of(group, cluster.machines) for group in cluster.topology.groups if group]
-            return [leader.configuration for leader in leaders if leader is not None]
-
-        await cluster.wait_until(lambda: any(len(each.learners) == 2 for each in configurations()))
-        assert all(len(each.voters) == 3 for each in configurations())
-        for name in ("n2", "n5"):
-            cluster.node(name).replication.set_disk_full(True)
-        await cluster.wait_until(lambda: any(len(each.voters) == 4 for each in configurations()))
-
-    run_without_faults(scenario)
-
-
-async def grow_to_five_nodes(cluster: FaultFreeCluster) -> None:
-    for host in ("n1", "n2"):
-        new = cluster.simulator.new_machine("")
-        new.host = host
-        cluster.machines.append(new)
-        new.boot()
-    await cluster.wait_until(lambda: cluster.state("n4") is cluster.state("n5") is NodeState.NORMAL)
-    await cluster.simulator.wait_until_healthy()
-    await cluster.write_records(RECORDS)
-
-
-def delay_copies(installer: Any, delay_s: float) -> None:
-    receive = installer._receive_all
-
-    async def receive_later(installation: Any) -> None:
-        await pass_time(delay_s)
-        await receive(installation)
-
-    installer._receive_all = receive_later
-
-
-def test_a_plain_promotion_loses_the_quorum_and_breaks_the_invariant() -> None:
-    with patched(seams.PROMOTIONS_PLAN, lambda _: lambda *_: Promotion()):
-        violations = simulate(move_and_lose("host", "a", 1, 0.004))
+@pytest.mark.parametrize(
+    ("change", "lost"),
+    [("move", "a"), pytest.param("3 to 5", "a", marks=LONG), pytest.param("5 to 3", "a", marks=LONG)],
+)
+def test_single_steps_lose_the_quorum_and_break_the_invariant(change: str, lost: str) -> None:
+    with patched(seams.SPREAD_MAY_CHANGE_ALONE, lambda _: lambda *_: True):
+        violations = simulate(change_and_lose(change, "host", lost, 1, 0.1))
     assert "would lose its majority with" in violations[0]
-    assert violations[-1] == "a group has no leader"
+    assert violations[-1] == "a group is stuck"
 
 
 @LONG
-def test_no_request_fails_while_replicas_move_within_all_hosts_and_one_of_them_fails() -> None:
+def test_a_move_ends_although_no_other_node_accepts_a_leadership() -> None:
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await CHANGES["move"].prepare(cluster.simulator)
+        for name in ("n1", "n2", "n3"):
+            cluster.node(name).replication.transfers.set_leadership_blocker("a test", True)
+        await pass_time(2)
+        assert cluster.node("n4").groups.led_groups
+        await CHANGES["move"].begin(cluster)
+        await cluster.wait_until(lambda: cluster.state("n4") is NodeState.REMOVED)
+
+    run(scenario, founders=4)
+
+
+@LONG
+def test_a_fourth_replica_is_copied_but_does_not_vote_while_the_node_of_the_fifth_is_down() -> None:
+    async def scenario(cluster: FaultFreeCluster) -> None:
+        await CHANGES["3 to 5"].prepare(cluster.simulator)
+        groups, absent = cluster.topology.groups, cluster.machine("n5")
+        lacking = sum(absent.node_id not in cluster.topology.targets_of(group) for group in groups)
+        assert lacking
+
+        def shapes() -> list[tuple[int, int]]:
+            return sorted((len(each.voters), len(each.learners)) for each in plain_configurations(cluster))
+
+        cut_power([absent])
+        await pass_time(15)
+        await CHANGES["3 to 5"].begin(cluster)
+        await cluster.wait_until(lambda: shapes() == [(3, 1)] * lacking + [(5, 0)] * (len(groups) - lacking))
+        await pass_time(2)
+        assert shapes().count((3, 1)) == lacking
+        absent.boot()
+        await cluster.wait_until(lambda: shapes() == [(5, 0)] * len(groups))
+
+    run(scenario, founders=5)
+
+
+@pytest.mark.parametrize("seed", [pytest.param(seed, marks=EXHAUSTIVE if seed > 1 else LONG) for seed in range(14)])
+def test_no_request_fails_while_voters_change_and_a_host_fails(seed: int) -> None:
+    rng, change = Random(seed), [*CHANGES.values()][seed % len(CHANGES)]
+
     async def scenario(simulator: Simulator) -> None:
-        cluster = FaultFreeCluster(simulator)
-        for machine in cluster.machines:
-            machine.boot()
-        await simulator.wait_until_healthy()
+        cluster, lost = await change.prepare(simulator), rng.choice("aabc")
+        victims = [machine for machine in cluster.machines if machine.host == lost]
         for client in simulator.clients:
-            client.endpoints = tuple(machine.grpc_address for machine in cluster.machines[1:])
+            client.endpoints = tuple(each.grpc_address for each in cluster.machines[:3] if each not in victims)
         is_over, settings = False, WorkloadSettings(0.1, 10.0, may_fail=False)
         working = asyncio.gather(*(client.run(settings, lambda: is_over) for client in simulator.clients[:3]))
-        added = [simulator.new_machine("") for _ in range(3)]
-        victims = [cluster.machines[0], added[0]]
-        with power_cut(victims, at_promotion=4, after_s=0.002):
-            for host, machine in zip(("n1", "n2", "n3"), added, strict=True):
-                machine.host = host
-                cluster.machines.append(machine)
-                machine.boot()
+        with at_step(rng.randint(1, 2), rng.choice((0.0, 0.002, 0.05)), lambda: cut_power(victims)):
+            await change.begin(cluster)
             await cluster.wait_until(lambda: not any(machine.is_up for machine in victims))
         await pass_time(12)
         for machine in victims:
-            machine.boot()
-        await simulator.wait_until_healthy()
+            if cluster.state(machine.name) is NodeState.REMOVED:
+                cluster.machines.remove(machine)  # its replicas stay as they were at the power cut
+            else:
+                machine.boot()
+        await cluster.wait_until_settled()
         is_over = True
         await working
         await simulator.read_all()
 
-    result = run_scenario(scenario, 1)
+    result = run_scenario(scenario, seed, founders=len(change.places))
     assert not result.violations, result.describe()

@@ -16,7 +16,7 @@ from support.raft_replica import initial_configuration
 from support.raft_safety import SafetyChecker
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
-from ringhold.node.raft.configuration import Configuration, Promotion
+from ringhold.node.raft.configuration import Configuration, VoterChange
 from ringhold.node.raft.messages import GONE, Outbound
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.retention import LogRoom, Retention
@@ -37,7 +37,8 @@ class RaftGroup:
         self.time = 100.0
         self.use_leases = use_leases
         self.bounds = LogBounds()
-        self.plan_promotion: Callable[[Node], Promotion | None] = lambda leader: Promotion()
+        self.plan_promotion: Callable[[Node, Sequence[str]], VoterChange | None]
+        self.plan_promotion = lambda leader, learners: VoterChange(promoted=(learners[0],))
         self.delay_s = (0.0005, 0.002)
         self.heartbeat_loss = 0.0
         self.nodes: dict[str, Node] = {}
@@ -156,7 +157,7 @@ class RaftGroup:
         self.checker.replica_opened(node.node_id, recovered.applied_index)
 
     def _config_of(self, node: Node) -> ReplicaConfig:
-        return ReplicaConfig(self.use_leases, self.bounds, lambda *_: self.plan_promotion(node))
+        return ReplicaConfig(self.use_leases, self.bounds, lambda _, learners, now: self.plan_promotion(node, learners))
 
     # Sessions and heartbeats
 

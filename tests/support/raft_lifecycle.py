@@ -74,7 +74,7 @@ class ReplicaLifecycle:
                 )
                 for each in candidates:
                     if each.voters:
-                        yield from (each, Configuration((*each.voters, *each.learners)))
+                        yield from (*each.halves, Configuration((*each.voters, *each.learners)))
 
     # Messages to another replica than the running one
 

@@ -27,6 +27,8 @@ def describe_range(indexes: Sequence[int]) -> str:
 def describe_members(configuration: Configuration) -> str:
     """The nodes of the voters, then those of the learners in brackets. A replica id other than 0 follows a `#`."""
     voters = " ".join(with_replica(each.node_id, each.replica_id) for each in configuration.voters)
+    if configuration.is_joint:
+        voters = " && ".join(map(describe_members, configuration.halves))
     learners = " ".join(with_replica(each.node_id, each.replica_id) for each in configuration.learners)
     return f"{voters} ({learners})" if learners else voters or "none"
 

@@ -21,7 +21,7 @@ from support.scenario_format import describe_entries, describe_log, describe_mem
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat, RaftMessage
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
-from ringhold.node.raft.configuration import Configuration, Promotion, ReplicaDescriptor
+from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
 from ringhold.node.raft.messages import GONE, LEADER_KINDS, SNAPSHOT_OFFER
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.states import Ready, Writes
@@ -292,11 +292,14 @@ class ScenarioNode:
         configuration = self.replica.configuration
         self._propose_members(configuration.with_promoted(configuration.members[node]))
 
-    def plan_replacement(self, node: str) -> None:
-        self.replica.config = replace(self.replica.config, plan_promotion=lambda *_: Promotion(replaces=node))
+    def plan_replacement(self, *nodes: str) -> None:
+        def plan(_group: int, learners: Sequence[str], _now: float) -> VoterChange:
+            return VoterChange(promoted=tuple(learners), removed=nodes)
 
-    def remove(self, node: str) -> None:
-        self._propose_members(self.replica.configuration.without(node))
+        self.replica.config = replace(self.replica.config, plan_promotion=plan)
+
+    def remove(self, *nodes: str) -> None:
+        self._propose_members(self.replica.configuration.with_change(VoterChange(removed=nodes)))
 
     def _propose_members(self, configuration: Configuration) -> None:
         replica = self.replica

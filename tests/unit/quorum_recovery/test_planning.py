@@ -49,6 +49,22 @@ def test_one_of_three_replicas_becomes_the_only_voter() -> None:
     assert describe_replicas(plan, group) == ["name-b: last entry 12 of term 4, applied 11, best copy"]
 
 
+@pytest.mark.parametrize(("incoming", "outgoing"), [("abcde", "abc"), ("abc", "abcde")])
+@pytest.mark.parametrize(
+    ("survivors", "verdict"),
+    [("abd", GroupVerdict.INTACT), ("ade", GroupVerdict.UNCERTAIN), ("ab", GroupVerdict.UNCERTAIN)],
+)
+def test_a_joint_group_is_intact_with_both_majorities(
+    incoming: str, outgoing: str, survivors: str, verdict: GroupVerdict
+) -> None:
+    """It continues with a plain configuration, in which the replicas that lag can't elect a leader."""
+    joint = Configuration(members(incoming).voters, outgoing=members(outgoing).voters)
+    copies = {node: replace(copy("", last=12 if node == "a" else 10), configuration=joint) for node in survivors}
+    reports = [without(report(node, FIVE, each), [OTHER_PARTITION]) for node, each in copies.items()]
+    group = group_plan(PARTITION, *reports)
+    assert (group.verdict, group.configuration) == (verdict, members(survivors[:2], survivors[2:]))
+
+
 def test_the_new_topology_removes_the_lost_nodes() -> None:
     """It has a new id, and an epoch that no command in a log is based on."""
     plan = make_plan(report("b", THREE))

@@ -1,9 +1,13 @@
 """The members of a group, and which of the configurations in a log are valid."""
 
+from itertools import combinations, product
+
+import pytest
 from support.raft_replica import initial_configuration
 
-from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor
+from ringhold.node.raft.configuration import Configuration, ReplicaDescriptor, VoterChange
 from ringhold.node.raft.configuration_log import ConfigurationLog
+from ringhold.node.raft.validation import InvalidMessage, check_configuration
 
 ONE, TWO, THREE = (initial_configuration(["n1", "n2", "n3"][:count]) for count in (1, 2, 3))
 
@@ -19,7 +23,41 @@ def test_at_most_one_voter_may_change_at_a_time() -> None:
         (TWO, TWO.without("n2").with_promoted(ReplicaDescriptor("n3", 5)), False),
         (ONE, nobody, False),
     ]:
-        assert new.differs_by_one_voter(old) == is_allowed
+        assert new.may_follow(old) == is_allowed
+
+
+def test_the_quorums_of_consecutive_configurations_share_a_voter() -> None:
+    """For all plain and joint configurations of four nodes, and both ways to count (section 4.3)."""
+    subsets = [each for count in range(1, 5) for each in combinations("abcd", count)]
+    halves = [initial_configuration(each).voters for each in subsets]
+    quorums = {}
+    for voters, outgoing in product(halves, [(), *halves]):
+        each = Configuration(voters, outgoing=outgoing)
+        quorums[each] = [set(nodes) for nodes in subsets if each.has_quorum(nodes.__contains__)]
+        assert quorums[each] == [set(nodes) for nodes in subsets if each.quorum_value(nodes.count)]
+        assert Configuration.decode(each.encode()) == each
+        check_configuration(1, each.encode())
+    for old, new in product(quorums, repeat=2):
+        if new.may_follow(old):
+            assert all(one & other for one, other in product(quorums[old], quorums[new])), (old, new)
+
+
+def test_several_voters_change_through_a_joint_configuration() -> None:
+    """Nothing but its end may follow it."""
+    assert THREE.with_change(VoterChange(removed=("n3",))) == TWO
+    joint = THREE.with_change(VoterChange(removed=("n2", "n3")))
+    assert (joint.halves, joint.leaving_nodes, [*joint.members]) == ((ONE, THREE), ("n2", "n3"), ["n1", "n2", "n3"])
+    assert [each for each in (ONE, TWO, THREE, joint) if joint.may_follow(each)] == [THREE]
+    assert [each for each in (ONE, TWO, THREE, joint) if each.may_follow(joint)] == [ONE]
+
+
+@pytest.mark.parametrize("outgoing", [[("n1", 0), ("n1", 0)], [("n1", 7)], [("n3", 5)], [("", 0)], [("n4", 2**63)]])
+def test_an_outgoing_voter_is_the_only_replica_of_its_node(outgoing: list[tuple[str, int]]) -> None:
+    joint = Configuration(
+        TWO.voters, (ReplicaDescriptor("n3", 5),), tuple(ReplicaDescriptor(*each) for each in outgoing)
+    )
+    with pytest.raises(InvalidMessage):
+        check_configuration(9, joint.encode())
 
 
 def test_a_change_leaves_the_other_members() -> None:

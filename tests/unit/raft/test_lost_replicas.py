@@ -38,7 +38,7 @@ def test_a_lost_voter_is_replaced_by_a_learner_on_its_node() -> None:
     after = report_loss(leader, "n3")
     assert after == Configuration(THREE.voters[:2], (ReplicaDescriptor("n3", index, LOSS_GENERATION),))
     assert leader.replica.configuration_index == index
-    assert after.differs_by_one_voter(THREE)
+    assert after.may_follow(THREE)
 
 
 def test_a_lost_learner_is_replaced() -> None:

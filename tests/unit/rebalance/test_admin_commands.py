@@ -4,13 +4,18 @@ from contextlib import nullcontext
 
 import pytest
 from support.gossip import member
+from support.raft_replica import initial_configuration
 from support.ring_nodes import node_records
 
+from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import PlacementReply
 from ringhold.gossip.core.member import MemberState
+from ringhold.node.raft.configuration import Configuration
 from ringhold.node.rebalance.admin_commands import check_dead
 from ringhold.node.rebalance.majorities import check_majorities
+from ringhold.node.rebalance.placements import decode_placements, encode_placement
 from ringhold.node.rebalance.rebalancer import CollectedPlacements
 from ringhold.node.rebalance.steps import Placement
+from ringhold.node.replication.membership_change import LedGroup
 from ringhold.ring.changes import TopologyChangeRefused, remove
 from ringhold.ring.placement import initial_topology
 
@@ -69,3 +74,15 @@ def test_a_second_removal_waits_until_the_first_node_is_replaced():
     with pytest.raises(TopologyChangeRefused, match="never have a majority"):
         check_majorities(before, after, with_voters(first, second, third))
     check_majorities(before, after, with_voters(second, third, fourth))
+
+
+def test_a_removal_leaves_a_majority_of_both_halves_of_a_joint_configuration():
+    before = founded(5, 3)
+    ids = [node.id for node in before.nodes]
+    joint = Configuration(initial_configuration(ids).voters, outgoing=initial_configuration(ids[:3]).voters)
+    reported = [encode_placement(LedGroup(group, 1, joint, False, (), ())) for group in before.groups]
+    placements = decode_placements(PlacementReply(unsettled_groups=reported), ids[2])
+    collected = CollectedPlacements(before, {each.group: each for each in placements})
+    check_majorities(before, remove(remove(before, ids[0]), ids[4]), collected)
+    with pytest.raises(TopologyChangeRefused, match="never have a majority"):
+        check_majorities(before, remove(remove(before, ids[0]), ids[1]), collected)

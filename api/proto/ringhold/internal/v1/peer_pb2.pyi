@@ -1089,20 +1089,26 @@ class InstallState(_message.Message):
     def __init__(self, group: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
 
 class GroupPlacement(_message.Message):
-    __slots__ = ("group", "configuration_index", "is_committed", "voters", "learners", "removable_voters")
+    __slots__ = ("group", "configuration_index", "is_committed", "voters", "learners", "removable_voters", "waiting_learners", "incoming_voters", "outgoing_voters")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     CONFIGURATION_INDEX_FIELD_NUMBER: _ClassVar[int]
     IS_COMMITTED_FIELD_NUMBER: _ClassVar[int]
     VOTERS_FIELD_NUMBER: _ClassVar[int]
     LEARNERS_FIELD_NUMBER: _ClassVar[int]
     REMOVABLE_VOTERS_FIELD_NUMBER: _ClassVar[int]
+    WAITING_LEARNERS_FIELD_NUMBER: _ClassVar[int]
+    INCOMING_VOTERS_FIELD_NUMBER: _ClassVar[int]
+    OUTGOING_VOTERS_FIELD_NUMBER: _ClassVar[int]
     group: int
     configuration_index: int
     is_committed: bool
     voters: _containers.RepeatedScalarFieldContainer[str]
     learners: _containers.RepeatedScalarFieldContainer[str]
     removable_voters: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, group: _Optional[int] = ..., configuration_index: _Optional[int] = ..., is_committed: bool = ..., voters: _Optional[_Iterable[str]] = ..., learners: _Optional[_Iterable[str]] = ..., removable_voters: _Optional[_Iterable[str]] = ...) -> None: ...
+    waiting_learners: _containers.RepeatedScalarFieldContainer[str]
+    incoming_voters: _containers.RepeatedScalarFieldContainer[str]
+    outgoing_voters: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, group: _Optional[int] = ..., configuration_index: _Optional[int] = ..., is_committed: bool = ..., voters: _Optional[_Iterable[str]] = ..., learners: _Optional[_Iterable[str]] = ..., removable_voters: _Optional[_Iterable[str]] = ..., waiting_learners: _Optional[_Iterable[str]] = ..., incoming_voters: _Optional[_Iterable[str]] = ..., outgoing_voters: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ChangeReplicasRequest(_message.Message):
     __slots__ = ("group", "epoch", "configuration_index", "add", "remove")

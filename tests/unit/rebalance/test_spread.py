@@ -1,0 +1,89 @@
+"""The rebalancer and a leader take a group to its targets, and it never depends on one more host or zone."""
+
+from dataclasses import replace
+from itertools import product
+from random import Random
+
+import pytest
+from support.ring_nodes import node_record
+
+from ringhold.node.raft.configuration import VoterChange
+from ringhold.node.rebalance.steps import COPIES_PER_TARGET_MAX, AddLearner, Placement, RunningCopies, next_steps
+from ringhold.node.replication.spread import JOINT_CONFIGURATIONS_LEVEL, Spread
+from ringhold.ring.placement import initial_topology
+from ringhold.ring.topology import Topology
+
+ZONES = dict(zip("abcd", "xyzx", strict=True))
+NODES = [host + number for host in ZONES for number in "1234"]
+FOUNDED = initial_topology("c", "c1", 1, 9, [node_record(node, host=node[0], zone=ZONES[node[0]]) for node in NODES])
+
+
+def aiming_at(targets: list[str], level: int = JOINT_CONFIGURATIONS_LEVEL) -> Topology:
+    return replace(FOUNDED, targets=(tuple(targets),), feature_level=level)
+
+
+def survived_losses(voters: list[str]) -> set[str]:
+    losses = ("a", "b", "c", "d", "ad")
+    return {hosts for hosts in losses if sum(node[0] not in hosts for node in voters) > len(voters) / 2}
+
+
+def draw_voters(count: int, rng: Random) -> list[str]:
+    """Usually spread evenly over three or four hosts, and otherwise anywhere."""
+    if rng.random() < 0.2:
+        return rng.sample(NODES, count)
+    hosts = rng.choice((rng.sample("abc", 3), rng.sample("abcd", 4)))
+    return [host + number for number in rng.sample("1234", 4) for host in hosts][:count]
+
+
+@pytest.mark.parametrize(("before", "after"), [*product(range(3, 10), repeat=2)])
+def test_every_step_survives_the_losses_that_the_start_and_the_end_survive(before: int, after: int) -> None:
+    for rng in map(Random, range(8)):
+        voters, targets, learners = draw_voters(before, rng), draw_voters(after, rng), []
+        topology, promised = aiming_at(targets), survived_losses(voters) & survived_losses(targets)
+        while set(voters) != set(targets):
+            spread = Spread(topology=topology, group=1, voters=voters, is_able=lambda _: True)
+            change = spread.promotion(learners)
+            if change is None:
+                placement = Placement(1, voters[0], 1, True, (*voters,), (*learners,), {*voters}, {*learners})
+                (step,) = next_steps(topology, {1: placement}, lambda _: True)
+                if isinstance(step, AddLearner):
+                    learners.append(step.node)
+                    continue
+                change = spread.removal(step.node)
+            voters = [node for node in (*voters, *change.promoted) if node not in change.removed]
+            learners = [node for node in learners if node not in change.promoted]
+            assert survived_losses(voters) >= promised, (voters, targets)
+            assert len(voters) >= min(before, after)
+
+
+@pytest.mark.parametrize(
+    ("targets", "learners", "unable", "change"),
+    [
+        ("a2 b1 c1", "a2", "", VoterChange(("a2",), ("a1",))),
+        ("a2 b1 c1", "a2", "b1 c1", None),  # the new voters would have no majority
+        ("a1 b1 c1", "a2", "", None),  # the move was reverted
+        ("a1 a2 b1 c1", "a2", "", VoterChange(("a2",))),  # the targets are spread no better
+        ("a1 a2 b1 b2 c1", "a2", "", None),
+        ("a1 a2 b1 b2 c1", "a2 b2", "", VoterChange(("a2", "b2"))),
+    ],
+)
+def test_the_promotions_beside_three_voters(targets: str, learners: str, unable: str, change: VoterChange) -> None:
+    spread = Spread(
+        topology=aiming_at(targets.split()), group=1, voters=["a1", "b1", "c1"], is_able=lambda node: node not in unable
+    )
+    assert spread.promotion(learners.split()) == change
+
+
+def test_below_the_feature_level_voters_change_one_at_a_time() -> None:
+    topology = aiming_at(["a2", "b1", "c1"], JOINT_CONFIGURATIONS_LEVEL - 1)
+    three = Spread(topology=topology, group=1, voters=["a1", "b1", "c1"], is_able=lambda _: True)
+    five = Spread(topology=topology, group=1, voters=["a1", "a2", "b1", "b2", "c1"], is_able=lambda _: True)
+    assert three.promotion(["a2"]) == VoterChange(promoted=("a2",))
+    assert five.removal("a1") == VoterChange(removed=("a1",))
+
+
+def test_waiting_learners_do_not_hold_up_other_copies() -> None:
+    copying = Placement(1, "b1", 1, True, ("a1", "b1", "c1"), ("a2",))
+    waiting = replace(copying, waiting_learners=frozenset({"a2"}))
+    assert not RunningCopies([copying] * COPIES_PER_TARGET_MAX).has_room("b1", "a2")
+    assert RunningCopies([waiting] * COPIES_PER_TARGET_MAX).has_room("b1", "a2")
