@@ -19,6 +19,7 @@ from ...ring.topology import (
 from ..raft.configuration import Configuration, ReplicaDescriptor
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import NO_MEMBERS, NodeReport, ReplicaHealth, ReplicaReport
+from .verdicts import SALVAGE_ADVICE
 
 EPOCH_INCREASE = 1_000
 """How much greater the epoch of the new topology is.
@@ -116,9 +117,10 @@ def _check_recovery_is_needed(groups: Sequence[GroupPlan], *, are_nodes_lost: bo
     if not losses:
         raise RecoveryRefused("no recovery is needed: a majority of every group survives. Start the nodes")
     if losses == {GroupVerdict.LOST} and not are_nodes_lost and not restart_empty:
+        names = ", ".join(group.name for group in groups if group.verdict is GroupVerdict.LOST)
         raise RecoveryRefused(
-            "all nodes survive, but some partitions have no healthy copy on any of them. With --restart-empty these "
-            "partitions restart empty"
+            f"all nodes survive, but some partitions have no healthy copy on any of them: {names}. With "
+            f"--restart-empty these partitions restart empty. {SALVAGE_ADVICE}"
         )
 
 

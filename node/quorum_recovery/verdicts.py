@@ -13,6 +13,8 @@ RESTART_WARNING = (
     "machines again, delete the data directories and start new nodes."
 )
 
+SALVAGE_ADVICE = "A damaged copy may still have most records: first save them with `ringhold recover salvage`"
+
 UNSAFE_WARNING = (
     "this is unsafe: data that only the lost nodes have is lost permanently, and if a lost node still runs or is "
     "started again with its old data, two clusters answer for the same keys"
@@ -95,6 +97,8 @@ def summarize(plan: RecoveryPlan) -> list[str]:
             f"The engine of {name} has lost data: {data_loss}. The node may have forgotten acknowledged writes and "
             "votes, so its copies are used only where no other copy is as recent. Its other copies are replaced."
         )
+    if any(group.replicas and not group.best_node for group in plan.groups if group.group != SYSTEM_GROUP):
+        paragraphs.append(f"{SALVAGE_ADVICE}.")
     paragraphs += explain_vacated(plan)
     paragraphs += explain_transactions(plan)
     paragraphs.append(f"The surviving nodes form a new cluster with the same name and the id {plan.cluster_id}.")

@@ -29,6 +29,10 @@ def test_the_records_of_an_only_copy_outlive_its_vote(tmp_path, capsys):
                 client.get("plain")
         cluster.kill("node-1")
 
+        assert main(["recover", "--data-dir", str(folder)]) == 1
+        assert "partition 0" in capsys.readouterr().err
+        assert main(["recover", "--restart-empty", "--data-dir", str(folder)]) == 2
+        assert "salvage" in capsys.readouterr().out
         assert main(["recover", "salvage", "--data-dir", str(folder), "--partition", "1"]) == 2
         assert main(["recover", "salvage", "--data-dir", str(folder), "--partition", "0"]) == 1
         printed = capsys.readouterr()

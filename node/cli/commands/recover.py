@@ -147,7 +147,7 @@ def salvage_partition(
 ) -> None:
     """Print the intact records of a damaged replica, as input for `import`.
 
-    Changes nothing. Names each record that can't be read, and then exits with code 1.
+    Changes no record. Names each record that can't be read, and then exits with code 1.
     """
     from ..recovering import locked_nodes, print_salvaged
 
