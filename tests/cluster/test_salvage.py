@@ -43,5 +43,5 @@ def test_the_records_of_an_only_copy_outlive_its_vote(tmp_path, capsys):
         cluster.restart()
         assert main(["import", str(saved), "--endpoints", cluster.endpoints[0]]) == 0
         with cluster.client() as client:
-            assert [client.get(each.key) for each in client.find("city", "Oslo")] == [b"\xff\x00"]
-            assert 500 < client.get_record("expiring").ttl_s <= 600
+            assert [client.get(each.key).value for each in client.find("city", "Oslo")] == [b"\xff\x00"]
+            assert 500 < client.get("expiring").ttl_s <= 600
