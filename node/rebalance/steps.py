@@ -133,7 +133,10 @@ def next_step(
         return None  # the leader makes the learner a voter when it has caught up
     missing = [node for node in targets if node not in placement.members]
     if extra_voters and len(placement.voters) > len(targets):
-        return _first_removal(placement, extra_voters, missing, is_alive, host_of)
+        removal = _first_removal(placement, extra_voters, missing, is_alive, host_of)
+        # Beside dead voters that must stay, the live ones may become removable only with a new voter.
+        if removal is not None or all(map(is_alive, needed_voters)):
+            return removal
     if missing:
         # A host or zone without a voter comes first: that addition lets a voter go whose place gets another one.
         able = [node for node in missing if is_alive(node) and copies.has_disk_space(placement.group, node)]

@@ -1,5 +1,6 @@
 """The rebalancer and a leader take a group to its targets, and it never depends on one more host or zone."""
 
+from collections.abc import Collection
 from dataclasses import replace
 from itertools import product
 from random import Random
@@ -35,25 +36,43 @@ def draw_voters(count: int, rng: Random) -> list[str]:
     return [host + number for number in rng.sample("1234", 4) for host in hosts][:count]
 
 
+def check_way(voters: list[str], targets: list[str], dead: Collection[str] = ()) -> None:
+    """There is always a next step, and it survives the losses that the start and the end survive."""
+    topology, promised = aiming_at(targets), survived_losses(voters) & survived_losses(targets)
+    voters_min, learners = min(len(voters), len(targets)), []
+
+    def is_alive(node: str) -> bool:
+        return node not in dead
+
+    while set(voters) != set(targets):
+        spread = Spread(topology=topology, group=1, voters=voters, is_able=is_alive)
+        change = spread.promotion(learners)
+        if change is None:
+            live = [*filter(is_alive, voters)]
+            removable = {node for node in voters if 2 * len({*live} - {node}) >= len(voters)}
+            placement = Placement(1, live[0], 1, True, (*voters,), (*learners,), removable, {*learners})
+            (step,) = next_steps(topology, {1: placement}, is_alive)
+            if isinstance(step, AddLearner):
+                learners.append(step.node)
+                continue
+            change = spread.removal(step.node)
+        voters = [node for node in (*voters, *change.promoted) if node not in change.removed]
+        learners = [node for node in learners if node not in change.promoted]
+        assert survived_losses(voters) >= promised, (voters, targets)
+        assert len(voters) >= voters_min
+
+
 @pytest.mark.parametrize(("before", "after"), [*product(range(3, 10), repeat=2)])
 def test_every_step_survives_the_losses_that_the_start_and_the_end_survive(before: int, after: int) -> None:
     for rng in map(Random, range(8)):
-        voters, targets, learners = draw_voters(before, rng), draw_voters(after, rng), []
-        topology, promised = aiming_at(targets), survived_losses(voters) & survived_losses(targets)
-        while set(voters) != set(targets):
-            spread = Spread(topology=topology, group=1, voters=voters, is_able=lambda _: True)
-            change = spread.promotion(learners)
-            if change is None:
-                placement = Placement(1, voters[0], 1, True, (*voters,), (*learners,), {*voters}, {*learners})
-                (step,) = next_steps(topology, {1: placement}, lambda _: True)
-                if isinstance(step, AddLearner):
-                    learners.append(step.node)
-                    continue
-                change = spread.removal(step.node)
-            voters = [node for node in (*voters, *change.promoted) if node not in change.removed]
-            learners = [node for node in learners if node not in change.promoted]
-            assert survived_losses(voters) >= promised, (voters, targets)
-            assert len(voters) >= min(before, after)
+        voters, targets = draw_voters(before, rng), draw_voters(after, rng)
+        check_way(voters, targets)
+        leaving = [node for node in voters if node not in targets]
+        check_way(voters, targets, dead=leaving[: (before - 1) // 2])
+
+
+def test_a_group_gets_a_new_voter_if_neither_its_dead_nor_its_live_voters_can_go() -> None:
+    check_way(["a1", "a2", "b1", "c1", "c2"], ["a3", "b2", "c2", "c3"], dead=["b1", "c1"])
 
 
 @pytest.mark.parametrize(
