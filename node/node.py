@@ -65,7 +65,7 @@ from .snapshots.snapshots import Snapshots
 from .statemachine.topology import TopologyWritten
 from .storage.checksums import Damaged
 from .storage.engine import Engine, EngineFailed
-from .storage.replica_records import load_replica_records
+from .storage.replica_records import RECOVERY_REASON, load_replica_records
 from .storage.sequenced import EngineProgress
 
 LEADER_WAIT_S_MAX = 5.0
@@ -404,9 +404,10 @@ class RunningNode:
             spawn("seed_check", membership.bootstrap.check_seeds())
             self._apply_topology(self.topology_store.current)
         await membership.bootstrap.run()
-        for group in load_replica_records(self._parts.engine):
+        topology = self.topology_store.topology
+        for group, record in load_replica_records(self._parts.engine).items():
             replication.replica_set.open(group, is_new=group in self.topology_store.groups_created_here)
-            if self.topology_store.topology.may_have_only_copy(replication.groups.node_id, group):
+            if record.reason == RECOVERY_REASON or topology.may_have_only_copy(replication.groups.node_id, group):
                 replication.replica_set.keep_if_lost(group)
         self._are_groups_open = True
         self._resume_tallies()

@@ -189,7 +189,9 @@ class Topology:
         return not self.moving and all(node.state in _SETTLED_STATES for node in self.nodes)
 
     def may_have_only_copy(self, node_id: str, group: int) -> bool:
-        """Whether the group may have no complete replica but that of this node."""
+        """Whether the group may have no complete replica but that of this node. False for an unknown group."""
+        if group not in self.groups:
+            return False
         targets, holders = self.targets_of(group), dict(self.moving).get(group, ())
         if self.replication_factor == 1:
             return node_id in (*targets, *holders)

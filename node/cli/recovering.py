@@ -102,13 +102,25 @@ def apply_to_nodes(plan: RecoveryPlan, nodes: Sequence[StoppedNode]) -> None:
         typer.echo(f"{node.identity.name} now belongs to the cluster with id {plan.cluster_id}")
 
 
-def print_salvaged(node: StoppedNode, partition: int) -> None:
-    """Raises CommandFailed if the node has no record of the partition, or a damaged one."""
-    if partition >= node.topology.partitions:
-        raise UsageError(f"the cluster has the partitions 0 to {node.topology.partitions - 1}")
+def first_holder(nodes: Sequence[StoppedNode], partition: int) -> StoppedNode:
+    """The first node with records of the partition. Names the others. Raises CommandFailed if there is none."""
+    partitions = nodes[0].topology.partitions
+    if partition >= partitions:
+        raise UsageError(f"the cluster has the partitions 0 to {partitions - 1}")
+    rows = kind_range(Kind.ROW, group_of_partition(partition))
+    holders = [node for node in nodes if node.engine.scan(*rows, limit=1)]
+    if not holders:
+        names = ", ".join(node.identity.name for node in nodes)
+        raise CommandFailed(f"there are no records of partition {partition} on {names}")
+    for other in holders[1:]:
+        typer.echo(f"Another copy may have further records. Salvage it with --data-dir {other.folder.path}", err=True)
+    return holders[0]
+
+
+def print_salvaged(nodes: Sequence[StoppedNode], partition: int) -> None:
+    """Raises CommandFailed if the nodes have no record of the partition, or a damaged one."""
+    node = first_holder(nodes, partition)
     group, damaged = group_of_partition(partition), 0
-    if not node.engine.scan(*kind_range(Kind.ROW, group), limit=1):
-        raise CommandFailed(f"{node.identity.name} has no records of partition {partition}")
 
     def report(key: bytes) -> None:
         nonlocal damaged

@@ -23,13 +23,11 @@ from ..storage.checksums import Damaged, add_checksum, decode_message
 from ..storage.engine import Engine, WriteBatch
 from ..storage.keyspace import Kind
 from ..storage.range_deletion import delete_ranges
-from ..storage.replica_records import GONE, HEALTHY, put_replica_record
+from ..storage.replica_records import GONE, HEALTHY, RECOVERY_REASON, put_replica_record
 from ..storage.sequenced import load_position
 from ..storage.synced_position import new_engine_id
 from .inspection import StoppedNode, UnusableFolder, inspect_node
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan, ReplicaTask
-
-TOMBSTONE_REASON = "a quorum was lost, and the cluster was recovered without this replica"
 
 
 def is_plan_pending(node: StoppedNode, plan: RecoveryPlan) -> bool:
@@ -165,4 +163,4 @@ def _stage_removal(group: int, batch: WriteBatch) -> None:
 
 
 def _stage_tombstone(group: int, replica_id: int, batch: WriteBatch) -> None:
-    put_replica_record(batch, group, stored.ReplicaRecord(status=GONE, replica_id=replica_id, reason=TOMBSTONE_REASON))
+    put_replica_record(batch, group, stored.ReplicaRecord(status=GONE, replica_id=replica_id, reason=RECOVERY_REASON))

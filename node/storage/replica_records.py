@@ -21,6 +21,9 @@ from .scanning import scan_all
 DAMAGED, GONE = REPLICA_STATUS_DAMAGED, REPLICA_STATUS_GONE
 HEALTHY, INSTALLING = REPLICA_STATUS_HEALTHY, REPLICA_STATUS_INSTALLING
 
+RECOVERY_REASON = "a quorum was lost, and the cluster was recovered without this replica"
+"""Marks the tombstones of a recovery, so never reword it. Rows remain beside one only if no healthy copy survived."""
+
 
 def put_replica_record(batch: WriteBatch, group: int, record: ReplicaRecord) -> None:
     batch.put(replica_key(group), add_checksum(record.SerializeToString()))

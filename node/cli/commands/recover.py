@@ -149,10 +149,10 @@ def salvage_partition(
 
     Changes no record. Names each record that can't be read, and then exits with code 1.
     """
-    from ..recovering import locked_nodes, print_salvaged
+    from ..recovering import locked_nodes, print_salvaged, with_further_processes
 
-    with locked_nodes([data_dir]) as [node]:
-        print_salvaged(node, partition)
+    with locked_nodes(with_further_processes([data_dir])) as nodes:
+        print_salvaged(nodes, partition)
 
 
 @recovery.subcommand("trust", "ringhold recover trust --unsafe --data-dir /mnt/a --generation 7")

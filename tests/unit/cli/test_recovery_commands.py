@@ -18,7 +18,9 @@ from ringhold.node.quorum_recovery.application import apply_plan
 from ringhold.node.quorum_recovery.inspection import inspect_node, open_stopped_node
 from ringhold.node.quorum_recovery.planning import plan_recovery
 from ringhold.node.quorum_recovery.unfinished import store_plan
-from ringhold.node.storage.keyspace import vote_key
+from ringhold.node.statemachine.encoding import StoredRecord
+from ringhold.node.storage.checksums import add_checksum
+from ringhold.node.storage.keyspace import row_key, vote_key
 
 
 @dataclass(frozen=True)
@@ -186,3 +188,14 @@ def test_trust_needs_a_confirmation_and_a_complete_engine(ringhold: Ringhold, su
     (survivor / "synced-position").unlink()
     assert "has lost data" in ringhold(*command, "50", "--unsafe").err
     assert generation() == 41
+
+
+def test_salvage_looks_in_all_processes_of_a_directory(ringhold: Ringhold, survivor: Path) -> None:
+    for number, node_id in ((2, "b"), (3, "c")):
+        folder = make_node(survivor / f"process-{number}", "sqlite", node_id)
+        row = StoredRecord(b"v", 1, create_version=1).encode()
+        change(folder, "sqlite", row_key(1, node_id.encode()), add_checksum(row))
+    ended = ringhold("salvage", "--data-dir", str(survivor), "--partition", "0")
+    assert (ended.code, json.loads(ended.out)["key"]) == (0, "b")
+    assert f"--data-dir {survivor / 'process-3'}" in ended.err
+    assert ringhold("salvage", "--data-dir", str(survivor), "--partition", "1").code == 1
