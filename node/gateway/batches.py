@@ -9,7 +9,7 @@ from typing import TypeAlias
 import msgspec
 
 from ...api._internal.access_rules import Permissions
-from ...api._internal.documents.edits import fit_to_level, work_to_check
+from ...api._internal.documents.edits import check_added_zones, fit_to_level, work_to_check
 from ...api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, command_id
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
@@ -120,6 +120,7 @@ class BatchInProgress:
         self._reads: dict[tuple[int, bool], KeysAt] = {}
         self._bytes_max = limits.batch_bytes_max
         self._response_bytes = 0
+        self._zones_bytes = 0
         self._is_full = False
         self._gathering: Gathering | None = None
         self._large_read = asyncio.Lock()
@@ -201,6 +202,9 @@ class BatchInProgress:
         if type(asked) is kv_pb2.PatchRequest:
             if asked.return_record:
                 raise record_not_allowed()
+            if b"$zone" in encoded:
+                self._zones_bytes += len(encoded) - asked.ByteSize()
+                check_added_zones(self._zones_bytes)
             command.has_patches = True
             work += work_to_check(asked.edits.fields, len(asked.edits.forms))
         if len(encoded) > LIGHT_OPERATION_BYTES_MAX:

@@ -41,6 +41,9 @@ EDITS_MAX = 64
 FILTERS_BYTES_MAX = 4 * KIB
 """Of all filters of a patch together. Nodes parse them without a pause."""
 
+ZONES_BYTES_MAX = 512 * KIB
+"""Of the transitions that a gateway adds to one request, after the limits of its size have been checked."""
+
 EDIT_WORK_BYTES = 2 * KIB
 PARSED_FILTER_WORK_FACTOR = 256
 """The work of checking an edit, and each byte of its filter."""
@@ -204,6 +207,12 @@ def with_resolved_zones(operand: bytes) -> bytes:
             return found[0]
 
     return _ZONE_NAME.sub(resolved, operand)
+
+
+def check_added_zones(size: int) -> None:
+    """Raises InvalidRequest. Transitions can have a hundred times the size of their zone's name."""
+    if size > ZONES_BYTES_MAX:
+        raise _invalid(f"the zones of a request have at most {ZONES_BYTES_MAX} bytes: give the times an offset")
 
 
 def fit_to_level(sent: kv_pb2.Edits, feature_level: int) -> None:

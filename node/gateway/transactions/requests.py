@@ -1,7 +1,7 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
 from ....api._internal.access_rules import Permissions
-from ....api._internal.documents.edits import fit_to_level, with_resolved_zones, work_to_check
+from ....api._internal.documents.edits import check_added_zones, fit_to_level, with_resolved_zones, work_to_check
 from ....api._internal.documents.relations import check_relation, is_converting
 from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
@@ -46,7 +46,10 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
         else:
             when.append(encode_operation(CHECK, each.key, condition=condition_of(each.condition)))
     then = [step_of(each, limits) for each in request.then[:]]
-    return when, then, [step_of(each, limits) for each in request.otherwise[:]]
+    otherwise = [step_of(each, limits) for each in request.otherwise[:]]
+    if (size := sum(map(len, when + then + otherwise))) > limits.batch_bytes_max:
+        check_added_zones(size - request.ByteSize())
+    return when, then, otherwise
 
 
 def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:

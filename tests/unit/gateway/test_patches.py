@@ -8,6 +8,7 @@ import pytest
 from support.small_cluster import REPLY_LOST, SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
+from ringhold.api._internal.documents.edits import EDITS_MAX, ZONES_BYTES_MAX, with_resolved_zones
 from ringhold.api.errors import ConditionNotMet, Conflict, InvalidRequest, KeyNotFound, RingholdError
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -311,3 +312,20 @@ def test_a_leader_refuses_patches_that_no_gateway_sends(operations: bytes, has_p
     parse_proposed(1, Command(b"id", 1, encode_patch(b"k", REQUESTED), owner=b"", has_patches=True).encode(), Limits())
     with pytest.raises(RingholdError):
         parse_proposed(1, Command(b"id", 1, operations, owner=b"", has_patches=has_patches).encode(), Limits())
+
+
+@virtual_time
+async def test_the_names_of_zones_do_not_grow_a_request_beyond_its_limits() -> None:
+    times = json.dumps([{"$date": "2026-01-31T12:00", "$zone": "Asia/Gaza"}] * 8).encode()
+    edit = kv_pb2.Edit(kind="EDIT_KIND_REMOVE", path="a", operand=times, converting_operand=times)
+    fitting = ZONES_BYTES_MAX // len(with_resolved_zones(times))
+    large = patch(b"k", edits={"fields": [edit] * min(fitting, EDITS_MAX)})
+    async with small_cluster() as cluster:
+        await mutate(cluster, put(b"k", b"{}"))
+        first, *_, last = await batch(cluster, [large] * 3)
+        assert first.HasField("patch")
+        assert "give the times an offset" in last.error.message
+        with pytest.raises(InvalidRequest, match="give the times an offset"):
+            await cluster.nodes["a"].gateway.transact(
+                kv_pb2.TransactRequest(then=[operation(large)] * 16), cluster.deadline
+            )
