@@ -149,6 +149,8 @@ class TypedColumns:
             number_text(text, self._layout.decimal_comma)
         except UnfitCell as error:
             return str(error)
+        if self._layout.decimal_comma and "." in text:
+            return f"has a dot, which is taken for a separator of thousands only with {as_number}"
         return f"may be a code; if it is a number, add {as_number}"
 
     def _kind_of(self, text: str) -> str:

@@ -171,3 +171,12 @@ def test_a_value_of_the_wrong_type_and_a_mistyped_name(client, method):
 def test_a_range_or_several_values_of_the_wrong_type(client, selection):
     with pytest.warns(UserWarning, match="by a text"):
         assert not client.find("warned", **selection)
+
+
+def test_the_wrong_type_in_a_compound_index(client):
+    client.set(PREFIX + "2", '{"zip": "89073", "size": 3, "year": "1927", "price": "1.50"}')
+    client.create_index("warned.age", prefix=PREFIX, fields=["zip", "size", "year", "price:number"])
+    assert not client.find("warned.age", ("10115", 4, "1928", "2.50"))
+    for value, start, said in [(89073, None, "number"), (("1", "3"), None, "text"), (("89073", 3), 1900, "number")]:
+        with pytest.warns(UserWarning, match=f"by a {said}"):
+            assert not client.find("warned.age", value, start=start)

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from typing import Annotated, ClassVar
@@ -15,6 +15,7 @@ from pydantic import (
     AfterValidator,
     Base64Str,
     BaseModel,
+    NaiveDatetime,
     PlainSerializer,
     field_serializer,
     field_validator,
@@ -136,7 +137,10 @@ async def test_an_index_serves_a_field_with_a_serializer_as_far_as_that_keeps_th
         assert await keys_of(jobs.query({"price": {"$lt": Decimal(10)}}, allow_scan=True)) == b"1"
         with pytest.raises(InvalidRequest, match="only the client can test"):
             await keys_of(jobs.query({"price": {"$lt": Decimal(10)}}))
-        with pytest.raises(ModelMismatch, match="other records than are meant"):
+        with pytest.warns(UserWarning, match="the index has Job.price as"):
+            assert await keys_of(jobs.find("price", PRICES[0])) == b""
+        assert await keys_of(jobs.find("fee", PRICES[0])) == b"1"
+        with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="than are meant"):
             await jobs.delete_matches("price", 950)
 
 
@@ -189,9 +193,9 @@ async def test_a_partial_index_takes_none_for_missing_and_an_exact_text_gets_a_w
         with pytest.raises(DuplicateValue):
             await members.set("2", Member("ann"))
         with pytest.warns(UserWarning, match="only this spelling"):
-            assert await keys_of(members.query({"login": "ann", **is_open})) == b""
+            assert await keys_of(members.query({"login": "ann", "closed": None})) == b""
         for login in ({"$caseless": "ann"}, {"$eq": "Ann"}):
-            assert await keys_of(members.query({"login": login, **is_open})) == b"1"
+            assert await keys_of(members.query({"login": login, "closed": None})) == b"1"
 
 
 @virtual_time
@@ -246,6 +250,7 @@ RIDES = {
 LOOKALIKES = (
     {"price": {"$lt": 1_000}},
     {"price": 500},
+    {"price": {"$lt": 1_000.0}},
     {"rider": "user:ann"},
     {"rider": {"$in": ["user:ann", "user:bob"]}},
     {"rider": {"$prefix": "user:a"}},
@@ -258,6 +263,7 @@ UNINDEXED = (
     {"rider": {"$ne": "user:ann"}},
     {"$nor": [{"rider": {"$caseless": "USER:ANN"}}]},
     {"stops": "a,b"},
+    {"at": {"$lte": "2026-02-10"}},
     {"code": {"$ne": "YW5u"}},
 )
 
@@ -278,11 +284,15 @@ async def test_an_operand_in_the_stored_form_selects_what_is_stored_so():
                 assert await rides.delete_range(prefix="", filter=wanted) == 1, wanted
             assert not await stored.exists(expected)
         await rides.batch([Set(*each) for each in RIDES.items()])
-        for wanted in ({"took": {"$lt": 5}}, {"at": {"$lte": "2026-02-10"}}, {"price": Decimal(5)}, {"stops": "a"}):
+        for wanted in ({"took": {"$lt": 5}}, {"price": Decimal(5)}, {"stops": "a"}):
             assert await keys_of(rides.scan(filter=wanted)) == b"1", wanted
         assert await keys_of(rides.query({"rider": "ann"})) == b"1"
-        for unclear in ({"rider": {"$gt": "m"}}, {"price": {"$gt": 9.5}}):
-            with pytest.raises(ModelMismatch, match="the value or what is stored"):
+        with pytest.warns(UserWarning, match="as its serializer writes it"):
+            assert await rides.count(filter={"price": {"$gt": {"$numberDecimal": "0.5"}}}) == 2
+        for unclear in ({"rider": {"$gt": "m"}}, {"rider": {"$prefix": "us"}}, {"price": {"$gt": 9.5}}):
+            with pytest.warns(UserWarning, match="as its serializer writes it"):
+                assert await keys_of(rides.query(unclear)) == b"12"
+            with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="what is stored"):
                 await rides.delete_range(prefix="", filter=unclear)
         with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="form of another"):
             await rides.delete_range(prefix="", filter={"host": {"$ne": "z.com"}})
@@ -308,12 +318,37 @@ async def test_a_stored_form_that_needs_the_whole_object():
     async with client_of() as client:
         logins = client.collection(Login, prefix="l/")
         await client.create_index("by_tenant", prefix="l/", fields=["tenant"])
+        await client.create_index("by_name", prefix="l/", fields=["name"])
         await logins.set("1", Login(tenant="t", name="ann"))
         with pytest.warns(UserWarning, match="as its serializer writes it"):
             assert await logins.delete_range(prefix="", filter={"name": {"$ne": "t:ann"}}) == 0
         with pytest.raises(ModelMismatch, match="form of another"):
             await logins.delete_range(prefix="", filter={"name": {"$ne": "ann"}})
-        assert await keys_of(logins.query({"tenant": "t"})) == b"1"
+        for wanted, expected in (({"tenant": "t"}, b"1"), ({"name": "ann"}, b"")):
+            with pytest.warns(UserWarning, match="may not find it"):
+                assert await keys_of(logins.query(wanted)) == expected
+
+
+class Fare(BaseModel):
+    line: str = "a"
+    price: Annotated[Decimal, PlainSerializer(lambda it: f"{it:.2f}")]
+
+
+@pytest.mark.parametrize("field", ["price", "price:number"])
+@virtual_time
+async def test_a_decimal_that_a_serializer_writes_as_text_keeps_its_index(field):
+    async with client_of() as client:
+        fares = client.collection(Fare, prefix="f/")
+        await client.create_index("by_price", prefix="f/", fields=[field])
+        await client.create_index("by_line", prefix="f/", fields=['line:default="a"', "price"])
+        await fares.batch([Set(each, Fare(price=each)) for each in "123"])
+        with pytest.warns(UserWarning, match="as its serializer writes it"):
+            assert await keys_of(fares.query({"price": "2.00"})) == b"2"
+        with pytest.warns(UserWarning, match="index of its texts"):
+            assert await keys_of(fares.query({"line": "a"}, order_by="-price")) == b"321"
+        await fares.set("4", Fare(price=10))
+        with pytest.warns(UserWarning, match="its texts"), pytest.raises(ModelMismatch, match="lacks the order"):
+            await keys_of(fares.query({"line": "a"}, order_by="-price"))
 
 
 @virtual_time
@@ -344,11 +379,41 @@ async def test_a_time_with_nanoseconds_counts_as_it_loads():
             assert await bills.count(filter={"due": {"$lt": operand}}) == 0
 
 
+@dataclass
+class Tick:
+    __indexes__: ClassVar = (Index("by_time", "at"),)
+
+    at: datetime
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda ticks: ticks.query({"at": NOON}).count(),
+        lambda ticks: ticks.aggregate({"last": {"$max": "at"}}, allow_scan=True),
+        lambda ticks: ticks.ensure_indexes(),
+    ],
+)
 @virtual_time
-async def test_a_change_by_exists_warns_that_it_includes_none():
+async def test_nanoseconds_that_only_the_nodes_read_get_a_warning_with_a_remedy(call):
+    async with client_of() as client:
+        ticks = client.collection(Tick, prefix="t/")
+        await ticks.ensure_indexes()
+        await client.set("t/1", '{"at": "2026-01-01T11:59:59.999999900Z"}')
+        with pytest.warns(UserWarning, match="migrate"):
+            await call(ticks)
+        await ticks.migrate()
+        assert await ticks.query({"at": NOON}).count() == 1
+
+
+@virtual_time
+async def test_exists_warns_that_it_includes_none():
     async with client_of() as client:
         guests = client.collection(Guest, prefix="g/")
         await guests.set("1", Guest())
+        assert await guests.count(filter={"email": {"$exists": True, "$ne": None}}) == 0
+        with pytest.warns(UserWarning, match="stored as null"):
+            assert await guests.count(filter={"email": {"$exists": False}}) == 1
         with pytest.warns(UserWarning, match="stored as null"):
             assert await guests.delete_range(prefix="", filter={"email": {"$exists": False}}) == 1
 
@@ -416,3 +481,58 @@ async def test_a_delete_knows_a_descriptor_and_a_number_as_the_default_of_a_bool
         for name, value in (("topic", "tax"), ("keep", True)):
             assert await notes.delete_range(prefix="", filter={name: {"$ne": value}}) == 0
             assert await notes.count(filter={name: value}) == 1
+
+
+class Shift(BaseModel):
+    __indexes__: ClassVar = (Index("start", "start", zone="UTC"), Index("end", "end", zone="Europe/Berlin"))
+
+    start: datetime | None = None
+    end: datetime | None = None
+    plain: datetime | None = None
+    naive: NaiveDatetime | None = None
+    hits: Counter[str] = Counter()
+    breaks: tuple[int, ...] = ()
+
+
+@virtual_time
+async def test_the_zone_of_a_call_does_not_replace_that_of_the_stored_times():
+    async with client_of() as client:
+        shifts = client.collection(Shift, prefix="s/")
+        await shifts.ensure_indexes()
+        await shifts.set("1", Shift(**dict.fromkeys(("start", "plain", "naive"), "2025-12-31T23:30")))
+        for text in ("2026-01-01T00:30", "2026-01-01"):
+            same = {"$date": text, "$zone": "Europe/Berlin"}
+            assert await keys_of(shifts.query({"start": {"$gte": same, "$lte": same}})) == b"1"
+            assert await shifts.count(filter={"start": same}) == 1
+            for relation in ("$lt", "$gt", "$ne"):
+                assert await shifts.delete_range(prefix="", filter={"start": {relation: same}}) == 0
+        for group in ("start:day:zone=Europe/Berlin", "start:day", "plain:day", "naive:day"):
+            (found,) = (await shifts.aggregate({}, group_by=group, allow_scan=True)).groups
+            assert found.key == (date(2026, 1, 1) if "Berlin" in group else date(2025, 12, 31))
+
+
+@virtual_time
+async def test_a_time_that_the_clocks_skip_is_listed_and_is_not_the_one_an_hour_later():
+    async with client_of() as client:
+        shifts = client.collection(Shift, prefix="s/")
+        await shifts.batch([Set(hour, Shift(end=f"2026-03-29T0{hour}:30")) for hour in "123"])
+        assert [each.key for each in await shifts.check()] == [b"2"]
+        later = (await shifts.get("3")).value.end
+        assert await shifts.count(filter={"end": {"$lt": later}}) == 2
+        assert await shifts.delete_range(prefix="", filter={"end": later}) == 1
+
+
+@virtual_time
+async def test_a_counter_has_numbers_and_a_wrong_path_gets_its_remedy():
+    path = r"hits.example\.org"
+    async with client_of() as client:
+        shifts = client.collection(Shift, prefix="s/")
+        await shifts.set("1", Shift(hits={"example.org": 1}))
+        await shifts.patch("1", add={path: 1, "hits.new": 3})
+        assert (await shifts.get("1")).value.hits == {"example.org": 2, "new": 3}
+        assert (await shifts.aggregate({"all": {"$sum": path}}, filter={path: 2}, allow_scan=True))["all"] == 2
+        for wrong, remedy in (("hits.example.org", "backslash"), ("breaks.0", "use update")):
+            with pytest.raises(ModelMismatch, match=remedy):
+                await shifts.patch("1", add={wrong: 1})
+        with pytest.raises(TypeError, match="delete_range"):
+            await shifts.delete_matches({path: 2})

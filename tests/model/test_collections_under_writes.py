@@ -1,6 +1,6 @@
 """Where the client tests or adds up the objects of a collection, a call keeps the guarantees that the nodes give it."""
 
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from itertools import count
 from typing import ClassVar
@@ -62,8 +62,8 @@ async def test_an_aggregate_counts_a_record_once_that_moves_in_the_index(needed_
         between_requests(accounts.client, move_first_to_the_end)
         with replaced("WALKS_LEVEL", needed_level):
             result = await accounts.aggregate({"coins": {"$sum": "coins"}}, filter={"rank": {"$gte": 0}})
-        assert result.total["coins"] == ACCOUNTS
-        assert await accounts.query({"rank": {"$gte": 0}}).count() == ACCOUNTS
+            assert result.total["coins"] == ACCOUNTS
+            assert await accounts.query({"rank": {"$gte": 0}}).count() == ACCOUNTS
 
 
 @pytest.mark.parametrize("needed_level", [4, 99], ids=["sweep", "cluster without sweeps"])
@@ -80,7 +80,8 @@ async def test_a_delete_removes_the_records_that_move_within_its_selection(neede
             return await client.batch(operations, **options)
 
         client.batch = after_moves
-        with replaced("WALKS_LEVEL", needed_level):
+        warning = pytest.warns(UserWarning, match="below feature level 4") if needed_level > 4 else nullcontext()
+        with replaced("WALKS_LEVEL", needed_level), warning:
             assert await accounts.delete_matches("by_rank", Between(-9, 50), filter={"coins": 1}) == 8
         assert [each.key async for each in accounts.scan(filter={"coins": 1})] == [b"1"]
 
@@ -110,3 +111,12 @@ async def test_the_counts_of_an_index_have_each_record_once(examined_max):
         by_value = await accounts.count_by_value(**selection)
         assert sorted((rank % ACCOUNTS, found) for rank, found in by_value) == [(each, 1) for each in range(ACCOUNTS)]
         assert await accounts.delete_matches(**selection, dry_run=True) == ACCOUNTS
+
+
+@virtual_time
+async def test_without_walks_a_count_of_several_pages_warns():
+    async with ranked_accounts() as accounts:
+        with replaced("WALKS_LEVEL", 99):
+            assert await accounts.count_matches("by_rank", Between(0, 2), filter={"coins": 1}) == 2
+            with pytest.warns(UserWarning, match="below feature level 4"):
+                assert await accounts.count_matches("by_rank", Between(0), filter={"coins": 1}) == ACCOUNTS

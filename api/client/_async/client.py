@@ -5,7 +5,6 @@ import json
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from decimal import Decimal
 from functools import cached_property
 from math import inf
 from types import TracebackType
@@ -840,26 +839,50 @@ class AsyncClient:
                     "entries. A condition names an index, not a field: declare an index on the field"
                 )
 
-    async def _explain_no_entries(self, name: str, *selection: object) -> None:
+    async def _explain_no_entries(self, name: str, value: object, start: object, end: object) -> None:
         """Warns if a query without matches has a mistyped name, or a number where the index has texts or vice versa."""
-        from .._core.hints import PROBE_TIMEOUT_S, is_numeric_text, values_in, warn_program
-
-        async def first_value(start: IndexValue, end: IndexValue) -> object:
-            matches = self.find(name, start=start, end=end, limit=1, with_records=False, timeout=PROBE_TIMEOUT_S)
-            return next((each.decoded_index_value for each in await matches._next_page() or ()), None)
+        from .._core.hints import (
+            PROBE_TIMEOUT_S,
+            TypedSelection,
+            is_number,
+            is_numeric_text,
+            values_by_field,
+            warn_program,
+        )
 
         if (meant := self._suspicions.meant_index(name)) and await self._is_no_index(name, PROBE_TIMEOUT_S):
             warn_program(f"nothing is found in index {name!r}, which is not declared and has no entries: try {meant!r}")
-        values = list(values_in(selection))
-        is_text = all(map(is_numeric_text, values))
-        is_number = all(type(each) in (int, float, Decimal) for each in values)
-        if is_text != is_number and self._suspicions.take("index value", (name, is_text)):
-            with suppress(RingholdError):  # also that of a field with a conversion, which has no texts
-                text = await first_value("-", ":")  # all that begin with a sign or a digit
-                if is_text and text is None and await first_value(-inf, inf) is not None:
+        for place, values in enumerate(() if isinstance(value, TypedSelection) else values_by_field(value, start, end)):
+            is_text = all(map(is_numeric_text, values))
+            if is_text != all(map(is_number, values)) and self._suspicions.take("index value", (name, place, is_text)):
+                found = await self._sample_of_index(name, place)
+                if is_text and found and all(map(is_number, found)):
                     warn_program(f"nothing is found in index {name!r} by a text, because it has numbers")
-                elif not is_text and is_numeric_text(text) and await first_value(-inf, inf) is None:
+                elif not is_text and found and all(map(is_numeric_text, found)):
                     warn_program(f"nothing is found in index {name!r} by a number, because it has numbers as text")
+
+    async def _sample_of_index(self, name: str, place: int) -> list[object]:
+        """Some values of the field at `place`. Of the first: one that begins with a sign or a digit, and a number."""
+        from .._core.hints import PROBE_TIMEOUT_S, SAMPLE_ENTRIES
+
+        ranges: list[tuple[Any, Any]] = [(None, None)] if place else [("-", ":"), (-inf, inf)]
+        limit = SAMPLE_ENTRIES if place else 1
+        found: list[object] = []
+        try:
+            for start, end in ranges:
+                matches = self.find(
+                    name, start=start, end=end, limit=limit, with_records=False, timeout=PROBE_TIMEOUT_S
+                )
+                for match in await matches._next_page() or ():
+                    whole = match.decoded_index_value
+                    found += (whole if isinstance(whole, tuple) else (whole,))[place : place + 1]
+            if place and found:
+                listed = await self._run(self._core.bulk_read(ListDefinitionsRequest(name=name), PROBE_TIMEOUT_S))
+                if any(":number" in it for each in listed.indexes for it in each.definition.fields[place : place + 1]):
+                    return []  # it converts the text of a query too
+        except RingholdError:  # also that of a first field with a conversion, which has no texts
+            return []
+        return [each for each in found if each is not None]
 
     async def _explain_no_records(self, filter: str, prefix: bytes) -> None:
         """Warns if a filter that has matched nothing compares a number with a field that has numbers as text."""

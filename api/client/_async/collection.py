@@ -37,11 +37,13 @@ from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
-from .._core.hints import warn_program
+from .._core.hints import values_in, warn_program
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.model_checks import RecordProblem, SelectedEntries, has_several_entries
+from .._core.model_descriptors import descriptor_at
 from .._core.model_indexes import ModelIndex, ModelSelection
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
+from .._core.model_operands import warn_of_entries
 from .._core.model_options import (
     ModelMatchOptions,
     ModelPatchOptions,
@@ -81,6 +83,7 @@ from ..operations import (
     ScanOptions,
     Set,
     SetOptions,
+    StartsWith,
     StreamOptions,
     Sums,
     Touch,
@@ -96,6 +99,7 @@ from .collection_matches import (
     count_tested,
     count_values,
     pages_of,
+    pages_with_warning,
     records_of,
     request_of,
     selected_entries,
@@ -106,6 +110,7 @@ from .deprecated import add_to_collection
 from .iterators import AsyncResults
 from .match_patches import AsyncMatchPatches
 from .migrations import AsyncPageMigration
+from .probes import warn_of_nanoseconds
 from .queries import AsyncQuery
 from .run import Result
 from .watch import AsyncWatch
@@ -605,7 +610,7 @@ class AsyncCollection(Generic[Model]):
         """
         check_options(options, RangeOptions.__optional_keys__)
         wanted = self._take_filter(options)
-        wanted.warn_before_changes()
+        wanted.check_for_changes()
         if wanted.sent is not None:
             options["filter"] = wanted.sent
         if wanted.is_plain:
@@ -780,7 +785,8 @@ class AsyncCollection(Generic[Model]):
                 return pages_of(query(chosen.filter.sent))
 
             is_stale = options.get("consistency") == "stale"
-            candidates = by_index if is_stale else partial(self._walked, chosen, options, by_index)
+            each_once = partial(self._each_once, chosen, options)
+            candidates = by_index if is_stale else partial(self._walked, chosen, options, each_once)
             return await count_tested(chosen.filter, lambda text: query(text).count(), candidates)
 
         return await self._indexes.planned(selection, count, options.get("timeout"))
@@ -815,6 +821,7 @@ class AsyncCollection(Generic[Model]):
                 try:
                     result = await fetch_aggregate(self.client, criteria, asked.stored, groups_max, timeout)
                     if not has_equal_groups(result):
+                        await warn_of_nanoseconds(self.client, selection.prefix, asked.fields.values())
                         return result
                 except Conflict as error:
                     if error.reason != Reason.RECORD_NOT_AGGREGATABLE:  # else the model may still read the value
@@ -861,8 +868,12 @@ class AsyncCollection(Generic[Model]):
         Raises ChangeRefused if an index has the defaults or earlier names of another model. See `delete_range` for
         records that do not fit.
         """
+        if isinstance(cast("object", name), Mapping):
+            raise TypeError(
+                'name must be that of an index: to delete by a filter, use delete_range(prefix="", filter=…)'
+            )
         query, wanted = await self._checked_query(name, value, options)
-        wanted.warn_before_changes()
+        wanted.check_for_changes()
         await self._indexes.check_for_deleting((name, *(options.get("where") or ())), options.get("timeout"))
         others = map(self._indexes.named, options.get("where") or ())
         selections = [(self._indexes.named(name), query["value"]), *zip(others, query["where"].values(), strict=True)]
@@ -878,15 +889,18 @@ class AsyncCollection(Generic[Model]):
         check_whole_index(request.query, whole_index)
         is_meant = partial(entries.is_to_be_deleted, wanted)
 
-        def find(*, descending: bool = False) -> AsyncIterator[list[Record]]:
-            return pages_of(self.client.find(descending=descending, **query)._within(self.prefix, None, lambda it: it))
+        def find(*, descending: bool = False) -> AsyncResults[Any]:
+            return self.client.find(descending=descending, **query)._within(self.prefix, None, lambda it: it)
+
+        def backwards() -> AsyncIterator[list[Record]]:
+            return pages_with_warning(find(descending=True))
 
         index = self._indexes.named(name)
         can_move = not index.is_one_value(query["value"])
         if not check_bool("dry_run", dry_run):
-            sweep = partial(walked, self.client, request, partial(find, descending=True), options.get("timeout"))
+            sweep = partial(walked, self.client, request, backwards, options.get("timeout"))
             deletion = AsyncDeletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
-            return await deletion.run(find, sweep, can_move=can_move)
+            return await deletion.run(lambda: pages_of(find()), sweep, can_move=can_move)
         count = 0
         repeated = set()
         async for page in records_of(selected_entries(self.client, index, query)):
@@ -908,7 +922,7 @@ class AsyncCollection(Generic[Model]):
         check_options(options, ResumableOptions.__optional_keys__)
         selection = PlannedSelection(keys=self._keys, given=check_filter(filter))
         wanted = selection.filter
-        wanted.warn_before_changes()
+        wanted.check_for_changes()
         given = cast("PatchMatchesOptions", options)
         request = request_without_edits(selection.criteria()["filter"], given, selection.prefix)
         patch = ModelPatch(writer=self._writer, changes=changes, amounts=options.get("add"), edits=options)
@@ -970,13 +984,17 @@ class AsyncCollection(Generic[Model]):
             "value": own,
             "where": {other.definition.name: selection for other, selection in others.items()},
         }
-        by_path = [
-            (path, wanted)
+        selected = [
+            (path, field, wanted)
             for each, selection in [(index, own), *others.items()]
             if isinstance(selection, tuple)
             for (path, field), wanted in zip(each.fields.items(), selection, strict=False)
-            if not field.written.is_caseless  # it finds the values of several shards
         ]
+        for _, field, wanted in selected:
+            if (described := descriptor_at(self._keys.model, field.names)).is_recoded:
+                warn_of_entries(described, [wanted.prefix] if isinstance(wanted, StartsWith) else values_in([wanted]))
+        # A caseless field finds the values of several shards.
+        by_path = [(path, wanted) for path, field, wanted in selected if not field.written.is_caseless]
         if (hash_tag := self._keys.hash_tag(options.get("hash_tag"), by_path)) is not None:
             query["hash_tag"] = hash_tag
         return query, {index, *conditions}

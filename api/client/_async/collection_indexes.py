@@ -28,7 +28,7 @@ from .._core.model_selections import PlannedSelection
 from .._core.model_shards import CollectionKeys, ShardedKeys
 from .._core.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
-from .probes import warn_of_missing_unique
+from .probes import warn_of_missing_unique, warn_of_nanoseconds
 from .queries import Send
 from .run import Result
 
@@ -191,6 +191,7 @@ class AsyncCollectionIndexes:
         chosen = await self._with_recent(selection, timeout) if is_widened else selection
         tried = set()
         while True:
+            await warn_of_nanoseconds(self._client, chosen.prefix, chosen.filter.indexed)
             try:
                 return await call(chosen)
             except InvalidRequest as error:

@@ -9,6 +9,7 @@ from ...errors import AccessDenied, InvalidRequest, Reason
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
+from .._core.hints import warn_program
 from .._core.model_indexes import ModelIndex
 from .._core.model_selections import ModelFilter
 from ..operations import Between, StartsWith
@@ -25,6 +26,11 @@ Count: TypeAlias = Callable[[str], Awaitable[int]]
 
 RECORDS_PER_READ_MAX = 128
 """Their sizes are unknown, so this bounds the memory."""
+
+MOVING_RECORDS = (
+    "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
+    "run `ringhold cluster upgrade`"
+)
 
 
 def record_of(item: Record | Match[Record]) -> Record:
@@ -47,6 +53,14 @@ def tested(wanted: ModelFilter, begin: Callable[[], Opened], *others: Callable[[
 async def pages_of(results: AsyncResults[Any]) -> AsyncIterator[list[Record]]:
     while (page := await results._next_page()) is not None:
         yield list(map(record_of, page))
+
+
+async def pages_with_warning(results: AsyncResults[Any]) -> AsyncIterator[list[Record]]:
+    """For those that stand in for a walk. No record can evade a single page."""
+    async for page in pages_of(results):
+        if results.next_page_token is not None:
+            warn_program(MOVING_RECORDS)
+        yield page
 
 
 async def walked(
@@ -123,14 +137,17 @@ async def selected_entries(
 async def _walked_page(
     client: "AsyncClient", request: GetByIndexRequest, timeout: Duration | None
 ) -> GetByIndexResponse | None:
-    """None below feature level 4, and for a user who may not count."""
+    """None below feature level 4, and for a user who may not count: the nodes' own dry run also goes by pages."""
     try:
         response: GetByIndexResponse = await client._run(client._core.bulk_read(request, timeout))
     except AccessDenied:
         if request.page_token:
             raise
         return None
-    return response if response.HasField("walked") else None
+    if not response.HasField("walked"):
+        warn_program(MOVING_RECORDS)
+        return None
+    return response
 
 
 async def records_of(entries: AsyncIterator[list[tuple[bytes, Record]]]) -> AsyncIterator[list[Record]]:

@@ -29,7 +29,7 @@ from .._core.model_selections import PlannedSelection
 from .._core.model_shards import CollectionKeys, ShardedKeys
 from .._core.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
-from .probes import warn_of_missing_unique
+from .probes import warn_of_missing_unique, warn_of_nanoseconds
 from .queries import Send
 from .run import Result
 
@@ -192,6 +192,7 @@ class CollectionIndexes:
         chosen = self._with_recent(selection, timeout) if is_widened else selection
         tried = set()
         while True:
+            warn_of_nanoseconds(self._client, chosen.prefix, chosen.filter.indexed)
             try:
                 return call(chosen)
             except InvalidRequest as error:

@@ -10,6 +10,7 @@ from ...errors import AccessDenied, InvalidRequest, Reason
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
+from .._core.hints import warn_program
 from .._core.model_indexes import ModelIndex
 from .._core.model_selections import ModelFilter
 from ..operations import Between, StartsWith
@@ -26,6 +27,11 @@ Count: TypeAlias = Callable[[str], int]
 
 RECORDS_PER_READ_MAX = 128
 """Their sizes are unknown, so this bounds the memory."""
+
+MOVING_RECORDS = (
+    "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
+    "run `ringhold cluster upgrade`"
+)
 
 
 def record_of(item: Record | Match[Record]) -> Record:
@@ -48,6 +54,14 @@ def tested(wanted: ModelFilter, begin: Callable[[], Opened], *others: Callable[[
 def pages_of(results: Results[Any]) -> Iterator[list[Record]]:
     while (page := results._next_page()) is not None:
         yield list(map(record_of, page))
+
+
+def pages_with_warning(results: Results[Any]) -> Iterator[list[Record]]:
+    """For those that stand in for a walk. No record can evade a single page."""
+    for page in pages_of(results):
+        if results.next_page_token is not None:
+            warn_program(MOVING_RECORDS)
+        yield page
 
 
 def walked(
@@ -122,14 +136,17 @@ def selected_entries(
 
 
 def _walked_page(client: "Client", request: GetByIndexRequest, timeout: Duration | None) -> GetByIndexResponse | None:
-    """None below feature level 4, and for a user who may not count."""
+    """None below feature level 4, and for a user who may not count: the nodes' own dry run also goes by pages."""
     try:
         response: GetByIndexResponse = client._run(client._core.bulk_read(request, timeout))
     except AccessDenied:
         if request.page_token:
             raise
         return None
-    return response if response.HasField("walked") else None
+    if not response.HasField("walked"):
+        warn_program(MOVING_RECORDS)
+        return None
+    return response
 
 
 def records_of(entries: Iterator[list[tuple[bytes, Record]]]) -> Iterator[list[Record]]:

@@ -5,6 +5,7 @@ import re
 import warnings
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
+from decimal import Decimal
 from typing import Any, Literal, TypeAlias
 
 from ..._internal.arguments import NoDefault
@@ -13,7 +14,14 @@ from ..operations import AnyOf, Between
 PACKAGE = __name__.partition(".")[0]
 
 Suspicion: TypeAlias = Literal[
-    "condition", "dotted name", "index name", "index value", "numeric text", "ordered text", "unique index"
+    "condition",
+    "dotted name",
+    "index name",
+    "index value",
+    "nanoseconds",
+    "numeric text",
+    "ordered text",
+    "unique index",
 ]
 
 SUBJECTS_MAX = 256
@@ -25,10 +33,19 @@ DEPTH_MAX = 8
 PROBE_TIMEOUT_S = 2.0
 """Of a request that only serves a warning."""
 
+SAMPLE_ENTRIES = 100
+"""Of an index, to learn the type of a later field."""
+
 SIMILARITY_MIN = 0.8
 """Of a mistyped name: one letter in five may be wrong."""
 
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?")
+
+
+class TypedSelection(tuple[Any, ...]):
+    """One whose types a model has checked, so that an empty result is no reason to doubt them."""
+
+    __slots__ = ()
 
 
 class Suspicions:
@@ -73,6 +90,20 @@ def values_in(selections: Sequence[object]) -> Iterator[object]:
             yield from values_in(each.values if isinstance(each, AnyOf) else (each.start, each.end))
         elif not isinstance(each, NoDefault | None):
             yield each
+
+
+def values_by_field(value: object, start: object, end: object) -> list[list[object]]:
+    """Those that a `find` has for each leading field of its index.
+
+    >>> values_by_field(("Ulm", AnyOf(1, 2)), "a", None)
+    [['Ulm'], [1, 2], ['a']]
+    """
+    leading = value if isinstance(value, tuple) else () if isinstance(value, NoDefault | None) else (value,)
+    return [*(list(values_in([each])) for each in leading), list(values_in([start, end]))]
+
+
+def is_number(value: object) -> bool:
+    return type(value) in (int, float, Decimal)
 
 
 def dotted_names(merge: Mapping[Any, object], parents: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:

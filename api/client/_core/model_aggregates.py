@@ -18,7 +18,7 @@ from ..._internal.aggregates.aggregations import Field, Period
 from ..._internal.aggregates.notation import AVERAGE, Load, Measures, NamedAggregation, unchanged
 from ..._internal.aggregates.results import Aggregate, report_of
 from ..._internal.indexes.conversions import Conversion
-from ..._internal.indexes.index_fields import PathStep
+from ..._internal.indexes.index_fields import PathStep, parse_zone
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import Reason, error_for
 from ..results import Record
@@ -44,7 +44,8 @@ def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, L
     described = descriptor_at(model, names_of(path))
     field = ModelIndexField(model=model, path=path, zone=zone or described.zone, is_caseless=bool(caseless))
     kinds = [plain for kind in described.kinds for plain in literal_types(kind)]
-    conversion = field.stored.conversion
+    is_period_of_time = bool(period) and kinds == [datetime]  # an index does not convert a NaiveDatetime
+    conversion = Conversion.DATETIME if is_period_of_time else field.stored.conversion
     problem = ""
     if any(each.is_array for each in described.steps):
         problem = "is a list or lies in one, and an aggregate does not look at the elements of a list"
@@ -61,7 +62,9 @@ def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, L
     if problem:
         raise described.error(problem)
     if period:
-        return Field(replace(field.stored, conversion=Conversion.DATETIME), Period(period)), unchanged
+        # In UTC, which is the calendar anyway, a time without a zone stays on its own day.
+        calendar = parse_zone(zone or described.zone or "UTC") if is_period_of_time else field.stored.zone
+        return Field(replace(field.stored, conversion=Conversion.DATETIME, zone=calendar), Period(period)), unchanged
     return Field(field.stored), unchanged if operator == "$count" or caseless else loader_of(operator, described)
 
 
@@ -73,7 +76,8 @@ class ModelAggregation:
 
     def __init__(self, *, model: type, measures: Measures, group_by: str | Sequence[str], skip_invalid: bool) -> None:
         self._model = model
-        self._fields: dict[str, FieldDescriptor] = {}
+        self.fields: dict[str, FieldDescriptor] = {}
+        self._localized: set[FieldDescriptor] = set()
         self._skip_invalid = skip_invalid
         self.doubts: list[list[Written] | None] = []
         parse = partial(NamedAggregation.parse, measures, group_by, skip_invalid=skip_invalid)
@@ -87,12 +91,15 @@ class ModelAggregation:
         described = descriptor_at(self._model, names_of(found[1]))
         self.doubts.append(self._doubts_about(described, field))
         name = ".".join(described.names)
-        while self._fields.setdefault(name, described) is not described:
+        while self.fields.setdefault(name, described) is not described:
             name += "_"
         return replace(field, stored=replace(field.stored, steps=(PathStep(escaped_name(name)),))), load
 
     def _doubts_about(self, described: FieldDescriptor, field: Field) -> list[Written] | None:
         has_default = any(each.has_default for each in described.steps[-1:])
+        if described.has_other_zone_than(field.stored.zone):
+            self._localized.add(described)
+            return None
         if described.usual_values is None or (has_default and field.stored.steps[-1].default is None):
             return None
         if field.stored.is_typed and not self._skip_invalid:  # the nodes refuse a value that they can't convert
@@ -104,7 +111,7 @@ class ModelAggregation:
 
         Otherwise such a record raises the error that the nodes have for a value which they can't use.
         """
-        if not self._fields:
+        if not self.fields:
             return b"{}"
         try:
             value = load_model(self._model, record.value, record.key)
@@ -113,13 +120,12 @@ class ModelAggregation:
                 message = f"{error}. To leave such records out, use a filter or skip_invalid"
                 raise error_for(Reason.RECORD_NOT_AGGREGATABLE, message, {"key": record.key.hex()}) from error
             return b"null"
-        return _encode({name: shown_json(value, field) for name, field in self._fields.items()})
+        return _encode({name: self._shown_json(value, field) for name, field in self.fields.items()})
 
-
-def shown_json(value: Any, field: FieldDescriptor) -> Any:
-    """An untyped path may lead through an array, and then has an array of values, as for the nodes."""
-    shown = list(shown_at(value, field.names))
-    return as_json(shown[0] if len(shown) == 1 else shown, field.within)
+    def _shown_json(self, value: Any, field: FieldDescriptor) -> Any:
+        """An untyped path may lead through an array, and then has an array of values, as for the nodes."""
+        shown = [field.localized(each) if field in self._localized else each for each in shown_at(value, field.names)]
+        return as_json(shown[0] if len(shown) == 1 else shown, field.within)
 
 
 def literal_types(kind: Any) -> list[Any]:

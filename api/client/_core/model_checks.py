@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from datetime import MAXYEAR, MINYEAR
 from typing import Any
 
 from ..._internal.indexes.conversions import Conversion, convert_text
@@ -19,7 +20,7 @@ from ..results import Record
 from .declared_indexes import DeclaredIndex
 from .hints import warn_program
 from .model_conditions import ObjectTests, decoded_filter
-from .model_descriptors import descriptor_at
+from .model_descriptors import descriptor_at, is_naive
 from .model_indexes import REBUILD, ModelIndex, ModelIndexField
 from .model_objects import values_at
 from .model_selections import LOAD_ERRORS, ModelFilter, indexed_fields, is_in_doubt
@@ -106,6 +107,11 @@ class RecordChecker:
                 cause = cause_of_miss(index, self._definitions[name], field, value, record.value)
                 message = f"index {name!r} does not find {format_key(record.key)} by {field.path!r}: {cause}"
                 found.append(RecordProblem(key, field.path, message, name))
+            elif path := next((it.path for it in index.fields.values() if has_skipped_time(it, value)), None):
+                problem = f"index {name!r} has {format_key(record.key)} under a later time than its {path!r}"
+                found.append(
+                    RecordProblem(key, path, f"{problem}, which the clocks of the zone skip: correct it", name)
+                )
         return [*found, *self._missed_by_undeclared(key, record, value)]
 
     def _missed_by_undeclared(self, key: bytes, record: Record, value: Any) -> Iterator[RecordProblem]:
@@ -221,6 +227,13 @@ def missed_field(index: ModelIndex, definition: IndexDefinition, value: Any, tex
         if any(map(stored_values(definition, place, text).isdisjoint, shown)):
             return field
     return None
+
+
+def has_skipped_time(field: ModelIndexField, value: Any) -> bool:
+    if (zone := field.written.zone) is None:
+        return False
+    moments = [zone.localized(each) for each in values_at(value, field.names) if is_naive(each)]
+    return any(MINYEAR < each.year < MAXYEAR and zone.offset_at(each) != each.utcoffset() for each in moments)
 
 
 def shown_values(field: ModelIndexField, value: Any) -> list[set[bytes]]:

@@ -24,7 +24,7 @@ from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_f
 from ..._internal.values.comparisons import Operator, equality_test, order_test, prefix_test
 from ..._internal.values.paths import MISSING, Path, position_of
 from ..operations import Filter
-from .model_descriptors import FieldDescriptor, Written, descriptor_at
+from .model_descriptors import FieldDescriptor, Written, descriptor_at, is_naive
 from .model_objects import SCALARS, SEQUENCES, is_same, key_text, members
 from .model_operands import Notation, Serialized, doubts_about, meant_by, meant_in_filter, meant_prefix, time_operand
 from .models import is_model, is_root_model, model_fields
@@ -266,7 +266,13 @@ def _relation_test(field: FieldDescriptor, relation: str, meant: Any) -> Test:
         return partial(_is_same_array, [_relation_test(field, relation, each) for each in meant])
     if isinstance(meant, date) and (field.zone or not isinstance(meant, datetime)):
         test = _notation_test(field, relation, Notation(time_operand(field, meant)))
-        return lambda value: isinstance(comparable(value), date) and test(value)
+
+        def holds(value: Any) -> bool:
+            if is_naive(meant) and is_naive(value):  # in a zone, a time that the clocks skip equals a later one
+                return _is_related(field, relation, meant, value)
+            return isinstance(comparable(value), date) and test(value)
+
+        return holds
     return partial(_is_related, field, relation, comparable(meant))
 
 
@@ -317,11 +323,12 @@ def _notation_test(field: FieldDescriptor, relation: str, meant: Notation | Seri
     if isinstance(meant, Serialized):
         return partial(_holds_as_written, field, test)
     needs_zone = isinstance(operand.value, datetime) and operand.zone is None
+    is_elsewhere = field.has_other_zone_than(operand.zone)
 
     def holds(value: Any) -> bool:
         if needs_zone and isinstance(value, datetime) and value.utcoffset() is None:
             return _of_unlike_times(field, relation, value)
-        return test(as_json(value, field.within))
+        return test(as_json(field.localized(value) if is_elsewhere else value, field.within))
 
     return holds
 

@@ -22,6 +22,8 @@ from typing_extensions import is_typeddict
 
 from ..._internal.filters.parsing import parse_field_path
 from ..._internal.indexes.conversions import Conversion
+from ..._internal.indexes.index_fields import parse_zone
+from ..._internal.indexes.time_zones import TimeZone, are_alike
 from ..._internal.values.comparisons import as_number, as_number_or_its_text, converted
 from ..._internal.values.paths import MISSING, Path, escaped_name, path_text, position_of
 from .model_encodings import is_read_by_code, is_written_by_code, loaded_for, written_for
@@ -115,6 +117,10 @@ class Step:
     @property
     def has_default(self) -> bool:
         return self.default not in (Default.NONE, Default.UNKNOWN)
+
+
+def is_naive(value: Any) -> bool:
+    return isinstance(value, datetime) and value.utcoffset() is None
 
 
 def is_set(kind: Any) -> bool:
@@ -300,6 +306,11 @@ class FieldDescriptor:
         return is_numeric and self.is_recoded and any(as_number(self.written(it)) not in (None, it) for it in (1, 20))
 
     @property
+    def rounds_times(self) -> bool:
+        """msgspec rounds nanoseconds, which pydantic and the nodes cut off."""
+        return self.within is None and datetime in self.kinds
+
+    @property
     def omits_none(self) -> bool:
         """Whether the model writes no null for None, so that `$exists` means the same for its records."""
         owners = [each.owner for each in self._last]
@@ -399,6 +410,14 @@ class FieldDescriptor:
             return loaded_for(field, stored)
         elements = loaded_for(field, [stored])
         return next(iter(elements), MISSING) if isinstance(elements, list | tuple | AbstractSet) else MISSING
+
+    def localized(self, value: Any) -> Any:
+        """A time without a zone is in the one that the model declares, whichever a call names for its own times."""
+        return parse_zone(self.zone).localized(value) if self.zone and is_naive(value) else value
+
+    def has_other_zone_than(self, zone: TimeZone | None) -> bool:
+        """Whether the nodes, which take one zone for the call and for the records, would misread such a time."""
+        return bool(self.zone and zone and datetime in self.kinds and not are_alike(zone, parse_zone(self.zone)))
 
     def is_split(self, stored: str) -> bool:
         """Whether a text loads as a list, and not as its only element."""

@@ -19,7 +19,7 @@ from ..._internal.filters.parsing import invalid_filter, parse_filter
 from ..operations import Filter
 from .model_conditions import LISTS, ORDERS, decoded_filter, has_operators, limited_depth, tests_the_element
 from .model_descriptors import ABSENT, PRESENT, Default, FieldDescriptor, Step, Written, descriptor_of
-from .model_operands import meant_in_filter, stored_operand, untyped
+from .model_operands import in_declared_zone, meant_in_filter, stored_operand, untyped
 from .models import ModelMismatch
 
 BOUNDS = frozenset(ORDERS)
@@ -149,7 +149,8 @@ class Translation:
         return {**operators, name: None, **(PRESENT if name == "$ne" else {})}
 
     def _operand(self, field: FieldDescriptor, name: str, given: Any) -> Any:
-        return stored_operand(field, meant_in_filter(field, name, given), is_bound=name in BOUNDS)
+        meant = in_declared_zone(field, name, meant_in_filter(field, name, given))
+        return stored_operand(field, meant, is_bound=name in BOUNDS)
 
     def _argument(self, field: FieldDescriptor, name: str, given: Any) -> Any:
         if name in BOUNDS or name in ("$eq", "$ne", "$prefix"):
@@ -234,7 +235,7 @@ class EarlierTranslation(Translation):
 
     def _operand(self, field: FieldDescriptor, name: str, given: Any) -> Any:
         if not field.has_serializer:
-            return super()._operand(field, name, given)
+            return stored_operand(field, meant_in_filter(field, name, given), is_bound=name in BOUNDS)
         if isinstance(given, date | UUID | Decimal):
             raise field.not_stored("has a serializer")
         return untyped(given)

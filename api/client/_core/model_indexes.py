@@ -21,7 +21,7 @@ from ...errors import ChangeRefused, InvalidRequest, Reason
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..results import Record, Value
 from .declared_indexes import DeclaredIndex, definition_text, has_other_zones, warn_of_other_zones
-from .hints import warn_program
+from .hints import TypedSelection, warn_program
 from .model_paths import reads_numbers_from_text, with_substitutes
 from .models import (
     ModelField,
@@ -283,7 +283,9 @@ class ModelIndex:
         fields = tuple(self.fields[path].stored for path in paths)
         self.definition = IndexDefinition(name, prefix, fields, declared.unique, filter=index_filter(filter_text))
         if declared.zone and not any(field.zone for field in fields):
-            raise ModelMismatch(f"{self._label} has a zone, but no field of the type datetime")
+            raise ModelMismatch(
+                f"{self._label} has a zone, but no field of the type datetime; NaiveDatetime takes none"
+            )
         self._model = model
 
     def fields_under(self, rules: int) -> tuple[str, ...]:
@@ -376,7 +378,7 @@ class ModelIndex:
         if not values or values[0] is None:  # so that a missing value does not find all
             first = next(iter(self.fields))
             raise ModelMismatch(f"{self._label} needs a value for {first!r}: it has no entries for None", first)
-        return tuple(field.selection(value) for field, value in zip(self.fields.values(), values, strict=False))
+        return TypedSelection(map(ModelIndexField.selection, self.fields.values(), values))
 
     def is_one_value(self, selection: object) -> bool:
         """Whether all matches of a selection are in the order of their keys, so that none can move."""

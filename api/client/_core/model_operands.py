@@ -5,8 +5,9 @@ Functions raise ModelMismatch for an operand that does not fit, and NotStored fo
 
 import json
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
@@ -22,11 +23,14 @@ from ..._internal.values.comparisons import equality_test
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
 from .hints import warn_program
-from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_opaque
+from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_naive, is_opaque
 from .model_indexes import NUMBERS, conversion_of, fits
 from .model_stored_forms import Form, form_of
 from .models import ModelMismatch, is_mapping
 from .plain_models import json_form, loaded_as
+
+SKIPPED_MAX = timedelta(hours=2)
+"""By a change to summer time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,17 +89,31 @@ def _typed(field: FieldDescriptor, given: Any) -> Any:
     return value
 
 
-def check_forms(uses: Sequence[tuple[FieldDescriptor, Any]]) -> None:
-    """For the operands of one condition. Raises if their form is unclear, and warns if it may surprise."""
+def warn_of_forms(uses: Sequence[tuple[FieldDescriptor, Any]]) -> list[ModelMismatch]:
+    """For the operands of one condition. Returns why they are too unclear for a delete or a patch."""
     stored = [(field, meant) for field, meant in uses if isinstance(meant, Serialized)]
-    surprising = dict.fromkeys(field for field, meant in stored if meant.form is Form.LOOKALIKE)
+    for field in dict.fromkeys(field for field, meant in stored if meant.form is not Form.STORED):
+        warn_of_stored_form(field)
+    clear = {field for field, meant in stored if meant.form is Form.LOOKALIKE}
+    errors = []
     for field, meant in stored:
-        if meant.form is Form.UNCLEAR and field not in surprising:
+        if meant.form is Form.UNCLEAR and field not in clear:
             remedy = "a Decimal in the unit of the object, or " if field.has_other_unit else ""
             problem = f"has a serializer, so {meant.written} could mean the value or what is stored"
-            raise field.error(f"{problem}: give {remedy}a whole value as the model writes it")
-    for field in surprising:
-        warn_of_stored_form(field)
+            errors.append(field.error(f"{problem}: give {remedy}a whole value as the model writes it"))
+    return errors
+
+
+def warn_of_entries(field: FieldDescriptor, values: Iterable[Any]) -> None:
+    """For values that are looked up in an index as they are."""
+    if field.is_untyped or not field.is_recoded:
+        return
+    with suppress(ModelMismatch):  # no filter takes such a value, so there is no usual form to compare with
+        if any(is_form_unknown(field, each) or not _is_written_as_usual(field, each) for each in values):
+            warn_program(
+                f"the index has {field.label} as its serializer writes it, so the value of an object may not find it: "
+                "index a field that is stored as it is shown, or give the stored value to the client's own method"
+            )
 
 
 def warn_of_stored_form(field: FieldDescriptor) -> None:
@@ -167,6 +185,26 @@ def _parsed(field: FieldDescriptor, value: Any) -> Any:
         return day or convert_text(value, conversion, parse_zone(field.zone) if field.zone else None)
     except InvalidRequest as error:
         raise field.error(f"can't be {value!r}: {error.message}") from None
+
+
+def in_declared_zone(field: FieldDescriptor, relation: str, meant: Any) -> Any:
+    """Turns a time or a day of another zone into a moment, so that the nodes read the records in their own zone."""
+    if not (field.zone and isinstance(meant, Notation) and isinstance(meant.written, dict)):
+        return meant
+    operand = ConditionParser().operand(meant.written)
+    if not field.has_other_zone_than(operand.zone):
+        return meant
+    if isinstance(operand.value, datetime):
+        moment = operand.value
+    elif relation in ("$gte", "$lt"):
+        moment = start_of_day(operand.value, operand.zone)
+    elif relation in ("$gt", "$lte"):
+        moment = start_of_day(operand.value, operand.zone, 1) - timedelta.resolution
+    else:
+        raise field.not_stored("is compared with a day of another zone than its index has: give it to $gte and $lte")
+    with suppress(OverflowError):  # an old offset can have seconds, which no operand has
+        moment = moment.astimezone(UTC)
+    return Notation(time_operand(field, moment))
 
 
 def stored_operand(field: FieldDescriptor, meant: Any, *, is_bound: bool = False) -> Any:
@@ -250,8 +288,12 @@ def doubts_about(field: FieldDescriptor, meant: Any) -> list[Written] | None:
         value = ConditionParser().operand(value).value
     if isinstance(value, date) and field.kinds == [date] and field.within is not None:
         return _midnights_near(field, value)
+    if field.zone and is_naive(value) and date.min.year < value.year < date.max.year:
+        before, after = (field.localized(value + each).utcoffset() for each in (-SKIPPED_MAX, SKIPPED_MAX))
+        if before < after:  # the nodes take a time that the clocks skip for a later one
+            return None
     if isinstance(value, date) and field.kinds == [datetime]:
-        return _times_near(field, meant) if field.within is None or hasattr(value, "nanosecond") else []
+        return _times_near(field, meant) if field.rounds_times or hasattr(value, "nanosecond") else []
     if isinstance(value, list | Mapping) and value:
         return [] if field.classes == {str} and not field.is_set else None
     is_rounded = field.is_untyped or float in field.classes or (Decimal in field.classes and field.within is not None)

@@ -2,14 +2,14 @@
 
 import re
 from contextlib import suppress
-from datetime import datetime
+from decimal import Decimal
 from typing import Any
 
 from ...errors import format_key
 from ..operations import OrderBy
 from .hints import warn_program
 from .model_conditions import comparable, is_nan, shown_at
-from .model_descriptors import SAMPLES, FieldDescriptor, Written, descriptor_of
+from .model_descriptors import FieldDescriptor, Written, descriptor_of
 from .model_filters import Translation
 from .models import ModelMismatch
 from .query_pages import order_fields
@@ -27,7 +27,7 @@ class ModelOrder:
         self.stored: list[str] = []
         self.unconverted: list[str] = []
         self._is_ordered_as_stored = True
-        self._texts_of_times: list[FieldDescriptor] = []
+        self._texts: list[FieldDescriptor] = []
         self.condition: Written = {}
         self._is_descending = any(each.startswith("-") for each in texts)
         self._checked: list[FieldDescriptor] = []
@@ -47,9 +47,11 @@ class ModelOrder:
             self.unconverted.append(f"{sign or '+'}{field.stored}{options}")
             self.stored.append(self.unconverted[-1] + conversion)
             if conversion:
-                self._is_ordered_as_stored &= field.is_ordered_as_stored
-                if datetime in field.kinds and isinstance(field.written(SAMPLES[datetime][0]), str):
-                    self._texts_of_times.append(field)
+                is_text = any(isinstance(field.written(each), str) for each in field.samples[:1])
+                may_have_one_width = is_text and field.has_serializer and Decimal in field.kinds
+                self._is_ordered_as_stored &= field.is_ordered_as_stored or may_have_one_width
+                if is_text:
+                    self._texts.append(field)
             has_own_order = not (options or field.is_untyped or any(each.is_array for each in field.steps))
             if has_own_order and len(self._checked) == place:
                 self._checked.append(field)
@@ -65,10 +67,10 @@ class ModelOrder:
 
     def warn_of_texts(self) -> None:
         """For such an index. `check_next` notices a wrong order only among the results that are read."""
-        for field in self._texts_of_times:
+        for field in self._texts:
             warn_program(
-                f"{field.label} is ordered by an index of its texts, which is wrong for times with different offsets "
-                f"or digits: index it as {field.stored}:datetime"
+                f"{field.label} is ordered by an index of its texts, which is wrong for different lengths, signs "
+                f"or offsets: index it as {field.stored}:{field.order_conversion}"
             )
 
     def check_next(self, value: Any, key: bytes) -> None:

@@ -36,7 +36,7 @@ from .model_conditions import (
 from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
 from .model_indexes import CASELESS
-from .model_operands import Serialized, check_forms, is_form_unknown, warn_of_stored_form
+from .model_operands import Serialized, is_form_unknown, warn_of_entries, warn_of_forms, warn_of_stored_form
 from .model_orders import ModelOrder
 from .model_shards import CollectionKeys, ShardedKeys, tagged
 from .model_stored_forms import Form
@@ -89,7 +89,9 @@ class ModelFilter:
         self._is_indexed = is_indexed
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
-        self.tested_for_none: list[FieldDescriptor] = []
+        self._unclear: list[ModelMismatch] = []
+        self.indexed: list[FieldDescriptor] = []
+        """The fields for which the nodes do not return the records in doubt."""
         whole = self._of_filter(checked_filter(given))
         self._test = whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
@@ -130,8 +132,8 @@ class ModelFilter:
         test = tests.of_filter({name: condition})
         for field, _ in tests.uses:
             field.check_has_name()
-        check_forms(tests.uses)
-        self.tested_for_none += tests.tested_for_none
+        self._unclear += warn_of_forms(tests.uses)
+        warn_of_existence(tests.tested_for_none, condition)
         warn_of_case(self._model, name, condition)
         try:
             written = Translation(self._model).of_filter({name: condition})
@@ -145,6 +147,10 @@ class ModelFilter:
             test = partial(_holds_with_warning, operands[0][0], test, _test_as_written(written, operands))
         doubts = joined(tests.doubts())
         if doubts == [] or self._is_indexed(name, condition):
+            self.indexed += [field for field, _ in operands if doubts != []]
+            for field, meant in operands:
+                if is_form_unknown(field, meant):
+                    warn_of_entries(field, [meant])
             return Part(test, written, written, doubts)
         return Part(test, {} if doubts is None else {"$or": [written, *doubts]}, written, doubts)
 
@@ -211,13 +217,10 @@ class ModelFilter:
         except LOAD_ERRORS:
             return True
 
-    def warn_before_changes(self) -> None:
-        """A program may use `$exists` to change the records that lack a field, and mean to spare those with None."""
-        for field in self.tested_for_none:
-            warn_program(
-                f"$exists is also false where {field.label} is stored as null, because the objects are equal. Compare "
-                "it with None to say so, or select by what is stored with the client's own method"
-            )
+    def check_for_changes(self) -> None:
+        """A warning comes too late if a fragment, taken for the stored form, deletes every record."""
+        if self._unclear:
+            raise self._unclear[0]
 
     def options(self) -> dict[str, Any]:
         """For a method of the client. That of a subclass written for 0.2.0 takes no filter."""
@@ -258,6 +261,19 @@ def checked_filter(given: Filter | None) -> Mapping[str, Any]:
 
 def is_in_doubt(doubts: list[Written] | None, stored: bytes) -> bool:
     return doubts is None or any(parse_filter(text_of(each)).matches(stored) for each in doubts)
+
+
+def warn_of_existence(fields: Sequence[FieldDescriptor], condition: Any) -> None:
+    """A program may mean the records that lack a field, and not those with None."""
+    if not fields:
+        return
+    operators = condition if has_operators(condition) else {}
+    if operators.get("$ne", True) is None or any(operators.get(each) is not None for each in ("$eq", *ORDERS)):
+        return
+    warn_program(
+        f"$exists is also false where {fields[0].label} is stored as null, because the objects are equal. Compare "
+        "it with None to say so, or select by what is stored with the client's own method"
+    )
 
 
 def warn_of_case(model: type, path: str, condition: Any) -> None:

@@ -6,8 +6,8 @@ is a stored form if it loads as "ann", and is written as "user:ann" again. See d
 
 import math
 from collections.abc import Mapping
-from datetime import date
-from decimal import Decimal
+from datetime import date, datetime
+from decimal import ROUND_UP, Decimal
 from enum import Enum
 from typing import Any
 from uuid import UUID
@@ -21,12 +21,15 @@ from .model_indexes import NUMBERS
 PARTIAL = frozenset({"$prefix", "$lt", "$lte", "$gt", "$gte"})
 """The operators whose operand need not be a whole value."""
 
+SPELLED = (date, UUID, Decimal)
+"""The types whose operand may be a text. Equal datetimes and equal Decimals can have different ones."""
+
 
 class Form(Enum):
     OBJECT = "it is compared with the value of the object"
     STORED = "it is compared with what the model writes"
     LOOKALIKE = "the same, although it has the type of the field"
-    UNCLEAR = "it may be a part of either, and only another operand can tell"
+    UNCLEAR = "the same for a read, but it is no whole stored value, so nothing is changed by it alone"
 
 
 def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
@@ -38,9 +41,10 @@ def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
         return next((each for each in forms if each is not Form.OBJECT), Form.OBJECT)
     if isinstance(given, Mapping) and given.keys() in ({"$caseless"}, {"$numberDecimal"}):
         value = ConditionParser().operand(dict(given)).value
-        given = value if isinstance(value, str) else int(value) if value.is_finite() else None
-    if type(given) is str and field.has_serializer and all(issubclass(each, date | UUID) for each in field.classes):
-        return Form.STORED if _is_spelled_as_written(field, relation, given) else Form.OBJECT
+        given = value if isinstance(value, str) else int(value.to_integral(ROUND_UP)) if value.is_finite() else None
+    if type(given) is str and field.has_serializer and all(issubclass(each, SPELLED) for each in field.classes):
+        stored = Form.STORED if field.classes.isdisjoint({datetime, Decimal}) else Form.LOOKALIKE
+        return stored if _is_spelled_as_written(field, relation, given) else Form.OBJECT
     if not field.is_recoded:  # a plain number stays one, so that an index without :number serves
         is_number = type(given) in (int, float) and field.kinds == [Decimal] and as_number(field.written(1)) == 1
         return Form.STORED if is_number and abs(given) < math.inf else Form.OBJECT
@@ -50,9 +54,11 @@ def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
 
 
 def _is_spelled_as_written(field: FieldDescriptor, relation: str, given: str) -> bool:
-    """A bound counts if the written texts begin with their day, and so have an order."""
+    """A bound counts if the written texts have an order: they begin with their day, or are padded numbers."""
     if relation not in PARTIAL or UUID in field.classes:
         return _is_written_back(field, given)
+    if Decimal in field.classes:
+        return field.is_ordered_as_stored and _is_written_back(field, given)
     is_ordered = all(str(field.written(each)).startswith(str(each)[:10]) for each in field.samples)
     return is_ordered and (len(given) == len("2026-01-31") or _is_written_back(field, given))
 
@@ -84,7 +90,7 @@ def _of_text(field: FieldDescriptor, relation: str, given: str) -> Form:
 
 
 def _of_number(field: FieldDescriptor, given: float) -> Form:
-    """If a validator converts only integers, 1000.0 could be in either unit."""
+    """If a validator converts only integers, 9.5 is probably in the unit of the object."""
     if isinstance(given, bool):
         return Form.LOOKALIKE if field.written(given) is (not given) else Form.OBJECT
     loaded = field.loaded(given)
@@ -96,4 +102,4 @@ def _of_number(field: FieldDescriptor, given: float) -> Form:
     if not given and as_number(field.written(given)) == 0:
         return Form.STORED
     is_kept = isinstance(given, float) and isinstance(loaded, NUMBERS) and float(loaded) == given
-    return Form.UNCLEAR if is_kept else Form.LOOKALIKE
+    return Form.UNCLEAR if is_kept and given % 1 else Form.LOOKALIKE

@@ -8,6 +8,7 @@ model that needs it, and then the program has already loaded it.
 import dataclasses
 import re
 from codecs import BOM_UTF8
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
@@ -244,12 +245,18 @@ def path_choices(model: type, path: str, names: Sequence[str] = ()) -> list[list
             within = owner if is_pydantic(owner) else within
             steps.append(named)
         elif free:
-            steps.append([ModelField(steps[-1][-1].owner, name, name, (get_args(free[0]) or [Any])[-1])])
+            member = int if get_origin(free[0]) is Counter else (get_args(free[0]) or [Any])[-1]
+            steps.append([ModelField(steps[-1][-1].owner, name, name, member)])
         else:
             place = ".".join([model.__name__, *names[:depth]])
             by_alias = [each.name for each in fields if each.stored_name == name]
             known = dict.fromkeys(each.name for each in fields)
-            raise ModelMismatch(f"{place} has no field {name!r}{suggestion(name, known, by_alias)}", path)
+            advice = suggestion(name, known, by_alias)
+            if steps and name.isdigit() and any(map(is_array, alternatives(steps[-1][-1].annotation))):
+                advice += ". Only a filter takes a position in a list: to change an element, use update()"
+            elif depth > 1 and not known and any(map(is_mapping, element_types(steps[-2][-1].annotation))):
+                advice += f". A dot within a name needs a backslash: {names[depth - 1]}\\.{name}"
+            raise ModelMismatch(f"{place} has no field {name!r}{advice}", path)
     return steps
 
 

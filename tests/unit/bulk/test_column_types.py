@@ -138,3 +138,10 @@ def test_a_fraction_of_a_second_is_read(cell):
 def test_types_for_standard_input_name_the_missing_format():
     with pytest.raises(InvalidOptions, match="read as jsonl; if it is CSV, add --format csv"):
         FileLayout(keys=["id"], infer_types=True).checked("-")
+
+
+def test_inference_tells_that_it_takes_no_separator_of_thousands():
+    notes = []
+    layout = FileLayout(keys=["id"], infer_types=True, decimal_comma=True).checked("table.csv")
+    list(records_of(io.BytesIO(b"id;x\na;1.234,50\n"), layout, ImportWarnings(print, notes.append)))
+    assert notes[1].endswith("separator of thousands only with --type x:number")
