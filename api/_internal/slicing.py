@@ -30,6 +30,15 @@ A node that runs many computations in turn lets only a few go on from there, and
 """
 
 
+def per_slice(item_work: int) -> int:
+    """How many items of this price fill a slice, for a step that handles them in one call, such as a read.
+
+    >>> per_slice(1024), per_slice(10**9)
+    (32, 1)
+    """
+    return WORK_PER_SLICE // item_work or 1
+
+
 def finished(steps: Sliced[Result]) -> Result:
     """Runs a computation without pauses. A node must not, unless its work has a small bound."""
     try:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from ...api._internal.aggregates.accumulation import Accumulation
 from ...api._internal.filters.parsing import Filter
-from ...api._internal.slicing import WORK_PER_STEP, Sliced
+from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
 from ...api.limits import KIB, MIB
 from ...ring.hashing import hashed_part
 from ..storage.checksums import Damaged, verify_checksums
@@ -30,7 +30,7 @@ from ..storage.keyspace import (
 )
 from .cost import Cost
 from .encoding import EXPIRING_ROW, NUMBER_BYTES, ROW_HEAD_BYTES, SIZE_BYTES
-from .queries import PAIRS_PER_SLICE, ROWS_PER_READ, GroupCount, QuerySpec, ReadTimes, RowsDamaged
+from .queries import PAIR_WORK, ROWS_PER_READ, GroupCount, QuerySpec, ReadTimes, RowsDamaged
 
 RECORDS_PER_BATCH = 256
 BYTES_PER_BATCH = 64 * KIB
@@ -175,7 +175,7 @@ class AggregatePage:
         for each in ranges:
             start, end = index_range(group, spec.index, each)
             while start < end:
-                (stored,) = self._view.scan_keys([(start, end)], limit=min(PAIRS_PER_SLICE, spec.limit))
+                (stored,) = self._view.scan_keys([(start, end)], limit=min(per_slice(PAIR_WORK), spec.limit))
                 found = [key[skip:].partition(END)[2] for key in stored]
                 if not all(found):
                     raise RowsDamaged(group, "an index entry can't be read: it has no key")
@@ -188,7 +188,7 @@ class AggregatePage:
                 yield SEEK_WORK + ENTRY_WORK * len(found)
                 if entries >= spec.limit or size >= KEYS_BYTES_MAX:
                     return (list(keys), found[-1]) if value is not None else None
-                start = stored[-1] + b"\x00" if len(stored) == PAIRS_PER_SLICE else end
+                start = stored[-1] + b"\x00" if len(stored) == per_slice(PAIR_WORK) else end
         return sorted(keys), b""
 
     def _add_rows(self, group: int, rows: Sequence[Row]) -> Sliced[None]:

@@ -10,19 +10,19 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_SLICE, WORK_PER_STEP, Sliced
+from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, bounds_after, escape, row_key
 from .encoding import value_in_row
 from .merged_ranges import first_merged_pairs
 from .queries import (
-    BYTES_PER_SLICE,
+    HELD_BYTES_MAX,
+    LOOKUP_WORK,
     NO_TTL,
-    PAIRS_PER_SLICE,
+    PAIR_WORK,
     ROWS_PER_READ,
-    ROWS_PER_SLICE,
-    SCANS_PER_SLICE,
+    SEEK_WORK,
     TESTED_BYTES_PER_PAGE_MAX,
     GroupPair,
     NodeCounts,
@@ -81,10 +81,10 @@ class Examination:
             yield from self._spec.announce(keys)
         rows: list[bytes | None] = []
         size = 0
-        while len(rows) < len(keys) and size < BYTES_PER_SLICE:
+        while len(rows) < len(keys) and size < HELD_BYTES_MAX:
             rows += (some := self._view.get_many(keys[len(rows) : len(rows) + self._rows_per_read]))
             size += (added := sum(map(len, filter(None, some))))
-            self._rows_per_read = ROWS_PER_READ if added < BYTES_PER_SLICE else 1
+            self._rows_per_read = ROWS_PER_READ if added < HELD_BYTES_MAX else 1
         return [(pair, group, row) for (pair, group), row in zip(pairs, rows, strict=False)]
 
     def test(  # noqa: C901 - a further generator would cost each record
@@ -154,7 +154,8 @@ class Examination:
         live: list[bytes] = []
         start = 0
         while start < len(pairs) and (not start or self.has_work_left()):
-            tested, matches = yield from self.test((yield from self.read(pairs[start : start + ROWS_PER_SLICE])))
+            candidates = yield from self.read(pairs[start : start + per_slice(LOOKUP_WORK)])
+            tested, matches = yield from self.test(candidates)
             start += tested
             live += [keys[0][:skip] + pair for pair, _ in matches]
         return keys[:start], live, self.work - work_before
@@ -193,7 +194,7 @@ def _index_matches(
     found: list[Match] = []
     size = skipped = 0
     while True:
-        limit = min(examination.expected(len(found)), PAIRS_PER_SLICE)
+        limit = min(examination.expected(len(found)), per_slice(PAIR_WORK))
         entries = replace(entries, limit=limit, examined_max=spec.examined_max - examination.examined - skipped)
         pairs, keys_read, until = yield from next_pairs(view, groups, entries)
         is_last = not until and len(pairs) <= limit
@@ -202,7 +203,7 @@ def _index_matches(
             skipped += keys_read - len(pairs)
         start = 0
         while start < len(pairs):
-            some = pairs[start : start + min(ROWS_PER_SLICE, examination.expected(len(found)))]
+            some = pairs[start : start + min(per_slice(LOOKUP_WORK), examination.expected(len(found)))]
             tested, matches = yield from examination.test((yield from examination.read(some)))
             start += tested
             found += matches
@@ -240,13 +241,13 @@ def _scan_matches(
             break
         chunk = _chunk_rows(examination, spec, len(found), len(fronts) + 1)
         rest = _between(ranges[group], group, front, page_end, spec)
-        rows = view.scan(*rest, limit=chunk + 1, reverse=spec.descending, bytes_max=BYTES_PER_SLICE)
+        rows = view.scan(*rest, limit=chunk + 1, reverse=spec.descending, bytes_max=HELD_BYTES_MAX)
         candidates: list[Candidate] = [(key[PREFIX_BYTES:], group, stored) for key, stored in rows[:chunk]]
         tested, matches = yield from examination.test(candidates)
         passed[group] = candidates[tested - 1][0]
         if tested < len(rows):
             fronts[group] = rows[tested][0][PREFIX_BYTES:]
-        elif sum([len(stored) for _, stored in rows]) >= BYTES_PER_SLICE:
+        elif sum([len(stored) for _, stored in rows]) >= HELD_BYTES_MAX:
             after = (rest[0], rows[-1][0]) if spec.descending else (rows[-1][0] + b"\x00", rest[1])
             fronts |= yield from _first_keys(view, {group: after}, spec)
         found += matches
@@ -284,10 +285,11 @@ def _first_keys(view: EngineView, ranges: dict[int, KeyRange], spec: QuerySpec) 
     """The first key in the range of each group that has one."""
     groups = list(ranges)
     fronts: dict[int, bytes] = {}
-    for start in range(0, len(groups), SCANS_PER_SLICE):
+    count = per_slice(SEEK_WORK)
+    for start in range(0, len(groups), count):
         if start:
-            yield WORK_PER_SLICE
-        some = groups[start : start + SCANS_PER_SLICE]
+            yield count * SEEK_WORK
+        some = groups[start : start + count]
         scans = view.scan_keys([ranges[group] for group in some], limit=1, reverse=spec.descending)
         fronts.update({group: keys[0][PREFIX_BYTES:] for group, keys in zip(some, scans, strict=True) if keys})
     return fronts

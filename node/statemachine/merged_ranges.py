@@ -8,10 +8,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ...api._internal.slicing import WORK_PER_SLICE, Sliced
+from ...api._internal.slicing import Sliced
 from ..storage.engine import EngineView
 from ..storage.keyspace import Bounds, leading_fields
-from .queries import GroupPair, QuerySpec, first_pairs
+from .queries import GroupPair, QuerySpec, first_pairs, range_work
 
 
 def first_merged_pairs(
@@ -42,7 +42,7 @@ def first_merged_pairs(
             del found[spec.limit + 1 :]
             until = b""
             wanted = _up_to(wanted, found[-1][0], spec)
-        yield WORK_PER_SLICE
+        yield range_work(groups, read + len(found))
     return found, examined, until
 
 

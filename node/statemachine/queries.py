@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from ...api._internal.aggregates.aggregations import Aggregation
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
-from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_SLICE, WORK_PER_STEP, Sliced
+from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ...ring.hashing import hashed_part
 from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum
@@ -50,10 +50,10 @@ CHUNK_SPARE = 3
 LARGE_SHARE = 24
 """Groups exceed a share of this size by little, so their second scan is shorter than the first, not longer."""
 
-SCANS_PER_SLICE = 64
-ROWS_PER_SLICE = 32
-PAIRS_PER_SLICE = 512
-"""So many are read in one step, which is the work of a slice."""
+SEEK_WORK = 512
+PAIR_WORK = 64
+LOOKUP_WORK = 1024
+"""The work of starting a scan, of each key in it, and of reading a row by its key."""
 
 COUNTED_PAIR_WORK = 32
 """A count that must look into each pair does four times as much."""
@@ -63,8 +63,8 @@ PROJECTED_ROW_WORK = 128
 PAIRS_PER_SEEK = 16
 """A count takes about as long for the start of a range as for this many pairs."""
 
-BYTES_PER_SLICE = 64 * 1024
-"""Of rows that are read in one step, to be tested."""
+HELD_BYTES_MAX = 64 * 1024
+"""Of rows that wait to be tested. Each query keeps them in memory while it pauses (P12)."""
 
 READS_PER_PARSE = 2
 """So many bytes of adjacent rows are read in the time that one is parsed."""
@@ -259,11 +259,12 @@ def query_in_slices(
     size = 0
     is_dense = spec.with_records and not spec.index and len(wanted) >= ROWS_PER_SEEK_MIN * len(groups)
     rows = (yield from _read_ahead(view, wanted, spec)) if is_dense else {}
-    per_slice = ROWS_PER_SLICE if spec.with_records and not rows else PAIRS_PER_SLICE
-    for start in range(0, len(wanted), per_slice):
+    match_work = LOOKUP_WORK if spec.with_records and not rows else PAIR_WORK
+    count = per_slice(match_work)
+    for start in range(0, len(wanted), count):
         if start:
-            yield WORK_PER_SLICE
-        pairs = wanted[start : start + per_slice]
+            yield count * match_work
+        pairs = wanted[start : start + count]
         if rows:
             some = [(key, _row_of(key, group, rows[key], times)) for key, group in pairs]
         else:
@@ -313,10 +314,11 @@ def _read_ahead(view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec) 
         by_group.setdefault(group, []).append(key)
     rows: dict[bytes, bytes] = {}
     size = yielded = 0
+    count = per_slice(LOOKUP_WORK)
     for group, keys in by_group.items():
         keys.sort()
-        for first in range(0, len(keys), ROWS_PER_SLICE):
-            some = keys[first : first + ROWS_PER_SLICE]
+        for first in range(0, len(keys), count):
+            some = keys[first : first + count]
             last = row_key(group, some[-1])
             read = view.scan(row_key(group, some[0]), last + b"\x00", limit=len(some), bytes_max=BYTES_PER_SCAN)
             stored = [row for _, row in read]
@@ -348,7 +350,7 @@ def _first_records(view: EngineView, group: int, spec: QuerySpec, times: ReadTim
         if is_at_end or len(matches) > spec.limit or (size > spec.bytes_max and len(matches) > 1):
             break
         fitting = max(0, spec.bytes_max - size) * len(rows) // added
-        chunk = min(ROWS_PER_SLICE, fitting + 1, spec.limit + 1 - len(matches))
+        chunk = min(per_slice(LOOKUP_WORK), fitting + 1, spec.limit + 1 - len(matches))
         rest = _after(rest, rows[-1][0], spec)
         yield added // READS_PER_PARSE
     page = matches[: spec.limit]
@@ -379,6 +381,7 @@ def count_in_slices(
     counts: list[GroupCount] = []
     left, names_left, tested_bytes = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0
     pair_work = COUNTED_PAIR_WORK * (4 if spec.counted_fields or spec.all_indexes or spec.hash_tag else 1)
+    chunk_max = 2 * per_slice(LOOKUP_WORK) if spec.where else per_slice(PAIR_WORK)
     stored_ranges = [part.stored_ranges(groups) for part in spec.parts()]
     for place, group in enumerate(groups):
         counted = 0
@@ -387,7 +390,7 @@ def count_in_slices(
         for ranges in stored_ranges:
             rest = ranges[place]
             while True:
-                chunk = min(left, 2 * ROWS_PER_SLICE if spec.where else PAIRS_PER_SLICE)
+                chunk = min(left, chunk_max)
                 (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.descending)
                 is_cut = False
                 if spec.all_indexes:
@@ -446,7 +449,8 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
     ranges = spec.stored_ranges(groups)
     skip, prefixes = spec.pair_offset(), spec.key_prefixes
     first_scans = None
-    if len(groups) < SCANS_PER_SLICE and not (spec.where or prefixes or spec.hash_tag or times):
+    seeks_max = per_slice(SEEK_WORK)
+    if len(groups) < seeks_max and not (spec.where or prefixes or spec.hash_tag or times):
         first_scans = view.scan_keys(ranges, limit=chunk, reverse=spec.descending)
         if max(map(len, first_scans), default=0) < chunk:  # few matches: each group was read to its end
             pairs = [(key[skip:], group) for group, keys in zip(groups, first_scans, strict=True) for key in keys]
@@ -457,7 +461,7 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
     examined = hidden = 0
     while left:
         last_keys: dict[int, bytes] = {}  # of the groups that may have more
-        for some in _slices_of(list(left)):
+        for some in _portions(list(left), seeks_max):
             scans = first_scans or view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
             first_scans = None
             for group, scanned in compress(zip(some, scans, strict=True), scans):  # with few matches, most are empty
@@ -475,8 +479,8 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
                     last_keys[group] = tested[-1] if is_cut else scanned[-1]
             found.sort(key=_pair_of, reverse=spec.descending)
             del found[spec.limit + 1 :]
-            if len(some) == SCANS_PER_SLICE or hidden:
-                yield WORK_PER_SLICE
+            if len(some) == seeks_max or hidden:
+                yield len(some) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
         left = {
             group: _after(left[group], key, spec)
             for group, key in last_keys.items()
@@ -488,7 +492,7 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
             until = (max if spec.descending else min)(last_keys[group][skip:] for group in left)
             return [each for each in found if not _precedes(until, each[0], spec)], examined, until
         is_first_large = chunk == share >= LARGE_SHARE and not spec.where and not spent.expired and not hidden
-        chunk_max = 2 * ROWS_PER_SLICE if spec.where or spent.expired or hidden else spec.limit + 1
+        chunk_max = 2 * per_slice(LOOKUP_WORK) if spec.where or spent.expired or hidden else spec.limit + 1
         chunk, share = chunk // 3 if is_first_large else min(chunk * 2, chunk_max), 0
     return found, examined, b""
 
@@ -511,8 +515,13 @@ def _first_pairs_of_ranges(
             # No key is empty, so this pair is between the matches of the two ranges.
             between = (part if spec.descending else following).bounds.start
             return found, examined, between if END in between else between + END
-        yield WORK_PER_SLICE
+        yield range_work(groups, read)
     return found, examined, b""
+
+
+def range_work(groups: Sequence[int], pairs: int) -> int:
+    """The work of reading one of several ranges. Setting it up takes as long as a few seeks."""
+    return (len(groups) + 4) * SEEK_WORK + pairs * PAIR_WORK
 
 
 def _selected_by_key(keys: list[bytes], skip: int, spec: QuerySpec) -> list[bytes]:
@@ -566,11 +575,11 @@ def _matching(
     live: list[bytes] = []
     start = size = 0
     room = TESTED_BYTES_PER_PAGE_MAX - tested_bytes
-    while (size < room or not start) and (some := keys[start : start + (ROWS_PER_SLICE if room > 0 else 1)]):
+    while (size < room or not start) and (some := keys[start : start + (per_slice(LOOKUP_WORK) if room > 0 else 1)]):
         pairs = [(key[skip:], group) for key in some]
         if spec.announce is not None:
             yield from spec.announce(row_keys_of(pairs, spec))
-        matches = _matches(view, pairs, with_records, NO_TTL, BYTES_PER_SLICE)
+        matches = _matches(view, pairs, with_records, NO_TTL, HELD_BYTES_MAX)
         start += len(matches)
         for key, (pair, row) in zip(some, matches, strict=False):
             size += len(row)
@@ -580,8 +589,9 @@ def _matching(
                 and (not spec.once or is_first_entry(key, row, spec))
             ):
                 live.append(key)
+        work = len(matches) * LOOKUP_WORK + response_bytes(matches)
         matches.clear()  # or each query that waits for its turn would keep them
-        yield WORK_PER_SLICE
+        yield work
     return keys[:start], live, size
 
 
@@ -603,10 +613,10 @@ def is_first_entry(key: bytes, row: bytes, spec: QuerySpec) -> bool:
     return key.startswith((max if spec.once_last else min)(entries, default=b""), PREFIX_BYTES)
 
 
-def _slices_of(groups: Sequence[int]) -> Sequence[Sequence[int]]:
-    if len(groups) <= SCANS_PER_SLICE:
+def _portions(groups: Sequence[int], count: int) -> Sequence[Sequence[int]]:
+    if len(groups) <= count:
         return (groups,)
-    return [groups[start : start + SCANS_PER_SLICE] for start in range(0, len(groups), SCANS_PER_SLICE)]
+    return [groups[start : start + count] for start in range(0, len(groups), count)]
 
 
 def _after(bounds: KeyRange, key: bytes, spec: QuerySpec) -> KeyRange:

@@ -97,10 +97,10 @@ def draw_world(seed: int) -> World:
         KEYS_PER_PAGE_MAX=2,
         STEP_RECORDS_MAX=1,
         OPERATIONS_PER_SLICE=3,
-        MATCHES_PER_SLICE=2,
+        MATCH_WORK=16_384,
         CLAIMS_PER_PART_MAX=2,
     )
-    if constants.keys() & {"OPERATIONS_PER_SLICE", "MATCHES_PER_SLICE"}:  # results and pages pause as often
+    if constants.keys() & {"OPERATIONS_PER_SLICE", "MATCH_WORK"}:  # results and pages pause as often
         constants["WORK_PER_SLICE"] = 512
     if "value_bytes_max" in limits and dice.chance(0.7):  # the budgets are at least a multiple of this limit
         # Any single patch must fit, because the model accepts a refusal only in a batch or a transaction.

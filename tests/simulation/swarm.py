@@ -145,7 +145,7 @@ LIMITS: Mapping[str, Limit] = {
         [
             (seams.REPLICATION_INIT, with_tiny_slices),
             *constants("OPERATIONS_PER_SLICE", 2, batches),
-            *constants("MATCHES_PER_SLICE", 2, local_query),
+            *constants("MATCH_WORK", 16_384, local_query),
             *constants("WORK_PER_SLICE", 512, slices),
             *constants("CHECKING_WORK_MAX", 1, batches),
             *constants("LIGHT_OPERATION_BYTES_MAX", 0, batches),

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
-from ....api._internal.slicing import Sliced
+from ....api._internal.slicing import Sliced, per_slice
 from ....api._internal.wire.merge import NodeMatches
 from ....api.errors import Overloaded, Reason
 from ....ring.topology import group_of_partition
@@ -50,11 +50,8 @@ QUERIES_AT_ONCE_MAX = 32
 LARGE_QUERIES_MAX = 2
 """So many of them may take large records apart (P12). With two, one slow filter does not hold up all the others."""
 
-MATCHES_PER_SLICE = 128
-"""A count, or a query for no more matches than this, begins without waiting for its turn."""
-
-MATCHES_OF_ONE_GROUP_PER_SLICE = 256
-"""The same for one group, which needs one seek and no merge. A query with a hash tag asks it for a whole page."""
+MATCH_WORK = 256
+"""Of finding and merging a match; half as much in one group. A page that exceeds a slice first waits for its turn."""
 
 CONFIRM_S_MAX = 0.5
 """If no majority confirms the leader within this time, the group is refused."""
@@ -182,7 +179,7 @@ class LocalQueries:
             self.refused += 1
             raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node", {"retry_after_ms": "100"})
         self._backlog += 1
-        matches_max = MATCHES_PER_SLICE if len(groups) > 1 else MATCHES_OF_ONE_GROUP_PER_SLICE
+        matches_max = per_slice(MATCH_WORK if len(groups) > 1 else MATCH_WORK // 2)
         needs_turn = spec.limit > matches_max and not spec.count_only
         may_share = not needs_turn
         slots = self._query_slots

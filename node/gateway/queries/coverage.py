@@ -16,6 +16,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from ....api._internal.slicing import per_slice
 from ....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
 from ....api.errors import InvalidRequest
 from ....api.limits import Limits
@@ -27,7 +28,7 @@ from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.catalog import decode_catalog
 from ...statemachine.queries import GroupCount, IndexCount, QuerySpec
 from ..gathering import Gathering, GatheringRoom
-from ..leader.local_query import MATCHES_PER_SLICE, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
+from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
 from ..records import incomplete_error, is_stale
 from ..routing.failures import UNANSWERED
 from ..routing.lost_groups import LostReplicas, no_healthy_replica
@@ -104,7 +105,7 @@ class Coverage:
             page.missing = await ask_leaders(question, groups, deadline=deadline, retry_until=deadline)
             if page.missing and not request.allow_partial:
                 raise incomplete_error(page.missing)
-            if spec.limit > MATCHES_PER_SLICE:
+            if spec.limit > per_slice(MATCH_WORK):
                 await next_slice()  # for the merge: the answers to many queries arrive in one frame
         return page
 

@@ -59,7 +59,7 @@ async def filled(cluster):
 def hold_slices(monkeypatch):
     """A query with more than two records pauses between them, until the event is set."""
     may_continue = asyncio.Event()
-    monkeypatch.setattr(queries, "ROWS_PER_SLICE", 2)
+    monkeypatch.setattr(queries, "LOOKUP_WORK", 16_384)
     monkeypatch.setattr(local_query, "next_slice", may_continue.wait)
     return may_continue
 

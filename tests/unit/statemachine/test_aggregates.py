@@ -68,7 +68,7 @@ def counted(engine, groups, next_spec, **options):
 def test_a_match_counts_once_while_its_entries_move_and_the_route_changes(seed, monkeypatch):
     """Whatever ends a page. Records that have expired, or lack the prefix or the tag, never count."""
     dice = random.Random(seed)
-    monkeypatch.setattr(aggregates, "PAIRS_PER_SLICE", dice.choice((2, 512)))
+    monkeypatch.setattr(aggregates, "PAIR_WORK", dice.choice((16_384, 64)))
     monkeypatch.setattr(aggregates, "KEYS_BYTES_MAX", dice.choice((30, MIB)))
     engine = DictEngine()
     keys = {

@@ -74,7 +74,7 @@ def test_the_pages_have_each_live_match_once_and_in_order_whatever_ends_them(see
             row.entry, row.padding = dice.choice((b"u", b"v", b"w")), dice.choice((0, 0, 400))
             row.expiry_ms = dice.choice((0, 0, EXPIRED_MS, LIVE_MS))
         monkeypatch.setattr(filtered_queries, "TESTED_BYTES_PER_PAGE_MAX", dice.choice((1, 3_000, MIB)))
-        monkeypatch.setattr(filtered_queries, "BYTES_PER_SLICE", dice.choice((1, 600, MIB)))
+        monkeypatch.setattr(filtered_queries, "HELD_BYTES_MAX", dice.choice((1, 600, MIB)))
         spec = replace(
             SPEC,
             index=dice.choice(("", "i")),
