@@ -54,7 +54,7 @@ from .states import (
     StalenessBound,
     Writes,
 )
-from .support import HEARTBEAT_INTERVAL_S, Support
+from .support import HEARTBEAT_INTERVAL_S, SUPPORT_S, Support
 from .validation import TERM_JUMP_MAX, InvalidMessage, check_numbers, decode_entries
 
 RANK_DELAY_S = 0.1
@@ -300,7 +300,7 @@ class Replica(Generic[Pending]):
         assert state is not None, "only a leader can transfer its leadership"
         assert target in self.configuration.voting_nodes
         assert target != self.node_id, "a leader transfers its leadership to itself"
-        state.transfer = LeadershipTransfer(target, now + TRANSFER_TIMEOUT_S * self.support.timeout_factor)
+        state.transfer = LeadershipTransfer(target, now + self._at_least_a_response(TRANSFER_TIMEOUT_S))
         self._replicate(state, now)
         self._advance_transfer(state, now)
         return self._take_ready()
@@ -747,7 +747,11 @@ class Replica(Generic[Pending]):
         return self.configuration.has_quorum(lambda voter: voter not in nodes)
 
     def _election_timeout_s(self) -> float:
-        return ELECTION_TIMEOUT_S * self.support.timeout_factor * self._rng.uniform(1, 2)
+        return self._at_least_a_response(ELECTION_TIMEOUT_S) * self._rng.uniform(1, 2)
+
+    def _at_least_a_response(self, timeout_s: float) -> float:
+        """A timeout, made long enough for the responses of the other voters, which wait for their syncs."""
+        return max(timeout_s * self.support.timeout_factor, self.support.response_s(self.configuration, self.node_id))
 
     def _campaign(self, now: float) -> None:
         """Asks for pre-votes (section 9.6), if this replica may become the leader now.
@@ -1028,7 +1032,7 @@ class Replica(Generic[Pending]):
 
     def _has_lost_quorum(self, state: LeaderState[Pending], now: float) -> bool:
         """Whether a leader without the support of a majority should stop waiting for it."""
-        wait_s = self.support.support_s if self._has_quorum_without(self.support.broken_links) else 0.0
+        wait_s = self._at_least_a_response(SUPPORT_S) if self._has_quorum_without(self.support.broken_links) else 0.0
         return self.support.patience.has_expired(state.quorum_active_at + wait_s, now)
 
     def _become_quiet(self, state: LeaderState[Pending], now: float) -> None:

@@ -26,6 +26,7 @@ from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from .catch_up import CatchUpWindow
+from .configuration import Configuration
 from .patience import Patience
 
 HEARTBEAT_INTERVAL_S = 0.15
@@ -40,6 +41,12 @@ DRIFT_MAX = 0.1
 SUPPORT_FROM_S = (1 - DRIFT_MAX) * SUPPORT_S
 RESTART_HOLD_S = (1 + DRIFT_MAX) * SUPPORT_S
 """After this time, all support that a node gave before a restart has expired."""
+
+SYNCS_PER_RESPONSE = 3
+"""A response waits for the sync that is running, and for its own. The third is a margin."""
+
+RESPONSE_S_MAX = 30.0
+"""Disks may have become fast since their last syncs, and only another attempt shows that."""
 
 SENT_HEARTBEATS_MAX = 64
 EPOCH_BITS = 32
@@ -191,6 +198,19 @@ class Support:
                 reported = DiskRoom(heartbeat.disk_room_for_reads, heartbeat.disk_room_for_deletes)
                 self._disk_rooms[peer] = reported if heartbeat.HasField("disk_room_for_reads") else UNKNOWN_ROOM
         return is_restarted
+
+    def response_s(self, configuration: Configuration, own_id: str) -> float:
+        """How long the fastest quorum needs to respond to this node, by its disks. 0 if no quorum can respond."""
+
+        def sync_s(voter: str) -> float:
+            if voter == own_id:
+                return 0.0
+            if voter in self.broken_links or voter in self.stalled_disks:
+                return inf
+            return self.usual_syncs_s.get(voter, self.usual_sync_s)
+
+        slowest_s = -configuration.quorum_value(lambda voter: -sync_s(voter)) if configuration.voters else inf
+        return 0.0 if slowest_s == inf else min(SYNCS_PER_RESPONSE * slowest_s, RESPONSE_S_MAX)
 
     def room_of(self, peer: str) -> DiskRoom:
         """What one of `full_disks` has reported last."""

@@ -76,11 +76,11 @@ class FaultFreeCluster:
         names = {machine.node_id: machine.name for machine in self.machines}
         return {names[node] for node in leader.configuration.members} if leader is not None else set()
 
-    async def write_records(self, count: int) -> None:
+    async def write_records(self, count: int, timeout_s: float = 5) -> None:
         clock = self.machine("n1").clock
         for number in range(count):
             request = kv_pb2.SetRequest(key=b"key:%d" % number, value=b"value:%d" % number)
-            await self.run_on("n1", lambda node, r=request: node.gateway.mutate(r, clock.now() + 5))  # type: ignore[misc]
+            await self.run_on("n1", lambda node, r=request: node.gateway.mutate(r, clock.now() + timeout_s))  # type: ignore[misc]
 
     async def check_records(self, count: int, through: str) -> None:
         clock = self.machine(through).clock

@@ -220,3 +220,22 @@ def test_a_move_ends_although_only_a_slow_disk_stays() -> None:
         await cluster.check_records(RECORDS, through="n1")
 
     run(scenario, 3)
+
+
+@pytest.mark.parametrize(
+    "sync_s", [pytest.param(0.7, marks=pytest.mark.long), 1.2, pytest.param(4, marks=pytest.mark.long)]
+)
+def test_elections_end_although_all_syncs_outlast_their_timeout(sync_s: float) -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        for machine in cluster.machines:
+            machine.sync_s = (sync_s, 1.1 * sync_s)
+        cluster.kill("n3")
+        await cluster.write_records(RECORDS, timeout_s=25 * sync_s)
+        cluster.machine("n3").boot()
+        await cluster.write_records(2 * RECORDS, timeout_s=15 * sync_s)
+        gained = leaderships_gained(cluster)
+        await cluster.write_records(RECORDS, timeout_s=5 * sync_s)
+        assert leaderships_gained(cluster) == gained
+
+    run(scenario, 3)
