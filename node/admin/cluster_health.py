@@ -20,6 +20,7 @@ from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 from ..backups.last_backup import reported_points
+from ..rebalance.moves import is_quorum
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK
 from .copy_status import encode_copy, reported_copies, stall_text
 from .healing_status import describe_healing
@@ -59,6 +60,7 @@ class ClusterReport:
     voters: Mapping[int, Sequence[str]] = field(default_factory=dict)
     missing_space: Mapping[str, int] = field(default_factory=dict)
     """By node id, the bytes that moves to it wait for."""
+    joint_halves: Mapping[int, Sequence[Sequence[str]]] = field(default_factory=dict)
 
     @cached_property
     def unhealthy(self) -> frozenset[tuple[str, int]]:
@@ -88,13 +90,16 @@ class ClusterReport:
 
     @cached_property
     def working_replicas(self) -> Counter[int]:
-        """The number of partitions by the number of their working replicas."""
-        stores = (self.descriptions.keys() - self.stalled).__contains__
-        damaged = Counter(group for node, group in self.unhealthy if stores(node) and node in self.voters_of(group))
-        return Counter(
-            sum(map(stores, self.voters.get(group, targets))) - damaged.get(group, 0)
-            for group, targets in enumerate(self.topology.targets, start=group_of_partition(0))
-        )
+        """The number of partitions by the number of their working replicas, in the weaker half if they have two."""
+        storing = self.descriptions.keys() - self.stalled
+        damaged: dict[int, set[str]] = {}
+        for node, group in self.unhealthy:
+            damaged.setdefault(group, set()).add(node)
+        counts: Counter[int] = Counter()
+        for group in map(group_of_partition, range(self.topology.partitions)):
+            working = storing - damaged[group] if group in damaged else storing
+            counts[min(map(len, map(working.intersection, self.halves_of(group))))] += 1
+        return counts
 
     @cached_property
     def rebuilding(self) -> Counter[str]:
@@ -111,21 +116,17 @@ class ClusterReport:
             number
             for number, group in enumerate(range(group_of_partition(0), group_of_partition(self.topology.partitions)))
             if group in led_there
-            or (
-                not full.isdisjoint(self.voters_of(group))
-                and len(with_space.intersection(self.voters_of(group))) <= len(self.voters_of(group)) // 2
-            )
+            or (not full.isdisjoint(self.voters_of(group)) and not is_quorum(with_space, self.halves_of(group)))
         ]
 
     @cached_property
     def stalled_partitions(self) -> list[int]:
         """The partitions that commit nothing, because their majority needs a stalled disk."""
         storing = self.descriptions.keys() - self.stalled
-        voters = (self.voters_of(group_of_partition(number)) for number in range(self.topology.partitions))
         return [
             number
-            for number, nodes in enumerate(voters)
-            if not self.stalled.isdisjoint(nodes) and 2 * len(storing.intersection(nodes)) <= len(nodes)
+            for number, group in enumerate(map(group_of_partition, range(self.topology.partitions)))
+            if not self.stalled.isdisjoint(self.voters_of(group)) and not is_quorum(storing, self.halves_of(group))
         ]
 
     @cached_property
@@ -141,6 +142,10 @@ class ClusterReport:
     def voters_of(self, group: int) -> Sequence[str]:
         """The nodes with a voter of the group."""
         return self.voters.get(group, self.topology.targets_of(group))
+
+    def halves_of(self, group: int) -> Sequence[Sequence[str]]:
+        """The sets of voters of which a quorum needs a majority each."""
+        return self.joint_halves.get(group) or [self.voters_of(group)]
 
 
 def judge_health(report: ClusterReport) -> tuple[cluster_pb2.ClusterHealth, list[cluster_pb2.HealthProblem]]:

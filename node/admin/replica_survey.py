@@ -67,8 +67,10 @@ def working_voters(replica: Replica[PendingCommand], living_peers: Container[str
     """Only the leader knows that a replica on a living peer is lost, damaged or without space."""
     members = {} if replica.leader_state is None else replica.leader_state.progress
     failed = {node for node, each in members.items() if each.is_lost or each.needs_snapshot or each.is_disk_full}
-    return sum(
-        replica.is_healthy if node == replica.node_id else node in living_peers and node not in failed
+    working = {
+        node
         for node in replica.configuration.voting_nodes
         if node not in stalled
-    )
+        and (replica.is_healthy if node == replica.node_id else node in living_peers and node not in failed)
+    }
+    return min(len(working.intersection(half.voting_nodes)) for half in replica.configuration.halves)

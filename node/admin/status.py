@@ -14,7 +14,7 @@ from ..gateway.routing.leader_cache import LeaderCache
 from ..gateway.routing.router import Router
 from ..gateway.routing.scatter import ask_nodes
 from ..own_records.topology_store import TopologyStore
-from ..rebalance.moves import describe_moves, missing_space, voters_of_moving_groups
+from ..rebalance.moves import describe_moves, joint_halves, missing_space, voters_of_moving_groups
 from ..rebalance.rebalancer import CollectedPlacements, PlacementCollector
 from ..runtime.clock import Clock
 from ..storage.replica_records import DAMAGED, GONE, HEALTHY, INSTALLING
@@ -135,7 +135,8 @@ class ClusterStatusCollector:
         )
         report = await self._collect_report(topology, voters_of_moving_groups(placements), deadline)
         self._check_still_member(report)
-        health, problems = judge_health(replace(report, missing_space=missing_space(placements)))
+        report = replace(report, missing_space=missing_space(placements), joint_halves=joint_halves(placements))
+        health, problems = judge_health(report)
         descriptions, members = report.descriptions, report.members
         return cluster_pb2.StatusResponse(
             cluster_name=topology.cluster_name,

@@ -252,3 +252,12 @@ def test_a_stalled_copy_is_named(voters: str, expected: str) -> None:
     assert (cluster_pb2.ClusterHealth.Name(health), problem.reason) == (f"CLUSTER_HEALTH_{expected}", "COPY_STALLED")
     source, target = (report.topology.node(each).name for each in "ac")
     assert problem.message == f"1 copy is stalled: partition 0 from {source} to {target} (no room)"
+
+
+def test_a_joint_group_needs_a_majority_of_each_half() -> None:
+    """Three of its five voters store, but only one of the three incoming ones."""
+    stalled = {"d": "disk stalled", "e": "disk stalled"}
+    report = report_of(Case(NOT_SERVING, topology=OF_FIVE, blockers=stalled))
+    assert (report.stalled_partitions, min(report.working_replicas)) == ([], 3)
+    joint = replace(report, joint_halves={1: ("cde", "abc")})
+    assert (joint.stalled_partitions, min(joint.working_replicas)) == ([0], 1)
