@@ -24,7 +24,7 @@ from ..quorum_recovery.inspection import StoppedNode, UnusableFolder, open_stopp
 from ..quorum_recovery.planning import RecoveryRefused, plan_recovery
 from ..quorum_recovery.plans import GroupVerdict, RecoveryPlan
 from ..quorum_recovery.reports import NodeReport
-from ..quorum_recovery.salvage import salvaged_records
+from ..quorum_recovery.salvage import is_whole, salvaged_records
 from ..quorum_recovery.verdicts import UNSAFE_WARNING, describe_replicas, explain_verdict, summarize
 from ..storage.engine import EngineFailed
 from ..storage.folder_lock import FolderError
@@ -134,6 +134,8 @@ def print_salvaged(nodes: Sequence[StoppedNode], partition: int) -> None:
     except OSError as error:
         raise CommandFailed(f"the output is incomplete: {error.strerror}") from error
     typer.echo("Writes that this replica had not applied are missing, which may be parts of transactions.", err=True)
+    if not is_whole(node.engine, group):
+        raise CommandFailed("this may be only a part of the partition: the replica may be half copied or half deleted")
     if damaged:
         raise CommandFailed(f"damaged records that are left out: {damaged}. All others were printed")
 

@@ -10,6 +10,7 @@ from ..statemachine.encoding import decode_row
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Engine
+from ..storage.replica_records import DAMAGED, HEALTHY, load_replica_record
 from ..storage.scanning import scan_all
 
 LAST_ENTRIES_READ = 8
@@ -32,6 +33,18 @@ def salvaged_records(engine: Engine, group: int, on_damage: Callable[[bytes], No
             indexes.setdefault(name, []).append(value)
         ttl_s = (row.expiry_ms - now_ms) / 1000 if row.expiry_ms else None
         yield Record(key, row.value, row.version, row.create_version, indexes, ttl_s=ttl_s)
+
+
+def is_whole(engine: Engine, group: int) -> bool:
+    """False if the replica may have been receiving a copy, or deleting its rows."""
+    with suppress(Damaged):
+        record = load_replica_record(engine, group)
+        if record is not None and record.status in (HEALTHY, DAMAGED):
+            return True
+    with suppress(Damaged):
+        counted = load_state(engine, group).keys
+        return counted == sum(1 for _ in scan_all(engine, *keyspace.kind_range(keyspace.Kind.ROW, group)))
+    return False
 
 
 def last_log_time_ms(engine: Engine, group: int) -> int:

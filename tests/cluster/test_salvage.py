@@ -1,7 +1,7 @@
 """One damaged row must not cost all records of a partition that has no other copy."""
 
 import pytest
-from support.stopped_nodes import change
+from support.stopped_nodes import change, write_to
 
 from ringhold import DataLoss
 from ringhold.node.cli.app import main
@@ -37,6 +37,11 @@ def test_the_records_of_an_only_copy_outlive_its_vote(tmp_path, capsys):
         assert main(["recover", "salvage", "--data-dir", str(folder), "--partition", "0"]) == 1
         printed = capsys.readouterr()
         assert "the record of b'damaged' is damaged" in printed.err
+        assert "only a part" not in printed.err
+        with write_to(folder / "engine", "sqlite") as (_, batch):
+            batch.delete(keyspace.row_key(GROUP, b"damaged"))
+        assert main(["recover", "salvage", "--data-dir", str(folder), "--partition", "0"]) == 1
+        assert "only a part" in capsys.readouterr().err
         saved = tmp_path / "saved.jsonl"
         saved.write_text(printed.out)
         assert main(["recover", "--unsafe", "--yes", "--restart-empty", "--data-dir", str(folder)]) == 0
