@@ -9,12 +9,18 @@ from ...api._internal.filters.parsing import Filter
 from ...api._internal.wire import page_token
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.topology import Topology
-from ..statemachine.queries import QuerySpec
+from ..statemachine.query_spec import (
+    NO_INDEX,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+)
 from ..storage.keyspace import Bounds, bounds_after
 from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
-from .queries.coverage import Coverage
+from .queries.coverage import Coverage, reading_of
 from .queries.filters import filter_identity
-from .queries.scan import NO_INDEX, check_selection, selected_groups, selected_keys
+from .queries.scan import check_selection, selected_groups, selected_keys
 
 
 class FilteredDeletes:
@@ -45,18 +51,17 @@ class FilteredDeletes:
                 return kv_pb2.DeleteRangeResponse(count=count)
             bounds = bounds_after(bounds, position.following, descending=False)
         spec = QuerySpec(
-            index=NO_INDEX,
-            bounds=bounds,
-            descending=False,
-            limit=recheck.keys_per_page(limits),
-            bytes_max=TOKEN_KEY_BYTES_MAX,
-            with_records=False,
-            examined_max=limits.page_examined_max,
-            filter=wanted,
+            source=Source(index=NO_INDEX, bounds=bounds),
+            limits=PageLimits(
+                matches_max=recheck.keys_per_page(limits),
+                bytes_max=TOKEN_KEY_BYTES_MAX,
+                examined_max=limits.page_examined_max,
+            ),
+            test=RecordTest(filter=wanted),
         )
         scan = scan_of(request)
         groups = selected_groups(scan, topology)
-        page = (await self._coverage.gather(groups, spec, scan, deadline)).merge(spec, groups)
+        page = (await self._coverage.gather(groups, spec, reading_of(scan), deadline)).merge(spec, groups)
         if not page.matches and not page.more:
             return kv_pb2.DeleteRangeResponse(count=count)
         following = page.resume if page.more and page.resume else b""

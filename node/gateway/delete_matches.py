@@ -12,8 +12,6 @@ from collections.abc import Sequence
 from functools import partial
 from itertools import chain, repeat
 
-from msgspec.structs import replace
-
 from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.indexes.selections import SELECTION_LEVEL, check_whole_index
 from ...api._internal.wire import page_token
@@ -21,15 +19,18 @@ from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..statemachine.levels import not_enabled
-from ..statemachine.queries import QuerySpec
+from ..statemachine.query_spec import (
+    QuerySpec,
+    selected_entries,
+)
 from ..statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
 from ..storage.keyspace import AFTER_END, END
 from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
-from .queries.coverage import Coverage
+from .queries.coverage import Coverage, Reading
 from .queries.index_query import index_page
 from .queries.key_walk import is_walk, position_in, token_of
 from .queries.plans import NOTHING, Plan, Planner
-from .queries.sweep import Sweep, SweepPosition, common_prefixes, selected_entries
+from .queries.sweep import Sweep, SweepPosition, common_prefixes
 
 
 def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[bytes, ...]:
@@ -39,13 +40,13 @@ def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[byte
 
 def is_one_value(spec: QuerySpec) -> bool:
     """Whether all matches have the same index value. Then they are in the order of their keys, and none can move."""
-    start, end = spec.bounds
+    start, end = spec.source.bounds
     return start.endswith(END) and end == start.removesuffix(END) + AFTER_END
 
 
 def found_by(position: PendingKeys, spec: QuerySpec) -> list[tuple[bytes, ...]]:
     """The conditions as they were when the token was made, so that a repeated page has the same commands (P3)."""
-    return list(map(with_rebuilt_id, spec.where, chain(position.rebuilt_ids, repeat(0))))
+    return list(map(with_rebuilt_id, spec.test.where, chain(position.rebuilt_ids, repeat(0))))
 
 
 class MatchDeletes:
@@ -91,7 +92,7 @@ class MatchDeletes:
         if len(start.last_key) > limits.key_bytes_max:
             raise page_token.invalid_token("the page token is damaged")
         await self._check_indexes(plan, plan.groups[:1], deadline)
-        spec = replace(plan.spec, limit=limits.page_examined_max, examined_max=limits.page_examined_max)
+        spec = plan.spec.with_limits(matches_max=limits.page_examined_max, examined_max=limits.page_examined_max)
         prefixes = affected_prefixes(user, request.key_prefix)
         sweep = Sweep(coverage=self._coverage, plan=plan._replace(spec=spec), prefixes=prefixes, deadline=deadline)
         keys, following = await sweep.next_keys(start)
@@ -100,8 +101,8 @@ class MatchDeletes:
 
     async def _check_indexes(self, plan: Plan, groups: Sequence[int], deadline: float) -> None:
         """Raises CatalogDiffers unless these groups have the indexes of the plan."""
-        probe = replace(plan.spec, bounds=NOTHING, ranges=(), limit=1)
-        await self._coverage.gather(groups, probe, kv_pb2.GetByIndexRequest(), deadline)
+        probe = plan.spec.with_source(bounds=NOTHING, ranges=()).with_limits(matches_max=1)
+        await self._coverage.gather(groups, probe, Reading(), deadline)
 
     async def _page(
         self,
@@ -113,7 +114,9 @@ class MatchDeletes:
         plan: Plan,
     ) -> kv_pb2.DeleteMatchesResponse:
         spec, limits, prefixes = plan.spec, self._coverage.limits, affected_prefixes(user, request.key_prefix)
-        spec = replace(spec, where=[*spec.where, selected_entries(spec)], once=True, limit=limits.page_examined_max)
+        spec = spec.with_limits(matches_max=limits.page_examined_max).with_test(
+            where=[*spec.test.where, selected_entries(spec)], once=True
+        )
         reader = Permissions("", {Right.READ: prefixes})
         find = partial(index_page, self._coverage, query, topology, deadline, reader)
         if request.dry_run:
@@ -127,13 +130,13 @@ class MatchDeletes:
         if request.page_token:
             position = self._deletes.decode(request.page_token, checksum, lambda key: key.startswith(prefixes))
         count = await self._delete_pending(position, plan._replace(spec=spec), topology, deadline, user)
-        rebuilt_ids = tuple(map(rebuilt_id_in, spec.where))
-        is_first = not request.page_token or found_by(position, spec) != list(spec.where)
+        rebuilt_ids = tuple(map(rebuilt_id_in, spec.test.where))
+        is_first = not request.page_token or found_by(position, spec) != list(spec.test.where)
         if is_first:
             position = PendingKeys(b"", [], b"")
         # Every entry of a record must find it: one that is its first by now may lie behind the position.
-        every_entry = replace(spec, where=plan.spec.where, once=False, bytes_max=TOKEN_KEY_BYTES_MAX)
-        limit = Recheck.of(spec.where, spec.filter).keys_per_page(limits)
+        every_entry = spec.with_limits(bytes_max=TOKEN_KEY_BYTES_MAX).with_test(where=plan.spec.test.where, once=False)
+        limit = Recheck.of(spec.test.where, spec.test.filter).keys_per_page(limits)
         keys: list[bytes] = []
         following, sweep = b"", position.sweep
         if position.following or is_first:
@@ -144,7 +147,9 @@ class MatchDeletes:
             is_one_read = not position.following and b"" in prefixes
             sweep = None if following or is_one_read or is_one_value(spec) else SweepPosition(0, len(plan.groups))
         if sweep is not None and not keys:
-            swept = plan._replace(spec=replace(every_entry, limit=limit, examined_max=limits.page_examined_max))
+            swept = plan._replace(
+                spec=every_entry.with_limits(matches_max=limit, examined_max=limits.page_examined_max)
+            )
             sweeping = Sweep(coverage=self._coverage, plan=swept, prefixes=prefixes, deadline=deadline)
             keys, sweep = await sweeping.next_keys(sweep)
         if not keys and not following and sweep is None:
@@ -159,7 +164,7 @@ class MatchDeletes:
         """Delete those keys of a token that still match, and return their number. Raises CatalogDiffers."""
         if not position.keys and position.sweep is None:
             return 0
-        recheck = Recheck.of(found_by(position, plan.spec), plan.spec.filter)
+        recheck = Recheck.of(found_by(position, plan.spec), plan.spec.test.filter)
         # Nothing is deleted or scanned unless the indexes still mean what they did when they found the keys.
         await self._check_indexes(plan, plan.groups[:1], deadline)
         count = await self._deletes.delete(position, recheck, topology, deadline, user) if position.keys else 0

@@ -26,7 +26,10 @@ from ..statemachine.entry_conditions import encode_conditions
 from ..statemachine.levels import owner_at
 from ..statemachine.operations import DELETE_FILTERED, DELETE_MATCHING, PATCH_KINDS, Command, encode_operation
 from ..statemachine.patches import encode_filtered
-from ..statemachine.queries import FILTERS_MAX, Edges
+from ..statemachine.queries import FILTERS_MAX
+from ..statemachine.query_spec import (
+    Edges,
+)
 from .mutations import refusal_of
 from .outcomes import applied_outcome
 from .queries.sweep import SweepPosition

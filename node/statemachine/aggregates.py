@@ -30,7 +30,8 @@ from ..storage.keyspace import (
 )
 from .cost import Cost
 from .encoding import EXPIRING_ROW, NUMBER_BYTES, ROW_HEAD_BYTES, SIZE_BYTES
-from .queries import PAIR_WORK, ROWS_PER_READ, GroupCount, QuerySpec, ReadTimes, RowsDamaged
+from .queries import PAIR_WORK, ROWS_PER_READ, GroupCount, ReadTimes, RowsDamaged
+from .query_spec import QuerySpec
 
 RECORDS_PER_BATCH = 256
 BYTES_PER_BATCH = 64 * KIB
@@ -70,7 +71,7 @@ def aggregate_in_slices(
 ) -> Sliced[NodeAggregate]:
     """Add up one group after the other. Raises RowsDamaged, RECORD_NOT_AGGREGATABLE.
 
-    The page ends after `spec.limit` records, before its part exceeds `spec.bytes_max`, after too much work, or when it
+    The page ends after `matches_max` records, before its part exceeds `bytes_max`, after too much work, or when it
     `is_late`. It always gets further. The groups after the last one that it has read have no count.
     """
     page = AggregatePage(view=view, spec=spec, times=times, is_late=is_late)
@@ -81,15 +82,17 @@ class AggregatePage:
     """`cost` has the work that its generators have yielded so far."""
 
     def __init__(self, *, view: EngineView, spec: QuerySpec, times: ReadTimes, is_late: Callable[[], bool]) -> None:
-        assert spec.aggregate is not None
+        assert spec.result.aggregate is not None
         self._view = view
         self._spec = spec
-        self._aggregate = spec.aggregate
+        self._aggregate = spec.result.aggregate
         self._times = times
         self._is_late = is_late
-        self._accumulation = Accumulation(spec.aggregate.aggregation)
+        self._accumulation = Accumulation(spec.result.aggregate.aggregation)
         # The page ends when half of its bytes are used, so one more batch must fit into the other half.
-        self._batch_max = max(1, min(RECORDS_PER_BATCH, spec.bytes_max // 2 // self._accumulation.record_bytes_max))
+        self._batch_max = max(
+            1, min(RECORDS_PER_BATCH, spec.limits.bytes_max // 2 // self._accumulation.record_bytes_max)
+        )
         self._examined = 0
         self._examined_min = 0
         self.cost = Cost()
@@ -106,7 +109,10 @@ class AggregatePage:
         return NodeAggregate(part.SerializeToString(), counts, self._examined)
 
     def _is_full(self) -> bool:
-        if self._examined >= self._spec.limit or self._accumulation.size >= self._spec.bytes_max // 2:
+        if (
+            self._examined >= self._spec.limits.matches_max
+            or self._accumulation.size >= self._spec.limits.bytes_max // 2
+        ):
             return True
         return self.cost.work >= WORK_PER_PAGE_MAX or (self._examined >= self._examined_min and self._is_late())
 
@@ -115,7 +121,7 @@ class AggregatePage:
         bounds = keys_with_prefix(self._aggregate.prefix)
         if after := self._aggregate.after.get(group):
             bounds = bounds_after(bounds, after, descending=False)
-        indexed = (yield from self._indexed_keys(group, bounds)) if self._spec.index else None
+        indexed = (yield from self._indexed_keys(group, bounds)) if self._spec.source.index else None
         keys, covered_until = indexed or (None, b"")
         yield SEEK_WORK
         added = 0
@@ -157,7 +163,7 @@ class AggregatePage:
             yield rows
 
     def _next_batch(self) -> int:
-        return min(self._batch_max, self._spec.limit - self._examined)
+        return min(self._batch_max, self._spec.limits.matches_max - self._examined)
 
     def _indexed_keys(self, group: int, bounds: Bounds) -> Sliced[tuple[list[bytes], bytes] | None]:
         """The keys within `bounds` that the index selects, in order; and the last of them if there may be more.
@@ -165,17 +171,19 @@ class AggregatePage:
         None if they are too many. The entries of a single value are in the order of their keys, so they never are.
         """
         spec = self._spec
-        ranges = [part.bounds for part in spec.parts()]
+        ranges = [part.source.bounds for part in spec.parts()]
         value = _only_value(ranges)
         if value is not None:
             ranges = [Bounds(value + END + bounds.start, value + END + bounds.end if bounds.end else value + AFTER_END)]
-        skip = spec.pair_offset()
+        skip = spec.source.pair_offset()
         keys: dict[bytes, None] = {}
         entries = size = 0
         for each in ranges:
-            start, end = index_range(group, spec.index, each)
+            start, end = index_range(group, spec.source.index, each)
             while start < end:
-                (stored,) = self._view.scan_keys([(start, end)], limit=min(per_slice(PAIR_WORK), spec.limit))
+                (stored,) = self._view.scan_keys(
+                    [(start, end)], limit=min(per_slice(PAIR_WORK), spec.limits.matches_max)
+                )
                 found = [key[skip:].partition(END)[2] for key in stored]
                 if not all(found):
                     raise RowsDamaged(group, "an index entry can't be read: it has no key")
@@ -186,7 +194,7 @@ class AggregatePage:
                 # The next page would read the entries again, so a slow node must not end this one right after them.
                 self._examined_min = self._examined + entries // ENTRIES_PER_RECORD
                 yield SEEK_WORK + ENTRY_WORK * len(found)
-                if entries >= spec.limit or size >= KEYS_BYTES_MAX:
+                if entries >= spec.limits.matches_max or size >= KEYS_BYTES_MAX:
                     return (list(keys), found[-1]) if value is not None else None
                 start = stored[-1] + b"\x00" if len(stored) == per_slice(PAIR_WORK) else end
         return sorted(keys), b""
@@ -200,7 +208,7 @@ class AggregatePage:
         values = _values_in(group, payloads)
         yield RECORD_WORK * len(rows) + sum(map(len, payloads)) // COPIES_PER_PARSE
         chosen = self._chosen(group, rows, payloads)
-        if (wanted := self._spec.filter) is not None:
+        if (wanted := self._spec.test.filter) is not None:
             chosen = yield from _matching(wanted, values, chosen or [True] * len(rows))
         if chosen is not None:
             rows = list(compress(rows, chosen))

@@ -5,7 +5,8 @@ from ..storage.checksums import Damaged
 from ..storage.engine import EngineView
 from ..storage.keyspace import split_component
 from .catalog import CatalogCopy, Outline, load_copy, outline_of
-from .queries import Edges, GroupCount, QuerySpec, RowsDamaged
+from .queries import GroupCount, RowsDamaged
+from .query_spec import Edges, QuerySpec
 
 
 class CatalogDiffers(Exception):
@@ -32,16 +33,16 @@ def check_assumed(view: EngineView, group: int, spec: QuerySpec) -> None:
 
 def is_as_assumed(outline: Outline, spec: QuerySpec) -> bool:
     """A ready successor passes: a gateway asks for it only after another partition has shown that it serves now."""
-    if 0 < spec.outdated_from <= outline.stored.catalog.version:  # the gateway has chosen among other indexes
+    if 0 < spec.source.outdated_from <= outline.stored.catalog.version:  # the gateway has chosen among other indexes
         return False
     declared = outline.declared
-    if not spec.declared.keys() <= declared.keys():
+    if not spec.source.declared.keys() <= declared.keys():
         return False
-    for name in (spec.index, *map(_index_of, spec.where)):
-        if name in declared and outline.ready_ids.get(name, -1) != spec.declared.get(name):
+    for name in (spec.source.index, *map(_index_of, spec.test.where)):
+        if name in declared and outline.ready_ids.get(name, -1) != spec.source.declared.get(name):
             return False
         # Once the replaced index is gone, a gateway that takes the name for an explicit one would find nothing.
-        if name in outline.rebuilt_names and name not in spec.declared:
+        if name in outline.rebuilt_names and name not in spec.source.declared:
             return False
     return True
 

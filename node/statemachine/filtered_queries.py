@@ -8,8 +8,6 @@ from collections.abc import Sequence
 from operator import gt, itemgetter, lt
 from typing import TypeAlias
 
-from msgspec.structs import replace
-
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ..storage.engine import EngineView, KeyRange
@@ -26,7 +24,6 @@ from .queries import (
     TESTED_BYTES_PER_PAGE_MAX,
     GroupPair,
     NodeCounts,
-    QuerySpec,
     ReadTimes,
     count_in_slices,
     first_pairs,
@@ -37,6 +34,7 @@ from .queries import (
     row_keys_of,
     verified_row,
 )
+from .query_spec import QuerySpec
 
 RECORD_WORK = 128
 KEY_WORK = 32
@@ -56,10 +54,10 @@ class Examination:
     """Tests the records of one page, and counts what that takes."""
 
     def __init__(self, *, view: EngineView, spec: QuerySpec, times: ReadTimes) -> None:
-        assert spec.filter is not None, "only a filter needs the values of records"
+        assert spec.test.filter is not None, "only a filter needs the values of records"
         self._view = view
         self._spec = spec
-        self._filter = spec.filter
+        self._filter = spec.test.filter
         self._times = times
         self._rows_per_read = 1
         self._yield_at = WORK_PER_STEP
@@ -71,8 +69,8 @@ class Examination:
 
     def expected(self, found: int) -> int:
         """How many more records the page will test, if those to come match as often as those so far."""
-        needed = (self._spec.limit - found) * (self.examined + 1) // (found + 1)
-        return max(1, min(needed, self._spec.examined_max - self.examined))
+        needed = (self._spec.limits.matches_max - found) * (self.examined + 1) // (found + 1)
+        return max(1, min(needed, self._spec.limits.examined_max - self.examined))
 
     def read(self, pairs: Sequence[GroupPair]) -> Sliced[list[Candidate]]:
         """The first pairs with their rows. Large rows come one by one, because they stay in memory in a pause."""
@@ -97,7 +95,7 @@ class Examination:
         spec, times, work = self._spec, self._times, self.work
         read_at_once = self._filter.reader.read_at_once
         test_flat = self._filter.test_flat
-        scanned_tag = b"" if spec.index else spec.hash_tag  # an index query has skipped the other keys
+        scanned_tag = b"" if spec.source.index else spec.test.hash_tag  # an index query has skipped the other keys
         matches: list[Match] = []
         tested = 0
         for pair, group, stored in candidates:
@@ -106,7 +104,7 @@ class Examination:
             assert row is not None
             work += len(row) + RECORD_WORK
             if group in times:
-                row = times[group].as_read(pair.partition(END)[2] if spec.index else pair, row)
+                row = times[group].as_read(pair.partition(END)[2] if spec.source.index else pair, row)
             if row is not None and (not scanned_tag or has_hash_tag(pair, scanned_tag)):
                 value = value_in_row(row)
                 document = read_at_once(value)
@@ -123,8 +121,8 @@ class Examination:
                     except StopIteration as end:
                         is_match = end.value
                 # The entries come last: the condition for `once` is slower than a filter, and nearly always holds.
-                if is_match and (not spec.where or self._has_entries(pair, group, row)):
-                    matches.append((pair, row if spec.with_records else b""))
+                if is_match and (not spec.test.where or self._has_entries(pair, group, row)):
+                    matches.append((pair, row if spec.result.with_records else b""))
             if work >= self._yield_at:
                 yield self._take_work(work)
             if work >= TESTED_BYTES_PER_PAGE_MAX:
@@ -141,15 +139,17 @@ class Examination:
 
     def _has_entries(self, pair: bytes, group: int, row: bytes) -> bool:
         spec = self._spec
-        if not meets(group, row, spec.where):
+        if not meets(group, row, spec.test.where):
             return False
-        return not spec.once or is_first_entry(bytes(PREFIX_BYTES) + escape(spec.index.encode()) + pair, row, spec)
+        return not spec.test.once or is_first_entry(
+            bytes(PREFIX_BYTES) + escape(spec.source.index.encode()) + pair, row, spec
+        )
 
     def matching_keys(
         self, group: int, keys: list[bytes], _tested_bytes: int
     ) -> Sliced[tuple[list[bytes], list[bytes], int]]:
         """The `Matching` of a count."""
-        skip, work_before = self._spec.pair_offset(), self.work
+        skip, work_before = self._spec.source.pair_offset(), self.work
         pairs = [(key[skip:], group) for key in keys]
         live: list[bytes] = []
         start = 0
@@ -171,14 +171,18 @@ def filtered_count(
 def filtered_query(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes = NO_TTL
 ) -> Sliced[NodeMatches]:
-    """`query_in_slices` for a query with a filter. It ends early after `spec.examined_max` records, or too much work.
+    """`query_in_slices` for a query with a filter. It ends early after `examined_max` records, or too much work.
 
     A full page may claim more matches although there are none: to find the next could take as long as the page.
     """
-    assert spec.limit > 0, "a query for nothing"
+    assert spec.limits.matches_max > 0, "a query for nothing"
     examination = Examination(view=view, spec=spec, times=times)
-    found = yield from (_index_matches if spec.index else _scan_matches)(view, groups, spec, examination)
-    matches = (yield from projected(found.matches, spec.fields)) if spec.fields and spec.with_records else found.matches
+    found = yield from (_index_matches if spec.source.index else _scan_matches)(view, groups, spec, examination)
+    matches = (
+        (yield from projected(found.matches, spec.result.fields))
+        if spec.result.fields and spec.result.with_records
+        else found.matches
+    )
     return found._replace(matches=matches, examined=examination.examined)
 
 
@@ -189,17 +193,19 @@ def _index_matches(
 
     The keys that the query skips are never tested, so nothing in the answer depends on their values.
     """
-    entries = replace(spec, filter=None, where=(), once=False)
-    next_pairs = first_merged_pairs if spec.merged_fields else first_pairs
+    entries = spec.with_test(filter=None, where=(), once=False)
+    next_pairs = first_merged_pairs if spec.source.merged_fields else first_pairs
     found: list[Match] = []
     size = skipped = 0
     while True:
         limit = min(examination.expected(len(found)), per_slice(PAIR_WORK))
-        entries = replace(entries, limit=limit, examined_max=spec.examined_max - examination.examined - skipped)
+        entries = entries.with_limits(
+            matches_max=limit, examined_max=spec.limits.examined_max - examination.examined - skipped
+        )
         pairs, keys_read, until = yield from next_pairs(view, groups, entries)
         is_last = not until and len(pairs) <= limit
         examination.work += keys_read * KEY_WORK
-        if spec.key_prefixes or spec.hash_tag:
+        if spec.test.key_prefixes or spec.test.hash_tag:
             skipped += keys_read - len(pairs)
         start = 0
         while start < len(pairs):
@@ -209,24 +215,26 @@ def _index_matches(
             found += matches
             size += response_bytes(matches)
             has_untested = start < len(pairs) or not is_last
-            if len(found) >= spec.limit or size > spec.bytes_max:
-                page = truncate_to_bytes(found[: spec.limit], spec.bytes_max)
+            if len(found) >= spec.limits.matches_max or size > spec.limits.bytes_max:
+                page = truncate_to_bytes(found[: spec.limits.matches_max], spec.limits.bytes_max)
                 return NodeMatches(page, has_more=has_untested or len(page) < len(found))
             if has_untested and not examination.has_work_left():
                 return NodeMatches(found, has_more=False, read_until=pairs[start - 1][0])
         if is_last or until:
             return NodeMatches(found, has_more=False, read_until=until)
-        if examination.examined + skipped >= spec.examined_max:
+        if examination.examined + skipped >= spec.limits.examined_max:
             return NodeMatches(found, has_more=False, read_until=pairs[-1][0])
-        entries = replace(entries, bounds=bounds_after(entries.bounds, pairs[-1][0], descending=spec.descending))
+        entries = entries.with_source(
+            bounds=bounds_after(entries.source.bounds, pairs[-1][0], descending=spec.source.descending)
+        )
 
 
 def _scan_matches(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, examination: Examination
 ) -> Sliced[NodeMatches]:
     """Tests adjacent rows, which are read several times faster than others, of the group that is furthest behind."""
-    precedes, first, last = (gt, max, min) if spec.descending else (lt, min, max)
-    ranges = dict(zip(groups, spec.stored_ranges(groups), strict=True))
+    precedes, first, last = (gt, max, min) if spec.source.descending else (lt, min, max)
+    ranges = dict(zip(groups, spec.source.stored_ranges(groups), strict=True))
     fronts = yield from _first_keys(view, ranges, spec)
     """The next key of each group that may have more of the page's matches."""
     found: list[Match] = []
@@ -241,42 +249,42 @@ def _scan_matches(
             break
         chunk = _chunk_rows(examination, spec, len(found), len(fronts) + 1)
         rest = _between(ranges[group], group, front, page_end, spec)
-        rows = view.scan(*rest, limit=chunk + 1, reverse=spec.descending, bytes_max=HELD_BYTES_MAX)
+        rows = view.scan(*rest, limit=chunk + 1, reverse=spec.source.descending, bytes_max=HELD_BYTES_MAX)
         candidates: list[Candidate] = [(key[PREFIX_BYTES:], group, stored) for key, stored in rows[:chunk]]
         tested, matches = yield from examination.test(candidates)
         passed[group] = candidates[tested - 1][0]
         if tested < len(rows):
             fronts[group] = rows[tested][0][PREFIX_BYTES:]
         elif sum([len(stored) for _, stored in rows]) >= HELD_BYTES_MAX:
-            after = (rest[0], rows[-1][0]) if spec.descending else (rows[-1][0] + b"\x00", rest[1])
+            after = (rest[0], rows[-1][0]) if spec.source.descending else (rows[-1][0] + b"\x00", rest[1])
             fronts |= yield from _first_keys(view, {group: after}, spec)
         found += matches
         size += response_bytes(matches)
-        if matches and (len(found) >= spec.limit or size > spec.bytes_max or page_end):
-            found.sort(key=_pair_of, reverse=spec.descending)
-            found = truncate_to_bytes(found[: spec.limit], spec.bytes_max)
+        if matches and (len(found) >= spec.limits.matches_max or size > spec.limits.bytes_max or page_end):
+            found.sort(key=_pair_of, reverse=spec.source.descending)
+            found = truncate_to_bytes(found[: spec.limits.matches_max], spec.limits.bytes_max)
             page_end = found[-1][0]
-        if fronts and (examination.examined >= spec.examined_max or not examination.has_work_left()):
+        if fronts and (examination.examined >= spec.limits.examined_max or not examination.has_work_left()):
             untested = first(fronts.values())
             if not page_end or precedes(untested, page_end):
                 until = last(key for key in (front, *passed.values()) if precedes(key, untested))
-                found = sorted((each for each in found if not precedes(until, each[0])), reverse=spec.descending)
+                found = sorted((each for each in found if not precedes(until, each[0])), reverse=spec.source.descending)
                 return NodeMatches(found, has_more=False, read_until=until)
-    found.sort(key=_pair_of, reverse=spec.descending)
+    found.sort(key=_pair_of, reverse=spec.source.descending)
     return NodeMatches(found, has_more=bool(page_end))
 
 
 def _chunk_rows(examination: Examination, spec: QuerySpec, found: int, groups: int) -> int:
     """The share of one group in the records that are left to test. What it tests beyond that is tested in vain."""
-    allowed = max(1, (spec.examined_max - examination.examined) // groups)
-    if found >= spec.limit:  # the end of the page bounds the range
+    allowed = max(1, (spec.limits.examined_max - examination.examined) // groups)
+    if found >= spec.limits.matches_max:  # the end of the page bounds the range
         return min(CHUNK_ROWS_MAX, allowed)
     return min(max(CHUNK_ROWS_MIN, examination.expected(found) // groups), CHUNK_ROWS_MAX, allowed)
 
 
 def _between(whole: KeyRange, group: int, front: bytes, page_end: bytes, spec: QuerySpec) -> KeyRange:
     """The stored keys of a group from `front` on, in the order of the scan, and up to the page's end if it is known."""
-    if spec.descending:
+    if spec.source.descending:
         return row_key(group, page_end) if page_end else whole[0], row_key(group, front) + b"\x00"
     return row_key(group, front), row_key(group, page_end) + b"\x00" if page_end else whole[1]
 
@@ -290,6 +298,6 @@ def _first_keys(view: EngineView, ranges: dict[int, KeyRange], spec: QuerySpec) 
         if start:
             yield count * SEEK_WORK
         some = groups[start : start + count]
-        scans = view.scan_keys([ranges[group] for group in some], limit=1, reverse=spec.descending)
+        scans = view.scan_keys([ranges[group] for group in some], limit=1, reverse=spec.source.descending)
         fronts.update({group: keys[0][PREFIX_BYTES:] for group, keys in zip(some, scans, strict=True) if keys})
     return fronts

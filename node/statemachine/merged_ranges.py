@@ -6,12 +6,11 @@ like any others. See docs/internals/pages.md.
 
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from ...api._internal.slicing import Sliced
 from ..storage.engine import EngineView
 from ..storage.keyspace import Bounds, leading_fields
-from .queries import GroupPair, QuerySpec, first_pairs, range_work
+from .queries import GroupPair, first_pairs, range_work
+from .query_spec import QuerySpec
 
 
 def first_merged_pairs(
@@ -21,15 +20,15 @@ def first_merged_pairs(
     found: list[GroupPair] = []
     examined = 0
     until = b""
-    wanted = spec.bounds
-    examined_max = max(1, spec.examined_max // len(spec.ranges))
-    for whole in spec.ranges:
-        leading = leading_fields(whole.start, spec.merged_fields)
+    wanted = spec.source.bounds
+    examined_max = max(1, spec.limits.examined_max // len(spec.source.ranges))
+    for whole in spec.source.ranges:
+        leading = leading_fields(whole.start, spec.source.merged_fields)
         end = min(whole.end, leading + wanted.end) if wanted.end else whole.end
         bounds = Bounds(max(whole.start, leading + wanted.start), end)
         if bounds.start >= bounds.end:
             continue
-        part = replace(spec, bounds=bounds, ranges=(), examined_max=examined_max)
+        part = spec.with_source(bounds=bounds, ranges=()).with_limits(examined_max=examined_max)
         pairs, read, stopped_at = yield from first_pairs(view, groups, part)
         examined += read
         # A record that has several of the leading values has the same pair in their ranges.
@@ -37,9 +36,9 @@ def first_merged_pairs(
         if stopped_at:
             until = stopped_at[len(leading) :]
             wanted = _up_to(wanted, until, spec)
-        found = sorted((each for each in merged.items() if _is_within(each[0], wanted)), reverse=spec.descending)
-        if len(found) > spec.limit:
-            del found[spec.limit + 1 :]
+        found = sorted((each for each in merged.items() if _is_within(each[0], wanted)), reverse=spec.source.descending)
+        if len(found) > spec.limits.matches_max:
+            del found[spec.limits.matches_max + 1 :]
             until = b""
             wanted = _up_to(wanted, found[-1][0], spec)
         yield range_work(groups, read + len(found))
@@ -47,7 +46,7 @@ def first_merged_pairs(
 
 
 def _up_to(bounds: Bounds, last: bytes, spec: QuerySpec) -> Bounds:
-    return Bounds(last, bounds.end) if spec.descending else Bounds(bounds.start, last + b"\x00")
+    return Bounds(last, bounds.end) if spec.source.descending else Bounds(bounds.start, last + b"\x00")
 
 
 def _is_within(pair: bytes, bounds: Bounds) -> bool:

@@ -15,11 +15,6 @@ from operator import itemgetter
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
-from msgspec import Struct
-from msgspec.structs import replace
-
-from ...api._internal.aggregates.aggregations import Aggregation
-from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
@@ -29,20 +24,15 @@ from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import (
     END,
     PREFIX_BYTES,
-    Bounds,
-    Kind,
-    escape,
-    index_ranges,
-    kind_range,
     leading_fields,
     row_key,
-    row_ranges,
     split_component,
     split_pair,
 )
 from .encoding import ROW_HEAD_BYTES, split_indexes
 from .expiry import ReadTime
 from .projection import chosen_by, project_row
+from .query_spec import Edges, QuerySpec
 
 CHUNK_SPARE = 3
 """Rows read from each group beyond its share of the page. Fewer cause more additional scans, more are often unused."""
@@ -88,12 +78,8 @@ FILTERS_MAX = 8
 RANGES_MAX = 256
 """The combinations of values in a query and its conditions. Each one of the query costs a seek in each group."""
 
-WHOLE_VALUE = -1
 INDEX_NAMES_PER_PAGE_MAX = 1_000
 """A count of all indexes, or by value, ends after the slice in which it has met this many names or values."""
-
-Edges: TypeAlias = Sequence[bytes]
-"""The starts and ends of ranges, in ascending order. `Bounds` are those of one range."""
 
 GroupPair: TypeAlias = tuple[bytes, int]
 """(pair, its group)."""
@@ -119,84 +105,6 @@ class RowsDamaged(Exception):
         super().__init__(f"group {group}: {reason}")
         self.group = group
         self.reason = reason
-
-
-class AggregateSpec(NamedTuple):
-    """Adds up the records whose keys have `prefix` and `hash_tag`. In some groups, only those `after` a key."""
-
-    aggregation: Aggregation
-    prefix: bytes
-    hash_tag: bytes
-    after: Mapping[int, bytes]
-
-
-class QuerySpec(Struct, frozen=True):
-    """An index query or a scan: the first `limit` pairs within `bounds` (storage/keyspace.py).
-
-    `index` is empty for a scan. With `count_only` the pairs are counted; see `count_in_slices`. With `all_indexes`
-    those are the entries of all indexes, from `bounds.start` on.
-
-    A record matches only if it has an index entry within each item of `where` (`keyspace.entry_range`). If there are
-    `key_prefixes` or a `hash_tag`, other keys are skipped without reading their records. Such queries for matches end
-    early after `examined_max` pairs.
-
-    If there are `ranges`, only these parts of `bounds` are read. `declared` has the ids that the gateway has assumed
-    for declared indexes. `counted_fields` makes a count by that many leading fields, or by the WHOLE_VALUE.
-    Records are cut to `fields`. With `once` a record matches only with its first entry in the last item of `where`.
-    A query with a `filter` on the values of records is answered by filtered_queries.py, and a count with an
-    `aggregate` by aggregates.py.
-
-    `once_last` takes the last of these entries instead. With `merged_fields`, that many leading fields are no part of
-    the pairs and their order (merged_ranges.py). A group whose catalog has the version `outdated_from`, or a later one,
-    sends that instead of an answer.
-
-    It is a struct because each layer narrows it, and `dataclasses.replace` would be a twentieth of a small query.
-    """
-
-    index: str
-    bounds: Bounds
-    descending: bool
-    limit: int
-    bytes_max: int
-    with_records: bool
-    count_only: bool = False
-    where: Sequence[Edges] = ()
-    examined_max: int = 0
-    all_indexes: bool = False
-    key_prefixes: tuple[bytes, ...] = ()
-    ranges: Sequence[Bounds] = ()
-    hash_tag: bytes = b""
-    declared: Mapping[str, int] = MappingProxyType({})
-    counted_fields: int = 0
-    fields: Sequence[str] = ()
-    once: bool = False
-    filter: Filter | None = None
-    once_last: bool = False
-    merged_fields: int = 0
-    outdated_from: int = 0
-    aggregate: AggregateSpec | None = None
-    announce: Callable[[Sequence[bytes]], Sliced[None]] | None = None
-    """If there is one, it gets the keys of rows before they are looked up, and may pause until they are warm."""
-
-    def parts(self) -> list["QuerySpec"]:
-        """One query for each of the ranges that are within the bounds, in the order of the matches."""
-        if not self.ranges:
-            return [self]
-        low, high = self.bounds
-        cut = [Bounds(max(start, low), min(end, high) if end and high else end or high) for start, end in self.ranges]
-        parts = [replace(self, bounds=each, ranges=()) for each in cut if not each.end or each.start < each.end]
-        return parts[::-1] if self.descending else parts
-
-    def stored_ranges(self, groups: Sequence[int]) -> list[KeyRange]:
-        """The range of stored keys in each group."""
-        if self.all_indexes:
-            ranges = [kind_range(Kind.INDEX, group) for group in groups]
-            return [(start + self.bounds.start, end) for start, end in ranges]
-        return index_ranges(groups, self.index, self.bounds) if self.index else row_ranges(groups, self.bounds)
-
-    def pair_offset(self) -> int:
-        """The position of the pair in a stored key."""
-        return PREFIX_BYTES + len(escape(self.index.encode())) if self.index else PREFIX_BYTES
 
 
 class IndexCount(NamedTuple):
@@ -240,26 +148,31 @@ def query_in_slices(
 ) -> Sliced[NodeMatches]:
     """Return the first matches of all groups together.
 
-    Returns at most `spec.limit` matches and `spec.bytes_max` bytes, but at least one match. Rows are read in the same
+    Returns at most `matches_max` matches and `bytes_max` bytes, but at least one match. Rows are read in the same
     view as their index entries. Raises RowsDamaged, also if a match has no row, because both are always written
     together.
     """
-    assert spec.limit > 0, "a query for nothing"
-    assert spec.filter is None, "the filter would be ignored"
-    assert not spec.merged_fields, "only a query with a filter merges ranges"
-    if len(groups) == 1 and spec.with_records and not spec.index and not _has_expired_rows(groups[0], times):
+    assert spec.limits.matches_max > 0, "a query for nothing"
+    assert spec.test.filter is None, "the filter would be ignored"
+    assert not spec.source.merged_fields, "only a query with a filter merges ranges"
+    if (
+        len(groups) == 1
+        and spec.result.with_records
+        and not spec.source.index
+        and not _has_expired_rows(groups[0], times)
+    ):
         return (yield from _first_records(view, groups[0], spec, times))
-    found, examined, read_until = yield from (_first_pairs_of_ranges if spec.ranges else _first_pairs)(
+    found, examined, read_until = yield from (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(
         view, groups, spec, times, Spent()
     )
     if not found:
         return NodeMatches([], False, examined, read_until)
-    wanted = found[: spec.limit]
+    wanted = found[: spec.limits.matches_max]
     matches: list[Match] = []
     size = 0
-    is_dense = spec.with_records and not spec.index and len(wanted) >= ROWS_PER_SEEK_MIN * len(groups)
+    is_dense = spec.result.with_records and not spec.source.index and len(wanted) >= ROWS_PER_SEEK_MIN * len(groups)
     rows = (yield from _read_ahead(view, wanted, spec)) if is_dense else {}
-    match_work = LOOKUP_WORK if spec.with_records and not rows else PAIR_WORK
+    match_work = LOOKUP_WORK if spec.result.with_records and not rows else PAIR_WORK
     count = per_slice(match_work)
     for start in range(0, len(wanted), count):
         if start:
@@ -268,16 +181,16 @@ def query_in_slices(
         if rows:
             some = [(key, _row_of(key, group, rows[key], times)) for key, group in pairs]
         else:
-            if spec.announce is not None and spec.with_records:
+            if spec.announce is not None and spec.result.with_records:
                 yield from spec.announce(row_keys_of(pairs, spec))
-            some = _matches(view, pairs, spec, times, spec.bytes_max - size)
+            some = _matches(view, pairs, spec, times, spec.limits.bytes_max - size)
         matches += some
         size += response_bytes(some)
-        if size > spec.bytes_max:
-            matches = truncate_to_bytes(matches, spec.bytes_max)
+        if size > spec.limits.bytes_max:
+            matches = truncate_to_bytes(matches, spec.limits.bytes_max)
             break
-    if spec.fields and spec.with_records:
-        matches = yield from projected(matches, spec.fields)
+    if spec.result.fields and spec.result.with_records:
+        matches = yield from projected(matches, spec.result.fields)
     has_more = len(matches) < len(found)
     return NodeMatches(matches, has_more, examined, b"" if has_more else read_until)
 
@@ -323,7 +236,7 @@ def _read_ahead(view: EngineView, wanted: Sequence[GroupPair], spec: QuerySpec) 
             read = view.scan(row_key(group, some[0]), last + b"\x00", limit=len(some), bytes_max=BYTES_PER_SCAN)
             stored = [row for _, row in read]
             size += sum(map(len, stored))
-            if size > spec.bytes_max or len(read) < len(some) or read[-1][0] != last:
+            if size > spec.limits.bytes_max or len(read) < len(some) or read[-1][0] != last:
                 return {}
             rows.update(zip(some, stored, strict=True))
             if (work := (size - yielded) // READS_PER_PARSE) >= WORK_PER_STEP:
@@ -338,24 +251,24 @@ def _first_records(view: EngineView, group: int, spec: QuerySpec, times: ReadTim
     The size of rows is known only after they are read, so each step reads as many as would fit if they were as large as
     those of the step before.
     """
-    (rest,) = spec.stored_ranges([group])
+    (rest,) = spec.source.stored_ranges([group])
     matches: list[Match] = []
     chunk, size = 1, 0
     while True:
-        rows = view.scan(*rest, limit=chunk, reverse=spec.descending, bytes_max=BYTES_PER_SCAN)
+        rows = view.scan(*rest, limit=chunk, reverse=spec.source.descending, bytes_max=BYTES_PER_SCAN)
         some = [(pair := key[PREFIX_BYTES:], _row_of(pair, group, stored, times)) for key, stored in rows]
         matches += some
         size += (added := response_bytes(some))
         is_at_end = len(rows) < chunk and sum([len(stored) for _, stored in rows]) < BYTES_PER_SCAN
-        if is_at_end or len(matches) > spec.limit or (size > spec.bytes_max and len(matches) > 1):
+        if is_at_end or len(matches) > spec.limits.matches_max or (size > spec.limits.bytes_max and len(matches) > 1):
             break
-        fitting = max(0, spec.bytes_max - size) * len(rows) // added
-        chunk = min(per_slice(LOOKUP_WORK), fitting + 1, spec.limit + 1 - len(matches))
+        fitting = max(0, spec.limits.bytes_max - size) * len(rows) // added
+        chunk = min(per_slice(LOOKUP_WORK), fitting + 1, spec.limits.matches_max + 1 - len(matches))
         rest = _after(rest, rows[-1][0], spec)
         yield added // READS_PER_PARSE
-    page = matches[: spec.limit]
-    if size > spec.bytes_max:
-        page = truncate_to_bytes(page, spec.bytes_max)
+    page = matches[: spec.limits.matches_max]
+    if size > spec.limits.bytes_max:
+        page = truncate_to_bytes(page, spec.limits.bytes_max)
     return NodeMatches(page, len(page) < len(matches), len(matches))
 
 
@@ -372,17 +285,19 @@ def count_in_slices(
 ) -> Sliced[NodeCounts]:
     """Count the pairs of one group after the other.
 
-    Ends when `spec.limit` pairs were examined, or too many bytes tested. The groups after that one have no count.
+    Ends when `matches_max` pairs were examined, or too many bytes tested. The groups after that one have no count.
     """
-    assert spec.limit > 0, "a count of nothing"
-    assert matching or spec.filter is None, "the filter would be ignored"
+    assert spec.limits.matches_max > 0, "a count of nothing"
+    assert matching or spec.test.filter is None, "the filter would be ignored"
     matching = matching or partial(_matching, view, spec, times)
-    skip = spec.pair_offset()
+    skip = spec.source.pair_offset()
     counts: list[GroupCount] = []
-    left, names_left, tested_bytes = spec.limit, INDEX_NAMES_PER_PAGE_MAX, 0
-    pair_work = COUNTED_PAIR_WORK * (4 if spec.counted_fields or spec.all_indexes or spec.hash_tag else 1)
-    chunk_max = 2 * per_slice(LOOKUP_WORK) if spec.where else per_slice(PAIR_WORK)
-    stored_ranges = [part.stored_ranges(groups) for part in spec.parts()]
+    left, names_left, tested_bytes = spec.limits.matches_max, INDEX_NAMES_PER_PAGE_MAX, 0
+    pair_work = COUNTED_PAIR_WORK * (
+        4 if spec.result.counted_fields or spec.source.all_indexes or spec.test.hash_tag else 1
+    )
+    chunk_max = 2 * per_slice(LOOKUP_WORK) if spec.test.where else per_slice(PAIR_WORK)
+    stored_ranges = [part.source.stored_ranges(groups) for part in spec.parts()]
     for place, group in enumerate(groups):
         counted = 0
         indexes: list[IndexCount] = []
@@ -391,30 +306,32 @@ def count_in_slices(
             rest = ranges[place]
             while True:
                 chunk = min(left, chunk_max)
-                (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.descending)
+                (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.source.descending)
                 is_cut = False
-                if spec.all_indexes:
+                if spec.source.all_indexes:
                     indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
                 else:
-                    tagged = _selected_by_key(keys, skip, spec) if spec.hash_tag or spec.key_prefixes else keys
+                    tagged = (
+                        _selected_by_key(keys, skip, spec) if spec.test.hash_tag or spec.test.key_prefixes else keys
+                    )
                     tested, live, size = yield from matching(group, tagged, tested_bytes)
                     if is_cut := len(tested) < len(tagged):
                         keys = keys[: keys.index(tested[-1]) + 1]
                     counted, tested_bytes = counted + len(live), tested_bytes + size
-                    if spec.counted_fields:
+                    if spec.result.counted_fields:
                         values.update(_counted_values(group, live, spec))
                 left -= len(keys)
                 has_names_max = len(indexes) + len(values) >= names_left
                 if keys and (not left or is_cut or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
                     count = GroupCount(group, counted, keys[-1][skip:], indexes or (), tuple(values.items()))
-                    return NodeCounts([*counts, count], spec.limit - left)
+                    return NodeCounts([*counts, count], spec.limits.matches_max - left)
                 yield (len(keys) + PAIRS_PER_SEEK) * pair_work
                 if len(keys) < chunk:
                     break
                 rest = _after(rest, keys[-1], spec)
         counts.append(GroupCount(group, counted, indexes=indexes or (), values=tuple(values.items())))
         names_left -= len(indexes) + len(values)
-    return NodeCounts(counts, spec.limit - left)
+    return NodeCounts(counts, spec.limits.matches_max - left)
 
 
 def _indexes_of(group: int, keys: Sequence[bytes]) -> list[IndexCount]:
@@ -435,41 +352,43 @@ def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
 
 def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[tuple[list[GroupPair], int, bytes]]:
     """`_first_pairs` in all ranges of a query, with those of expired records, for a caller that reads the rows."""
-    return (_first_pairs_of_ranges if spec.ranges else _first_pairs)(view, groups, spec, NO_TTL, Spent())
+    return (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(view, groups, spec, NO_TTL, Spent())
 
 
 def _first_pairs(  # noqa: C901 - a further generator would cost each query
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
 ) -> Sliced[tuple[list[GroupPair], int, bytes]]:
-    """Return the first `spec.limit` + 1 pairs of all groups together, in order, and two fields of NodeMatches.
+    """Return the first `matches_max` + 1 pairs of all groups together, in order, and two fields of NodeMatches.
 
     A group is read further only while its next pair may be among them.
     """
-    chunk = share = min(spec.limit + 1, -(-spec.limit // max(1, len(groups))) + CHUNK_SPARE)
-    ranges = spec.stored_ranges(groups)
-    skip, prefixes = spec.pair_offset(), spec.key_prefixes
+    chunk = share = min(spec.limits.matches_max + 1, -(-spec.limits.matches_max // max(1, len(groups))) + CHUNK_SPARE)
+    ranges = spec.source.stored_ranges(groups)
+    skip, prefixes = spec.source.pair_offset(), spec.test.key_prefixes
     first_scans = None
     seeks_max = per_slice(SEEK_WORK)
-    if len(groups) < seeks_max and not (spec.where or prefixes or spec.hash_tag or times):
-        first_scans = view.scan_keys(ranges, limit=chunk, reverse=spec.descending)
+    if len(groups) < seeks_max and not (spec.test.where or prefixes or spec.test.hash_tag or times):
+        first_scans = view.scan_keys(ranges, limit=chunk, reverse=spec.source.descending)
         if max(map(len, first_scans), default=0) < chunk:  # few matches: each group was read to its end
             pairs = [(key[skip:], group) for group, keys in zip(groups, first_scans, strict=True) for key in keys]
-            pairs.sort(key=_pair_of, reverse=spec.descending)
-            return pairs[: spec.limit + 1], len(pairs), b""
+            pairs.sort(key=_pair_of, reverse=spec.source.descending)
+            return pairs[: spec.limits.matches_max + 1], len(pairs), b""
     left = dict(zip(groups, ranges, strict=True))
     found: list[GroupPair] = []
     examined = hidden = 0
     while left:
         last_keys: dict[int, bytes] = {}  # of the groups that may have more
         for some in _portions(list(left), seeks_max):
-            scans = first_scans or view.scan_keys([left[group] for group in some], limit=chunk, reverse=spec.descending)
+            scans = first_scans or view.scan_keys(
+                [left[group] for group in some], limit=chunk, reverse=spec.source.descending
+            )
             first_scans = None
             for group, scanned in compress(zip(some, scans, strict=True), scans):  # with few matches, most are empty
                 examined += len(scanned)
-                visible = _selected_by_key(scanned, skip, spec) if prefixes or spec.hash_tag else scanned
+                visible = _selected_by_key(scanned, skip, spec) if prefixes or spec.test.hash_tag else scanned
                 hidden += len(scanned) - len(visible)
                 tested = live = visible
-                if spec.where or group in times:
+                if spec.test.where or group in times:
                     tested, live, size = yield from _matching(view, spec, times, group, visible, spent.tested_bytes)
                     spent.tested_bytes += size
                     if _has_expired_rows(group, times):
@@ -477,22 +396,25 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
                 found += [(key[skip:], group) for key in live]
                 if (is_cut := len(tested) < len(visible)) or len(scanned) == chunk:
                     last_keys[group] = tested[-1] if is_cut else scanned[-1]
-            found.sort(key=_pair_of, reverse=spec.descending)
-            del found[spec.limit + 1 :]
+            found.sort(key=_pair_of, reverse=spec.source.descending)
+            del found[spec.limits.matches_max + 1 :]
             if len(some) == seeks_max or hidden:
                 yield len(some) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
         left = {
             group: _after(left[group], key, spec)
             for group, key in last_keys.items()
-            if len(found) <= spec.limit or _precedes(key[skip:], found[-1][0], spec)
+            if len(found) <= spec.limits.matches_max or _precedes(key[skip:], found[-1][0], spec)
         }
         if left and (
-            spent.is_enough() or ((prefixes or spec.where or spec.hash_tag) and examined >= spec.examined_max)
+            spent.is_enough()
+            or ((prefixes or spec.test.where or spec.test.hash_tag) and examined >= spec.limits.examined_max)
         ):
-            until = (max if spec.descending else min)(last_keys[group][skip:] for group in left)
+            until = (max if spec.source.descending else min)(last_keys[group][skip:] for group in left)
             return [each for each in found if not _precedes(until, each[0], spec)], examined, until
-        is_first_large = chunk == share >= LARGE_SHARE and not spec.where and not spent.expired and not hidden
-        chunk_max = 2 * per_slice(LOOKUP_WORK) if spec.where or spent.expired or hidden else spec.limit + 1
+        is_first_large = chunk == share >= LARGE_SHARE and not spec.test.where and not spent.expired and not hidden
+        chunk_max = (
+            2 * per_slice(LOOKUP_WORK) if spec.test.where or spent.expired or hidden else spec.limits.matches_max + 1
+        )
         chunk, share = chunk // 3 if is_first_large else min(chunk * 2, chunk_max), 0
     return found, examined, b""
 
@@ -503,17 +425,19 @@ def _first_pairs_of_ranges(
     """`_first_pairs` for one range after the other. They share all limits of the page."""
     found: list[GroupPair] = []
     examined = 0
-    skips_pairs = spec.where or spec.key_prefixes or spec.hash_tag
+    skips_pairs = spec.test.where or spec.test.key_prefixes or spec.test.hash_tag
     parts = spec.parts()
     for part, following in zip_longest(parts, parts[1:]):
-        rest = replace(part, limit=max(1, spec.limit - len(found)), examined_max=spec.examined_max - examined)
+        rest = part.with_limits(
+            matches_max=max(1, spec.limits.matches_max - len(found)), examined_max=spec.limits.examined_max - examined
+        )
         some, read, until = yield from _first_pairs(view, groups, rest, times, spent)
         found, examined = found + some, examined + read
-        if until or len(found) > spec.limit:
+        if until or len(found) > spec.limits.matches_max:
             return found, examined, until
-        if following and read and (spent.is_enough() or (skips_pairs and examined >= spec.examined_max)):
+        if following and read and (spent.is_enough() or (skips_pairs and examined >= spec.limits.examined_max)):
             # No key is empty, so this pair is between the matches of the two ranges.
-            between = (part if spec.descending else following).bounds.start
+            between = (part if spec.source.descending else following).source.bounds.start
             return found, examined, between if END in between else between + END
         yield range_work(groups, read)
     return found, examined, b""
@@ -526,10 +450,10 @@ def range_work(groups: Sequence[int], pairs: int) -> int:
 
 def _selected_by_key(keys: list[bytes], skip: int, spec: QuerySpec) -> list[bytes]:
     """The stored keys of those records whose own keys have one of the prefixes of the query, and its hash tag."""
-    if spec.key_prefixes:
-        keys = [each for each in keys if has_key_prefix(each[skip:], spec.key_prefixes)]
-    if spec.hash_tag and spec.index:  # the filter of a scan tests the tag
-        keys = [each for each in keys if has_hash_tag(each[skip:].partition(END)[2], spec.hash_tag)]
+    if spec.test.key_prefixes:
+        keys = [each for each in keys if has_key_prefix(each[skip:], spec.test.key_prefixes)]
+    if spec.test.hash_tag and spec.source.index:  # the filter of a scan tests the tag
+        keys = [each for each in keys if has_hash_tag(each[skip:].partition(END)[2], spec.test.hash_tag)]
     return keys
 
 
@@ -540,11 +464,11 @@ def has_hash_tag(key: bytes, tag: bytes) -> bool:
 
 def _counted_values(group: int, keys: Sequence[bytes], spec: QuerySpec) -> Iterator[bytes]:
     """The index values of stored keys, cut after the counted fields."""
-    skip = spec.pair_offset()
+    skip = spec.source.pair_offset()
     try:
         for key in keys:
             value, end = split_pair(key[skip:])[0], len(COMPOUND)
-            for _ in range(spec.counted_fields if value.startswith(COMPOUND) else 0):
+            for _ in range(spec.result.counted_fields if value.startswith(COMPOUND) else 0):
                 end = (
                     field_end(value, end)
                     if FIELD_END in value[end:] or value.startswith(NULL_FIELD, end)
@@ -563,15 +487,15 @@ def has_key_prefix(pair: bytes, key_prefixes: tuple[bytes, ...]) -> bool:
 def _matching(
     view: EngineView, spec: QuerySpec, times: ReadTimes, group: int, keys: list[bytes], tested_bytes: int
 ) -> Sliced[tuple[list[bytes], list[bytes], int]]:
-    """Return the tested keys, those whose records meet `spec.where` and have not expired, and the bytes read for that.
+    """Return the tested keys, those whose records meet `where` and have not expired, and the bytes read for that.
 
     `tested_bytes` are those of the page so far. When they are used up, only the first keys are tested, at least one.
     Without conditions, rows are read only while the removal of expired records is behind.
     """
     time = times.get(group)
-    if not spec.where and (time is None or not time.has_expired_rows):
+    if not spec.test.where and (time is None or not time.has_expired_rows):
         return keys, keys, 0
-    skip, with_records = spec.pair_offset(), replace(spec, with_records=True)
+    skip, with_records = spec.source.pair_offset(), spec.with_result(with_records=True)
     live: list[bytes] = []
     start = size = 0
     room = TESTED_BYTES_PER_PAGE_MAX - tested_bytes
@@ -584,9 +508,9 @@ def _matching(
         for key, (pair, row) in zip(some, matches, strict=False):
             size += len(row)
             if (
-                (time is None or time.as_read(pair.partition(END)[2] if spec.index else pair, row) is not None)
-                and meets(group, row, spec.where)
-                and (not spec.once or is_first_entry(key, row, spec))
+                (time is None or time.as_read(pair.partition(END)[2] if spec.source.index else pair, row) is not None)
+                and meets(group, row, spec.test.where)
+                and (not spec.test.once or is_first_entry(key, row, spec))
             ):
                 live.append(key)
         work = len(matches) * LOOKUP_WORK + response_bytes(matches)
@@ -605,12 +529,12 @@ def meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
 
 def is_first_entry(key: bytes, row: bytes, spec: QuerySpec) -> bool:
     """Whether a stored index key is that of the first selected entry of its row."""
-    entries = [entry for entry in split_indexes(row[ROW_HEAD_BYTES:]) if bisect_right(spec.where[-1], entry) % 2]
-    if spec.merged_fields:
-        name = key[PREFIX_BYTES : spec.pair_offset()]
+    entries = [entry for entry in split_indexes(row[ROW_HEAD_BYTES:]) if bisect_right(spec.test.where[-1], entry) % 2]
+    if spec.source.merged_fields:
+        name = key[PREFIX_BYTES : spec.source.pair_offset()]
         values = [entry[len(name) :] for entry in entries]
-        entries = [name + value.removeprefix(leading_fields(value, spec.merged_fields)) for value in values]
-    return key.startswith((max if spec.once_last else min)(entries, default=b""), PREFIX_BYTES)
+        entries = [name + value.removeprefix(leading_fields(value, spec.source.merged_fields)) for value in values]
+    return key.startswith((max if spec.test.once_last else min)(entries, default=b""), PREFIX_BYTES)
 
 
 def _portions(groups: Sequence[int], count: int) -> Sequence[Sequence[int]]:
@@ -622,26 +546,26 @@ def _portions(groups: Sequence[int], count: int) -> Sequence[Sequence[int]]:
 def _after(bounds: KeyRange, key: bytes, spec: QuerySpec) -> KeyRange:
     """The rest of a range after a scan that ended with `key`."""
     start, end = bounds
-    return (start, key) if spec.descending else (key + b"\x00", end)
+    return (start, key) if spec.source.descending else (key + b"\x00", end)
 
 
 def _precedes(pair: bytes, other: bytes, spec: QuerySpec) -> bool:
-    return pair > other if spec.descending else pair < other
+    return pair > other if spec.source.descending else pair < other
 
 
 def row_keys_of(pairs: Sequence[GroupPair], spec: QuerySpec) -> list[bytes]:
-    return [row_key(group, pair.partition(END)[2] if spec.index else pair) for pair, group in pairs]
+    return [row_key(group, pair.partition(END)[2] if spec.source.index else pair) for pair, group in pairs]
 
 
 def _matches(
     view: EngineView, found: Sequence[GroupPair], spec: QuerySpec, times: ReadTimes, bytes_max: int
 ) -> list[Match]:
     """The matches of the pairs. With records, they end soon after those exceed `bytes_max`."""
-    if spec.index:
+    if spec.source.index:
         for pair, group in found:
             if pair.find(END) < 0:
                 raise RowsDamaged(group, "an index entry can't be read: its value has no end")
-    if not spec.with_records:
+    if not spec.result.with_records:
         return [(pair, b"") for pair, _ in found]
     keys = row_keys_of(found, spec)
     stored: list[bytes | None] = []

@@ -6,7 +6,11 @@ from support.rows import DictEngine, query
 
 from ringhold.api._internal.wire import page_token
 from ringhold.api._internal.wire.merge import NodeMatches, Page, merge_page
-from ringhold.node.statemachine.queries import QuerySpec
+from ringhold.node.statemachine.query_spec import (
+    PageLimits,
+    QuerySpec,
+    Source,
+)
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.keyspace import Bounds
 
@@ -58,7 +62,10 @@ def test_pages_contain_every_match_once_in_order(
     found: list[bytes] = []
     left = bounds
     for _ in range(len(expected) + 1):
-        spec = QuerySpec("i", left, descending, node_limit, bytes_max, with_records=False)
+        spec = QuerySpec(
+            source=Source(index="i", bounds=left, descending=descending),
+            limits=PageLimits(matches_max=node_limit, bytes_max=bytes_max),
+        )
         page = page_of(rows, owners, spec, limit)
         found += [pair for pair, _ in page.matches]
         if not page.more:
@@ -75,4 +82,4 @@ def page_of(rows: DictEngine, owners: list[set[int]], spec: QuerySpec, limit: in
     for node in range(3):
         groups = [group for group in range(GROUPS) if node in owners[group]]
         answers.append(query(rows, groups, spec))
-    return merge_page(answers, limit=limit, bytes_max=spec.bytes_max, descending=spec.descending)
+    return merge_page(answers, limit=limit, bytes_max=spec.limits.bytes_max, descending=spec.source.descending)

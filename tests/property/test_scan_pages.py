@@ -7,7 +7,13 @@ from hypothesis import strategies as st
 from support.rows import DictEngine, query
 
 from ringhold.api._internal.wire.merge import merge_page
-from ringhold.node.statemachine.queries import GroupCount, QuerySpec, count_in_slices
+from ringhold.node.statemachine.queries import GroupCount, count_in_slices
+from ringhold.node.statemachine.query_spec import (
+    Output,
+    PageLimits,
+    QuerySpec,
+    Source,
+)
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.keyspace import Bounds
 
@@ -52,7 +58,10 @@ def test_pages_contain_every_kept_record_once_in_order(
     everything = kept.union(*changing)
     for number in range(len(everything) + 1):
         rows.rows = {row_of(key): b"" for key in kept | changing[number % len(changing)]}
-        spec = QuerySpec("", left, descending, node_limit, bytes_max, with_records=False)
+        spec = QuerySpec(
+            source=Source(index="", bounds=left, descending=descending),
+            limits=PageLimits(matches_max=node_limit, bytes_max=bytes_max),
+        )
         answers = [query(rows, groups, spec) for groups in NODES]
         page = merge_page(answers, limit=limit, bytes_max=bytes_max, descending=descending)
         found += [key for key, _ in page.matches]
@@ -75,7 +84,14 @@ def test_counts_are_those_of_the_first_groups(stored: set[bytes], bounds: Bounds
     """A count that ends at its limit names the last key that it includes."""
     rows = DictEngine()
     rows.rows = {row_of(key): b"" for key in stored}
-    counts = count(rows, QuerySpec("", bounds, descending, limit, 1, with_records=False, count_only=True))
+    counts = count(
+        rows,
+        QuerySpec(
+            source=Source(index="", bounds=bounds, descending=descending),
+            limits=PageLimits(matches_max=limit, bytes_max=1),
+            result=Output(count_only=True),
+        ),
+    )
     assert [each.group for each in counts] == list(range(len(counts)))
     assert all(not each.last for each in counts[:-1])
     for each in counts:

@@ -5,7 +5,6 @@ from contextlib import contextmanager
 from typing import Any
 
 from msgspec import structs
-from msgspec.structs import replace
 from xxhash import xxh3_64_digest
 
 from ringhold.node.statemachine.catalog import BUILDING, DROPPING, load_catalog
@@ -125,7 +124,7 @@ def assumed_id_not_checked() -> Iterator[None]:
     def make(original: Any) -> Any:
         def check_assumed(view: Any, group: int, spec: Any) -> None:
             ids = {each.entry.name: each.entry.id for each in load_catalog(view, group).indexes}
-            original(view, group, replace(spec, declared={name: ids.get(name, 0) for name in spec.declared}))
+            original(view, group, spec.with_source(declared={name: ids.get(name, 0) for name in spec.source.declared}))
 
         return check_assumed
 

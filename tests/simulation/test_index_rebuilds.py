@@ -133,7 +133,7 @@ async def test_a_stale_query_asks_the_leaders_if_replicas_have_no_index_in_commo
         query_stale = local_query.LocalQueries.query_stale
 
         async def with_a_lagging_replica(queries, groups, spec, *timeout):
-            if spec.index != "i":
+            if spec.source.index != "i":
                 raise CatalogDiffers(lagging)
             return await query_stale(queries, groups, spec, *timeout)
 

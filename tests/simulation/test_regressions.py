@@ -37,7 +37,11 @@ from ringhold.node.replication.raft_storage import load_replica
 from ringhold.node.replication.replication import NodeProcess, Replication
 from ringhold.node.statemachine.encoding import Verdict, encode_outcome
 from ringhold.node.statemachine.operations import Command
-from ringhold.node.statemachine.queries import QuerySpec
+from ringhold.node.statemachine.query_spec import (
+    PageLimits,
+    QuerySpec,
+    Source,
+)
 from ringhold.node.statemachine.topology import encode_change
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
@@ -236,7 +240,10 @@ def test_a_node_without_replicas_refuses_a_stale_query() -> None:
             transport=NoPeers(),
             publish=ignore,
         )
-        spec = QuerySpec("city", keyspace.range_bounds(None, None), False, 1, 1_000, False)
+        spec = QuerySpec(
+            source=Source(index="city", bounds=keyspace.range_bounds(None, None)),
+            limits=PageLimits(matches_max=1, bytes_max=1_000),
+        )
         return (
             await LocalQueries(groups=replication.groups, replica_set=replication.replica_set).query_stale([1, 2], spec)
         ).refused

@@ -14,7 +14,10 @@ from ringhold.node.statemachine.operations import (
     encode_increment,
     encode_set,
 )
-from ringhold.node.statemachine.queries import QuerySpec, query_in_slices
+from ringhold.node.statemachine.queries import query_in_slices
+from ringhold.node.statemachine.query_spec import (
+    QuerySpec,
+)
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import verify_checksum

@@ -27,14 +27,9 @@ from ...statemachine.aggregates import NodeAggregate, aggregate_in_slices
 from ...statemachine.assumed_indexes import check_assumed, is_as_assumed, with_public_names
 from ...statemachine.catalog import Outline
 from ...statemachine.filtered_queries import filtered_count, filtered_query
-from ...statemachine.queries import (
-    GroupCount,
-    NodeCounts,
+from ...statemachine.queries import GroupCount, NodeCounts, ReadTimes, RowsDamaged, count_in_slices, query_in_slices
+from ...statemachine.query_spec import (
     QuerySpec,
-    ReadTimes,
-    RowsDamaged,
-    count_in_slices,
-    query_in_slices,
 )
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
@@ -180,11 +175,11 @@ class LocalQueries:
             raise Overloaded(Reason.OVERLOADED, "too many queries wait on this node", {"retry_after_ms": "100"})
         self._backlog += 1
         matches_max = per_slice(MATCH_WORK if len(groups) > 1 else MATCH_WORK // 2)
-        needs_turn = spec.limit > matches_max and not spec.count_only
+        needs_turn = spec.limits.matches_max > matches_max and not spec.result.count_only
         may_share = not needs_turn
         slots = self._query_slots
         try:
-            if (spec.index or spec.all_indexes) and self._groups.writes_index_rows(groups):
+            if (spec.source.index or spec.source.all_indexes) and self._groups.writes_index_rows(groups):
                 # Waiting in a slot would hold up scans, and the queries of other partitions.
                 await wait_until(until, self._groups.wait_for_index_rows(groups))
                 needs_turn = may_share = False  # after another await, the next command may have postponed rows again
@@ -220,7 +215,7 @@ class LocalQueries:
         while views_closed < VIEWS_PER_QUERY_MAX:
             usable = without(damaged, groups)
             unfinished: Sequence[int] = ()
-            if (spec.index or spec.all_indexes) and self._groups.with_postponed_rows(usable):
+            if (spec.source.index or spec.source.all_indexes) and self._groups.with_postponed_rows(usable):
                 unfinished = await wait_until(until, self._groups.wait_for_index_rows(usable))
             viewed = self._viewed(select(without(unfinished, usable)))
             try:
@@ -299,12 +294,16 @@ class LocalQueries:
         groups, refused, behind_ms = viewed.selected
         found, counts = NO_MATCHES, NO_COUNTS
         try:
-            for outline, group in viewed.outlines.items() if spec.index or spec.declared or spec.outdated_from else ():
+            for outline, group in (
+                viewed.outlines.items()
+                if spec.source.index or spec.source.declared or spec.source.outdated_from
+                else ()
+            ):
                 if outline is None or not is_as_assumed(outline, spec):
                     check_assumed(view, group, spec)  # raises, with the progress of builds or the damage
             if groups:
                 pause: Callable[[], Awaitable[None]]
-                pause = next_slice if spec.filter is None and spec.aggregate is None else next_idle_slice
+                pause = next_slice if spec.test.filter is None and spec.result.aggregate is None else next_idle_slice
                 if self._groups.page_warming.needs_keys():
                     page = PageWarming(engine=self._replica_set.engine, warming=self._groups.page_warming, pause=pause)
                     spec, pause = replace(spec, announce=page.announce), page.pause
@@ -312,10 +311,10 @@ class LocalQueries:
                     await self._warm_seeks(groups, spec, until)
                 steps = steps_of(view, groups, spec, viewed.times, until)
                 result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
-                if spec.aggregate is not None:
+                if spec.result.aggregate is not None:
                     part, counts, examined = result
                     found = NodeMatches([(b"", part)], has_more=False, examined=examined)
-                elif spec.count_only:
+                elif spec.result.count_only:
                     counts, examined = result
                     found = NO_MATCHES._replace(examined=examined)
                 else:
@@ -330,9 +329,9 @@ class LocalQueries:
 
     async def _warm_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
         """Warm the place at which the query begins in each group."""
-        ranges = [each for first in spec.parts()[:1] for each in first.stored_ranges(groups)]
+        ranges = [each for first in spec.parts()[:1] for each in first.source.stored_ranges(groups)]
         if cold_keys := self._groups.seek_warming.cold_keys(
-            [end if spec.descending else start for start, end in ranges]
+            [end if spec.source.descending else start for start, end in ranges]
         ):
             await wait_until(until, self._replica_set.engine.warm(cold_keys))
 
@@ -356,15 +355,15 @@ async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:
 def steps_of(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, until: float
 ) -> Sliced[NodeMatches | NodeCounts | NodeAggregate]:
-    if spec.aggregate is not None:
+    if spec.result.aggregate is not None:
         now = asyncio.get_running_loop().time
         ends_at = now() + min(AGGREGATE_S_MAX, (until - now()) / 2)
         return aggregate_in_slices(view, groups, spec, times, lambda: now() >= ends_at)
-    if spec.filter is not None:
-        return (filtered_count if spec.count_only else filtered_query)(view, groups, spec, times)
-    if not spec.count_only:
+    if spec.test.filter is not None:
+        return (filtered_count if spec.result.count_only else filtered_query)(view, groups, spec, times)
+    if not spec.result.count_only:
         return query_in_slices(view, groups, spec, times)
-    return (count_all_indexes if spec.all_indexes else count_in_slices)(view, groups, spec, times)
+    return (count_all_indexes if spec.source.all_indexes else count_in_slices)(view, groups, spec, times)
 
 
 def count_all_indexes(view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> Sliced[NodeCounts]:

@@ -48,7 +48,15 @@ from ...statemachine.operations import (
 )
 from ...statemachine.patches import check_requested, decode_edited, decode_filtered, decode_relation
 from ...statemachine.projection import PATHS_MAX
-from ...statemachine.queries import FILTERS_MAX, RANGES_MAX, AggregateSpec, QuerySpec
+from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
+from ...statemachine.query_spec import (
+    AggregateSpec,
+    Output,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+)
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
 from ..routing.commit_timer import time_out
@@ -256,28 +264,32 @@ def query_spec(request: QueryRequest) -> QuerySpec:
     if len(request.fields) > PATHS_MAX or any(len(path) > PATH_BYTES_MAX for path in request.fields):
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid paths")
     return QuerySpec(
-        index=request.index,
-        bounds=Bounds(request.start, request.end),
-        descending=request.descending,
-        limit=request.limit,
-        bytes_max=request.bytes_max,
-        with_records=request.with_records,
-        count_only=request.count_only,
-        where=[(each.start, each.end, *each.alternatives) for each in request.where],
-        ranges=[Bounds(each.start, each.end) for each in request.ranges],
-        hash_tag=request.hash_tag,
-        declared=dict(request.declared),
-        counted_fields=request.counted_fields,
-        fields=tuple(request.fields),
-        once=request.once,
-        once_last=request.once_last,
-        merged_fields=request.merged_fields,
-        outdated_from=request.outdated_from,
-        filter=parse_filter(request.filter) if request.filter else None,
-        examined_max=request.examined_max,
-        all_indexes=request.all_indexes,
-        key_prefixes=tuple(request.key_prefixes),
-        aggregate=aggregate_spec(request) if request.HasField("aggregate") else None,
+        source=Source(
+            index=request.index,
+            bounds=Bounds(request.start, request.end),
+            descending=request.descending,
+            ranges=[Bounds(each.start, each.end) for each in request.ranges],
+            declared=dict(request.declared),
+            merged_fields=request.merged_fields,
+            outdated_from=request.outdated_from,
+            all_indexes=request.all_indexes,
+        ),
+        limits=PageLimits(matches_max=request.limit, bytes_max=request.bytes_max, examined_max=request.examined_max),
+        test=RecordTest(
+            where=[(each.start, each.end, *each.alternatives) for each in request.where],
+            hash_tag=request.hash_tag,
+            once=request.once,
+            once_last=request.once_last,
+            filter=parse_filter(request.filter) if request.filter else None,
+            key_prefixes=tuple(request.key_prefixes),
+        ),
+        result=Output(
+            with_records=request.with_records,
+            count_only=request.count_only,
+            counted_fields=request.counted_fields,
+            fields=tuple(request.fields),
+            aggregate=aggregate_spec(request) if request.HasField("aggregate") else None,
+        ),
     )
 
 

@@ -10,7 +10,6 @@ from typing import Self
 
 import msgspec
 from google.protobuf.message import DecodeError
-from msgspec.structs import replace
 
 from ....api._internal.access_rules import Permissions
 from ....api._internal.aggregates.aggregations import check_sizes, decode_aggregation
@@ -18,12 +17,15 @@ from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.wire import page_token
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import KIB, Limits, too_large
-from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.topology import Topology, partition_of_group
 from ...statemachine.levels import check_zones_enabled
-from ...statemachine.queries import AggregateSpec, GroupCount
+from ...statemachine.queries import GroupCount
+from ...statemachine.query_spec import (
+    AggregateSpec,
+)
 from ..records import incomplete_error
-from .coverage import PAGES_GATHERED_MAX, Coverage
+from .coverage import PAGES_GATHERED_MAX, Coverage, Reading
 from .planner import QueryPlan, QueryPlanner, check_criteria
 from .routes import RouteCounts
 
@@ -115,19 +117,14 @@ class Aggregates:
         if not left:
             raise damaged_token()
         # The ranges of the index include all matches. The leaders apply the rest of the criteria to keys and values.
-        spec = replace(
-            planned.plan.spec,
-            limit=limits.page_counted_max,
-            bytes_max=max(1, limits.page_bytes_max // PAGES_GATHERED_MAX),  # so that the parts of all nodes fit a page
-            with_records=True,
-            count_only=True,
-            where=(),
-            once=False,
-            key_prefixes=(),
-            hash_tag=b"",
-            aggregate=aggregate,
+        spec = (
+            planned.plan.spec.with_limits(
+                matches_max=limits.page_counted_max, bytes_max=max(1, limits.page_bytes_max // PAGES_GATHERED_MAX)
+            )
+            .with_test(where=(), once=False, key_prefixes=(), hash_tag=b"")
+            .with_result(with_records=True, count_only=True, aggregate=aggregate)
         )
-        gathered = await self._coverage.gather(left, spec, kv_pb2.ScanRequest(), deadline)
+        gathered = await self._coverage.gather(left, spec, Reading(), deadline)
         response = queries_pb2.AggregateResponse(examined=0 if planned.hides_keys else gathered.examined)
         try:
             for answer in gathered.answers:

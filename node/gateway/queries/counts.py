@@ -15,15 +15,23 @@ from ....api._internal.wire.hash_tags import tagged_key
 from ....api._internal.wire.page_token import GROUP_BYTES
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
-from ...statemachine.queries import WHOLE_VALUE, QuerySpec, sum_indexes
+from ...statemachine.queries import sum_indexes
+from ...statemachine.query_spec import (
+    NO_INDEX,
+    WHOLE_VALUE,
+    Output,
+    PageLimits,
+    QuerySpec,
+    Source,
+)
 from ...storage.keyspace import Bounds, bounds_after, split_pair
 from ..records import incomplete_error
-from .coverage import Coverage, GatheredPage, PageRequest
+from .coverage import Coverage, GatheredPage, PageRequest, Reading, reading_of
 from .filters import filter_identity, filter_of
 from .index_query import groups_of
 from .key_walk import WalkPosition, is_walk, position_in, token_of
 from .plans import Plan
-from .scan import NO_INDEX, check_selection, segment_name, selected_groups, selected_keys
+from .scan import check_selection, segment_name, selected_groups, selected_keys
 from .selections import fields_of
 from .shares import fill_share
 
@@ -35,18 +43,16 @@ class Counts:
         self._coverage = coverage
         self._limits = limits = coverage.limits
         self._all_records = QuerySpec(
-            index=NO_INDEX,
-            bounds=Bounds(b"", b""),
-            descending=False,
-            limit=limits.page_counted_max,
-            bytes_max=limits.page_bytes_max,
-            with_records=False,
-            count_only=True,
+            source=Source(index=NO_INDEX, bounds=Bounds(b"", b"")),
+            limits=PageLimits(matches_max=limits.page_counted_max, bytes_max=limits.page_bytes_max),
+            result=Output(count_only=True),
         )
 
     async def records(self, request: kv_pb2.ScanRequest, topology: Topology, deadline: float) -> kv_pb2.ScanResponse:
         check_selection(request, self._limits)
-        spec = replace(self._all_records, bounds=selected_keys(request), filter=filter_of(request, topology))
+        spec = self._all_records.with_source(bounds=selected_keys(request)).with_test(
+            filter=filter_of(request, topology)
+        )
         if request.shares:
             share, checksum = kv_pb2.ScanResponse(), count_checksum(spec, request, None)
             return await fill_share(share, self._coverage, topology, spec, request.shares, checksum, deadline)
@@ -63,7 +69,7 @@ class Counts:
         """Their number, or their numbers by value."""
         if is_walk(request, topology):
             return await self._entries(request, deadline, plan)
-        spec = replace(plan.spec, count_only=True)
+        spec = plan.spec.with_result(count_only=True)
         if request.shares:
             share = kv_pb2.GetByIndexResponse()
             checksum = page_token.share_checksum(count_checksum(spec, request, plan), plan.rebuilds)
@@ -73,14 +79,16 @@ class Counts:
             given = fields_of(request, plan.definition)
             leading = [len(each.any_of.values) for each in given if each.HasField("any_of")]
             fields = len(plan.definition.fields) if plan.definition else 1
-            spec = replace(spec, counted_fields=min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE)
+            spec = spec.with_result(counted_fields=min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE)
         count, gathered, token = await self._page(spec, request, topology, deadline, plan)
         response = kv_pb2.GetByIndexResponse(count=count, next_page_token=token, examined=gathered.examined)
         gathered.describe(response, topology)
         sums: Counter[bytes] = Counter()
         for each in gathered.counts.values():
             sums.update(dict(each.values))
-        is_one_field = spec.counted_fields > 0 and all(size == 1 for size in leading[: spec.counted_fields - 1])
+        is_one_field = spec.result.counted_fields > 0 and all(
+            size == 1 for size in leading[: spec.result.counted_fields - 1]
+        )
         try:
             for value in sorted(sums):
                 response.value_counts.add(value=split_fields(value)[-1] if is_one_field else value, count=sums[value])
@@ -102,10 +110,14 @@ class Counts:
         if not (groups := plan.groups[position.done : position.done + position.span]):
             raise page_token.invalid_token("the page token is damaged")
         limit = self._limits.page_examined_max
-        spec = replace(plan.spec, limit=limit, count_only=False, with_records=False, descending=False)
+        spec = (
+            plan.spec.with_source(descending=False)
+            .with_limits(matches_max=limit)
+            .with_result(count_only=False, with_records=False)
+        )
         if position.last_key:
-            spec = replace(spec, bounds=bounds_after(spec.bounds, position.last_key, descending=False))
-        page = (await self._coverage.gather(groups, spec, kv_pb2.GetByIndexRequest(), deadline)).merge(spec, groups)
+            spec = spec.with_source(bounds=bounds_after(spec.source.bounds, position.last_key, descending=False))
+        page = (await self._coverage.gather(groups, spec, Reading(), deadline)).merge(spec, groups)
         entries = []
         if page.more and len(groups) > 1:
             position = replace(position, span=len(groups) // 2)
@@ -119,7 +131,7 @@ class Counts:
     async def indexes(
         self, request: kv_pb2.ListIndexesRequest, topology: Topology, deadline: float
     ) -> kv_pb2.ListIndexesResponse:
-        spec = replace(self._all_records, all_indexes=True)
+        spec = self._all_records.with_source(all_indexes=True)
         _, gathered, token = await self._page(
             spec, kv_pb2.ScanRequest(page_token=request.page_token), topology, deadline
         )
@@ -140,9 +152,9 @@ class Counts:
                 groups = groups_of(topology)  # the token is from an earlier release, which counts in all partitions
             groups, last = decode_count_position(position, groups)
         if last:
-            spec = replace(spec, bounds=bounds_after(spec.bounds, last, descending=False))
+            spec = spec.with_source(bounds=bounds_after(spec.source.bounds, last, descending=False))
         asked = groups[:1] if last else groups  # the narrowed bounds hold only for this group
-        gathered = await self._coverage.gather(asked, spec, request, deadline)
+        gathered = await self._coverage.gather(asked, spec, reading_of(request), deadline)
         # The token can name only one position, so the page ends in the first group that was not counted completely.
         total, complete, last = 0, 0, b""
         for group in asked:
@@ -164,9 +176,17 @@ class Counts:
 
 
 def count_checksum(spec: QuerySpec, request: PageRequest, plan: Plan | None) -> bytes:
-    kind = "indexes" if spec.all_indexes else "values" if spec.counted_fields else "count" + segment_name(request)
+    kind = (
+        "indexes"
+        if spec.source.all_indexes
+        else "values"
+        if spec.result.counted_fields
+        else "count" + segment_name(request)
+    )
     if plan is None:
-        return page_token.query_checksum(spec.index, kind, spec.bounds, *filter_identity(spec.filter), descending=False)
+        return page_token.query_checksum(
+            spec.source.index, kind, spec.source.bounds, *filter_identity(spec.test.filter), descending=False
+        )
     return page_token.query_checksum(plan.index_name, kind, *plan.identity(), descending=False)
 
 

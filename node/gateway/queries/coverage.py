@@ -14,7 +14,7 @@ from functools import lru_cache
 from math import ceil, exp, lgamma, log, log1p, log10, sqrt
 from typing import TypeAlias
 
-from msgspec.structs import replace
+from msgspec import Struct
 
 from ....api._internal.slicing import per_slice
 from ....api._internal.wire.merge import InvalidAnswer, NodeMatches, Page, merge_page, response_bytes
@@ -26,7 +26,10 @@ from ....ring.topology import Topology, partition_of_group
 from ...runtime.event_loop import next_slice
 from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.catalog import decode_catalog
-from ...statemachine.queries import GroupCount, IndexCount, QuerySpec
+from ...statemachine.queries import GroupCount, IndexCount
+from ...statemachine.query_spec import (
+    QuerySpec,
+)
 from ..gathering import Gathering, GatheringRoom
 from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
 from ..records import incomplete_error, is_stale
@@ -51,6 +54,18 @@ PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
 PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse
 
 
+class Reading(Struct):
+    """Which replicas may answer, and whether all partitions must. A planner ends `is_stale` if replicas disagree."""
+
+    is_stale: bool = False
+    allows_partial: bool = False
+
+
+def reading_of(request: PageRequest) -> Reading:
+    """Raises InvalidRequest."""
+    return Reading(is_stale(request.consistency), request.allow_partial)
+
+
 @dataclass(slots=True)
 class GatheredPage:
     """The answers to one call, and the groups that have not answered. `counts` is for `count_only`, by group."""
@@ -71,7 +86,12 @@ class GatheredPage:
     def merge(self, spec: QuerySpec, groups: Sequence[int]) -> Page:
         """Merge the answers into a page. If one of them is invalid, raises Incomplete for all `groups`."""
         try:
-            return merge_page(self.answers, limit=spec.limit, bytes_max=spec.bytes_max, descending=spec.descending)
+            return merge_page(
+                self.answers,
+                limit=spec.limits.matches_max,
+                bytes_max=spec.limits.bytes_max,
+                descending=spec.source.descending,
+            )
         except InvalidAnswer as error:
             raise incomplete_error(groups) from error
 
@@ -93,29 +113,27 @@ class Coverage:
         self.limits = limits
         self._room = GatheringRoom(limits.gathered_bytes_max)
 
-    async def gather(
-        self, groups: Sequence[int], spec: QuerySpec, request: PageRequest, deadline: float
-    ) -> GatheredPage:
+    async def gather(self, groups: Sequence[int], spec: QuerySpec, reading: Reading, deadline: float) -> GatheredPage:
         """Query the groups as requested. Raises Overloaded; without `allow_partial` Incomplete, DataLoss."""
-        if len(groups) == 1 and (own := await self._read_own(groups[0], spec, request)) is not None:
+        if len(groups) == 1 and (own := await self._read_own(groups[0], spec, reading)) is not None:
             return own
         async with self._room.enter() as gathering:
-            question = PageQuestion(coverage=self, spec=spec, request=request, groups=len(groups), gathering=gathering)
+            question = PageQuestion(coverage=self, spec=spec, reading=reading, groups=len(groups), gathering=gathering)
             page = question.page
             page.missing = await ask_leaders(question, groups, deadline=deadline, retry_until=deadline)
-            if page.missing and not request.allow_partial:
+            if page.missing and not reading.allows_partial:
                 raise incomplete_error(page.missing)
-            if spec.limit > per_slice(MATCH_WORK):
+            if spec.limits.matches_max > per_slice(MATCH_WORK):
                 await next_slice()  # for the merge: the answers to many queries arrive in one frame
         return page
 
-    async def _read_own(self, group: int, spec: QuerySpec, request: PageRequest) -> GatheredPage | None:
+    async def _read_own(self, group: int, spec: QuerySpec, reading: Reading) -> GatheredPage | None:
         """The page of one group that this node leads, without a task. None if it must be asked for in rounds.
 
         It needs no room, because its answer does not wait for others.
         """
         router = self.router
-        if is_stale(request.consistency) or not router.groups.has_read_lease(group):
+        if reading.is_stale or not router.groups.has_read_lease(group):
             return None
         began_at = router.clock.now()
         own = await self.local_queries.query([group], spec)
@@ -132,14 +150,14 @@ class PageQuestion(Question):
     first_backoff = 1
 
     def __init__(
-        self, *, coverage: Coverage, spec: QuerySpec, request: PageRequest, groups: int, gathering: Gathering
+        self, *, coverage: Coverage, spec: QuerySpec, reading: Reading, groups: int, gathering: Gathering
     ) -> None:
         super().__init__(coverage.router)
-        self.is_stale = is_stale(request.consistency)
+        self.is_stale = reading.is_stale
         self.page = GatheredPage(self.is_stale)
         self._local_queries = coverage.local_queries
         self._spec = spec
-        self._allows_partial = request.allow_partial
+        self._allows_partial = reading.allows_partial
         self._groups = groups
         self._gathering = gathering
         self._lost_replicas = LostReplicas(self.router.clock, self.router.leader_cache)
@@ -189,32 +207,39 @@ class PageQuestion(Question):
         query = QueryRequest(
             groups=groups,
             stale=self.is_stale,
-            index=spec.index,
-            start=spec.bounds.start,
-            end=spec.bounds.end,
-            descending=spec.descending,
-            limit=spec.limit,
-            with_records=spec.with_records,
-            bytes_max=spec.bytes_max,
-            count_only=spec.count_only,
-            where=[EntryRange(start=start, end=end, alternatives=more) for start, end, *more in spec.where],
-            examined_max=spec.examined_max,
-            all_indexes=spec.all_indexes,
-            key_prefixes=spec.key_prefixes,
+            index=spec.source.index,
+            start=spec.source.bounds.start,
+            end=spec.source.bounds.end,
+            descending=spec.source.descending,
+            limit=spec.limits.matches_max,
+            with_records=spec.result.with_records,
+            bytes_max=spec.limits.bytes_max,
+            count_only=spec.result.count_only,
+            where=[EntryRange(start=start, end=end, alternatives=more) for start, end, *more in spec.test.where],
+            examined_max=spec.limits.examined_max,
+            all_indexes=spec.source.all_indexes,
+            key_prefixes=spec.test.key_prefixes,
         )
-        if spec.ranges or spec.declared or spec.hash_tag or spec.counted_fields or spec.fields or spec.once:
-            query.fields.extend(spec.fields)
-            query.once = spec.once
-            query.ranges.extend([EntryRange(start=start, end=end) for start, end in spec.ranges])
-            query.declared.update(spec.declared)
-            query.hash_tag, query.counted_fields = spec.hash_tag, spec.counted_fields
-        if spec.filter is not None:
-            query.filter = spec.filter.text
-            query.once_last = spec.once_last
-            query.merged_fields = spec.merged_fields
-        if spec.outdated_from:
-            query.outdated_from = spec.outdated_from
-        if (aggregate := spec.aggregate) is not None:
+        if (
+            spec.source.ranges
+            or spec.source.declared
+            or spec.test.hash_tag
+            or spec.result.counted_fields
+            or spec.result.fields
+            or spec.test.once
+        ):
+            query.fields.extend(spec.result.fields)
+            query.once = spec.test.once
+            query.ranges.extend([EntryRange(start=start, end=end) for start, end in spec.source.ranges])
+            query.declared.update(spec.source.declared)
+            query.hash_tag, query.counted_fields = spec.test.hash_tag, spec.result.counted_fields
+        if spec.test.filter is not None:
+            query.filter = spec.test.filter.text
+            query.once_last = spec.test.once_last
+            query.merged_fields = spec.source.merged_fields
+        if spec.source.outdated_from:
+            query.outdated_from = spec.source.outdated_from
+        if (aggregate := spec.result.aggregate) is not None:
             query.aggregate.aggregation = aggregate.aggregation.message().SerializeToString()
             query.aggregate.prefix = aggregate.prefix
             query.aggregate.hash_tag = aggregate.hash_tag
@@ -281,10 +306,12 @@ def node_spec(
     spec: QuerySpec, groups: int, groups_in_all: int, nodes: int, short_max: float = SHORT_PAGES_MAX
 ) -> QuerySpec:
     """The query with the limits for one of `nodes` nodes, which answers for `groups` of `groups_in_all` groups."""
-    bytes_max = min(spec.bytes_max, max(1, spec.bytes_max * PAGES_GATHERED_MAX * groups // groups_in_all))
-    if spec.aggregate is not None:  # its answers don't grow with the records, so more nodes read more of them
-        return replace(spec, bytes_max=bytes_max)
-    return replace(spec, limit=node_limit(spec.limit, groups, groups_in_all, nodes, short_max), bytes_max=bytes_max)
+    bytes_max = min(spec.limits.bytes_max, max(1, spec.limits.bytes_max * PAGES_GATHERED_MAX * groups // groups_in_all))
+    if spec.result.aggregate is not None:  # its answers don't grow with the records, so more nodes read more of them
+        return spec.with_limits(bytes_max=bytes_max)
+    return spec.with_limits(
+        matches_max=node_limit(spec.limits.matches_max, groups, groups_in_all, nodes, short_max), bytes_max=bytes_max
+    )
 
 
 @lru_cache(maxsize=LIMITS_CACHED_MAX)

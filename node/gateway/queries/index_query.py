@@ -2,8 +2,6 @@
 
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.time_zones import abbreviated
 from ....api._internal.wire import page_token
@@ -14,11 +12,14 @@ from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.slices import in_portions
 from ...statemachine.encoding import decode_row
-from ...statemachine.queries import Edges, QuerySpec
+from ...statemachine.query_spec import (
+    Edges,
+    QuerySpec,
+)
 from ...storage import keyspace
 from ..leader.local_query import max_behind_ms
 from ..records import fill_record, incomplete_error, is_stale
-from .coverage import Coverage, GatheredPage
+from .coverage import Coverage, GatheredPage, reading_of
 from .plans import Plan
 from .shares import fill_share, fill_stored
 from .visible_matches import bounds_of_keys, visible_page
@@ -40,7 +41,7 @@ async def index_page(
 
     Its tokens are bound to `identity`, or else to that of the plan.
     """
-    limits, bounds, groups = coverage.limits, plan.spec.bounds, plan.groups
+    limits, bounds, groups = coverage.limits, plan.spec.source.bounds, plan.groups
     checksum = page_token.query_checksum(
         request.index, request.WhichOneof("match") or "", *(identity or plan.identity()), descending=request.descending
     )
@@ -52,14 +53,11 @@ async def index_page(
         bounds = keyspace.bounds_after(bounds, last, descending=request.descending)
     if request.start_at:
         bounds = keyspace.bounds_from(bounds, request.start_at, descending=request.descending)
-    spec = replace(
-        plan.spec,
-        bounds=bounds,
-        descending=request.descending,
-        limit=page_limit(request.limit, limits),
-        with_records=request.with_records,
-        examined_max=plan.spec.limit,
-        key_prefixes=prefixes or (),
+    spec = (
+        plan.spec.with_source(bounds=bounds, descending=request.descending)
+        .with_limits(matches_max=page_limit(request.limit, limits), examined_max=plan.spec.limits.matches_max)
+        .with_test(key_prefixes=prefixes or ())
+        .with_result(with_records=request.with_records)
     )
     response = kv_pb2.GetByIndexResponse(is_compound=plan.definition is not None and len(plan.definition.fields) > 1)
     if request.shares:
@@ -70,7 +68,7 @@ async def index_page(
     began_at = now()
 
     async def read(part: QuerySpec) -> Page:
-        gathered = await coverage.gather(groups, part, request, deadline)
+        gathered = await coverage.gather(groups, part, reading_of(request), deadline)
         whole.missing = sorted({*whole.missing, *gathered.missing})
         whole.behind_ms = max_behind_ms((whole.behind_ms, gathered.behind_ms))
         response.examined = gathered.examined if prefixes is None else 0  # it would count the entries of hidden keys
@@ -83,9 +81,9 @@ async def index_page(
     else:
         page = await visible_page(spec, read, coverage.router.clock, deadline) if prefixes else Page([], False, None)
     if request.stored_format:
-        fill_stored(response.stored, page.matches, with_records=spec.with_records)
+        fill_stored(response.stored, page.matches, with_records=spec.result.with_records)
     else:
-        await fill_matches(response, page, groups, with_records=spec.with_records)
+        await fill_matches(response, page, groups, with_records=spec.result.with_records)
     response.next_page_token = page_token.after_page(page, checksum)
     whole.describe(response, topology)
     if request.explain:
@@ -123,8 +121,8 @@ def explain_gathering(
 
 def explain_plan(explanation: kv_pb2.QueryExplanation, plan: Plan, elapsed_s: float) -> None:
     explanation.fields.extend([abbreviated(str(each)) for each in plan.definition.fields] if plan.definition else ())
-    explanation.ranges, explanation.partitions = len(plan.spec.ranges) or 1, len(plan.groups)
-    explanation.route = explanation.ROUTE_ONE_PARTITION if plan.spec.hash_tag else explanation.ROUTE_ALL_PARTITIONS
+    explanation.ranges, explanation.partitions = len(plan.spec.source.ranges) or 1, len(plan.groups)
+    explanation.route = explanation.ROUTE_ONE_PARTITION if plan.spec.test.hash_tag else explanation.ROUTE_ALL_PARTITIONS
     explanation.merge_ms = max(0, 1000 * elapsed_s - explanation.gather_ms)
 
 

@@ -15,11 +15,16 @@ from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import Page, truncate_to_bytes
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
-from ...statemachine.queries import QuerySpec
+from ...statemachine.query_spec import (
+    NO_INDEX,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+)
 from ...storage.keyspace import END, bounds_after, keys_with_prefix
-from .coverage import Coverage
+from .coverage import Coverage, Reading
 from .planner import QueryPlan
-from .scan import NO_INDEX
 from .visible_matches import SKIPPING_S_MAX
 
 Position = TypeVar("Position")
@@ -107,7 +112,7 @@ class KeyWalk:
             return await self._read_by_key(groups, spec, b"", position)
         if position.must_scan:
             return await self._read_by_key(groups, self._scan(), b"", position)
-        value, end, _ = spec.bounds.start.partition(END)
+        value, end, _ = spec.source.bounds.start.partition(END)
         # The entries of one value are in the order of their keys. Those of a unique one may lack the prefix.
         if access.whole_value is not None and end and not access.definition.unique:
             return await self._read_by_key(groups, spec, value + end, position)
@@ -115,24 +120,22 @@ class KeyWalk:
 
     def _scan(self) -> QuerySpec:
         return QuerySpec(
-            index=NO_INDEX,
-            bounds=keys_with_prefix(self._criteria.prefix),
-            descending=False,
-            limit=self._limit,
-            bytes_max=self._bytes_max,
-            with_records=False,
-            examined_max=self._coverage.limits.page_examined_max,
-            hash_tag=self._criteria.hash_tag,
-            filter=self._planned.filter,
+            source=Source(index=NO_INDEX, bounds=keys_with_prefix(self._criteria.prefix)),
+            limits=PageLimits(
+                matches_max=self._limit, bytes_max=self._bytes_max, examined_max=self._coverage.limits.page_examined_max
+            ),
+            test=RecordTest(hash_tag=self._criteria.hash_tag, filter=self._planned.filter),
         )
 
     async def _read_by_key(
         self, groups: Sequence[int], spec: QuerySpec, before_key: bytes, position: WalkPosition
     ) -> tuple[list[bytes], WalkPosition]:
         """For a query each of whose pairs is `before_key` and a key."""
-        spec = replace(spec, limit=self._limit, bytes_max=self._bytes_max)
+        spec = spec.with_limits(matches_max=self._limit, bytes_max=self._bytes_max)
         if position.last_key:
-            spec = replace(spec, bounds=bounds_after(spec.bounds, before_key + position.last_key, descending=False))
+            spec = spec.with_source(
+                bounds=bounds_after(spec.source.bounds, before_key + position.last_key, descending=False)
+            )
         page = await self._read(groups, spec)
         keys = [pair.removeprefix(before_key) for pair, _ in page.matches]
         if not page.more:
@@ -143,7 +146,7 @@ class KeyWalk:
     async def _read_at_once(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
         """Only a read that has all matches of a partition, at one moment (P4), can be sorted by key."""
         spec = self._planned.plan.spec
-        page = await self._read(groups, replace(spec, limit=min(spec.limit, SORTED_KEYS_MAX)))
+        page = await self._read(groups, spec.with_limits(matches_max=min(spec.limits.matches_max, SORTED_KEYS_MAX)))
         if page.more and (len(groups) == 1 or position.last_key):
             return [], replace(position, must_scan=True)
         if page.more:
@@ -154,5 +157,5 @@ class KeyWalk:
         return keys, position.after_groups() if len(keys) == len(left) else replace(position, last_key=keys[-1])
 
     async def _read(self, groups: Sequence[int], spec: QuerySpec) -> Page:
-        gathered = await self._coverage.gather(groups, spec, kv_pb2.GetByIndexRequest(), self._deadline)
+        gathered = await self._coverage.gather(groups, spec, Reading(), self._deadline)
         return gathered.merge(spec, groups)

@@ -9,8 +9,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
-from msgspec.structs import replace
-
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.filters.parsing import Filter, parse_filter
 from ....api._internal.indexes.index_definitions import FIRST_RULES
@@ -30,18 +28,22 @@ from ...runtime.slices import with_pauses
 from ...statemachine.assumed_indexes import CatalogDiffers, serving_in
 from ...statemachine.catalog import DROPPING, FAILED, READY
 from ...statemachine.levels import check_zones_enabled, not_enabled
-from ...statemachine.queries import QuerySpec
+from ...statemachine.query_spec import (
+    NO_INDEX,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+    selected_entries,
+)
 from ...storage.keyspace import Bounds, equals_bounds, keys_with_prefix
-from ..records import is_stale
-from .coverage import Coverage
+from .coverage import Coverage, Reading
 from .field_bounds import Scope
 from .index_advice import needs_index
 from .index_choice import NO_ORDER, Access, Order, access_to
 from .index_query import groups_of
 from .plans import EDGE_BYTES_MAX, NOTHING, KnownIndex, Plan, assumed_ids, known_index, not_ready
-from .scan import NO_INDEX
 from .selections import invalid
-from .sweep import selected_entries
 from .visible_matches import bounds_of_keys
 
 Answer = TypeVar("Answer")
@@ -127,7 +129,7 @@ class Preferences(NamedTuple):
     order: Order = NO_ORDER
     choice: int | None = None
     """That of an earlier plan to keep."""
-    reading: kv_pb2.GetByIndexRequest | None = None
+    reading: Reading | None = None
     """It has the consistency, which the planner raises if replicas disagree."""
 
 
@@ -161,7 +163,7 @@ class QueryPlanner:
         parsed = parse_filter(criteria.filter or "{}")
         root = Scope().within(parsed.root)
         wanted = Wanted(criteria=criteria, filter=parsed, root=root, order=order, choice=choice, user=user)
-        reading = reading or kv_pb2.GetByIndexRequest()
+        reading = reading or Reading()
         groups = asked_groups(criteria, topology)
         unready: dict[int, LocalIndex | None] = {}
         is_catalog_current = False
@@ -174,7 +176,10 @@ class QueryPlanner:
                 if not isinstance(chosen, RingholdError):
                     return await answer(self._plan(wanted, chosen, groups, outdated_from if choice is None else 0))
                 if outdated_from:
-                    probe = QuerySpec(NO_INDEX, NOTHING, False, 1, 1, False, outdated_from=outdated_from)
+                    probe = QuerySpec(
+                        source=Source(index=NO_INDEX, bounds=NOTHING, outdated_from=outdated_from),
+                        limits=PageLimits(matches_max=1, bytes_max=1),
+                    )
                     await self._coverage.gather(groups, probe, reading, deadline)
                 raise chosen
             except CatalogDiffers as differs:
@@ -184,8 +189,8 @@ class QueryPlanner:
                 self._catalog = KnownCatalog.of(sent)
             if sent.catalog.version > catalog.version or not isinstance(chosen, Choice):
                 continue
-            if is_stale(reading.consistency):  # a replica may be behind
-                reading.ClearField("consistency")
+            if reading.is_stale:  # a replica may be behind
+                reading.is_stale = False
             else:
                 unready[chosen.known.id] = serving_in(sent).get(chosen.known.definition.name)
         raise error_for(Reason.INDEX_NOT_READY, "the indexes of the query keep changing")
@@ -194,22 +199,27 @@ class QueryPlanner:
         limits = self._coverage.limits
         prefix = wanted.criteria.prefix
         spec = QuerySpec(
-            index=NO_INDEX,
-            bounds=keys_with_prefix(prefix),
-            descending=wanted.order.descending,
-            limit=limits.page_counted_max if wanted.filter.is_empty else limits.page_examined_max,
-            bytes_max=limits.page_bytes_max,
-            with_records=False,
-            examined_max=limits.page_examined_max,
-            hash_tag=wanted.criteria.hash_tag,
-            filter=None if wanted.filter.is_empty and not wanted.criteria.hash_tag else wanted.filter,
-            outdated_from=outdated_from,
+            source=Source(
+                index=NO_INDEX,
+                bounds=keys_with_prefix(prefix),
+                descending=wanted.order.descending,
+                outdated_from=outdated_from,
+            ),
+            limits=PageLimits(
+                matches_max=limits.page_counted_max if wanted.filter.is_empty else limits.page_examined_max,
+                bytes_max=limits.page_bytes_max,
+                examined_max=limits.page_examined_max,
+            ),
+            test=RecordTest(
+                hash_tag=wanted.criteria.hash_tag,
+                filter=None if wanted.filter.is_empty and not wanted.criteria.hash_tag else wanted.filter,
+            ),
         )
         if chosen is None:
             return QueryPlan(Plan(spec, groups, None, {}), wanted.filter, None, SCAN, hides_keys=False)
         definition = chosen.known.definition
         declared = {definition.name: chosen.known}
-        spec = replace(spec, index=definition.stored_name, declared=assumed_ids(declared))
+        spec = spec.with_source(index=definition.stored_name, declared=assumed_ids(declared))
         plan = Plan(narrowed(spec, chosen.access, prefix), groups, definition, declared)
         hides_keys = wanted.user is not None and not wanted.user.allows(Right.READ, definition.prefix)
         return QueryPlan(plan, wanted.filter, chosen.access, chosen.known.token_id, hides_keys)
@@ -265,16 +275,16 @@ def narrowed(spec: QuerySpec, access: Access, prefix: bytes) -> QuerySpec:
     ranges = access.ranges() or [NOTHING]
     if 2 * sum(len(each.start) + len(each.end) for each in ranges) > EDGE_BYTES_MAX:
         raise invalid("the combinations of values in the query are too large: use fewer or shorter values")
-    spec = replace(spec, key_prefixes=() if prefix == definition.prefix else (prefix,))
+    spec = spec.with_test(key_prefixes=() if prefix == definition.prefix else (prefix,))
     if (fields := access.whole_value) is not None:
-        if spec.key_prefixes and not definition.unique:  # the entries of one value are in the order of their keys
+        if spec.test.key_prefixes and not definition.unique:  # the entries of one value are in the order of their keys
             value = join_fields(fields) if len(fields) > 1 else fields[0] or b""
-            return replace(spec, bounds=bounds_of_keys(equals_bounds(value), [prefix]))
-        return replace(spec, bounds=ranges[0])
-    spec = replace(spec, bounds=Bounds(ranges[0].start, ranges[-1].end), ranges=ranges if len(ranges) > 1 else ())
-    spec = replace(spec, where=[selected_entries(spec)], once=True, once_last=spec.descending)
-    if access.merged_fields and spec.ranges:
-        return replace(spec, bounds=Bounds(b"", b""), merged_fields=access.merged_fields)
+            return spec.with_source(bounds=bounds_of_keys(equals_bounds(value), [prefix]))
+        return spec.with_source(bounds=ranges[0])
+    spec = spec.with_source(bounds=Bounds(ranges[0].start, ranges[-1].end), ranges=ranges if len(ranges) > 1 else ())
+    spec = spec.with_test(where=[selected_entries(spec)], once=True, once_last=spec.source.descending)
+    if access.merged_fields and spec.source.ranges:
+        return spec.with_source(bounds=Bounds(b"", b""), merged_fields=access.merged_fields)
     return spec
 
 

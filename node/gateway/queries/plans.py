@@ -7,8 +7,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple, TypeVar
 
-from msgspec.structs import replace
-
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.index_definitions import LATEST_RULES_LEVEL, IndexDefinition
 from ....api._internal.indexes.selections import SELECTION_LEVEL
@@ -22,11 +20,18 @@ from ....ring.topology import Topology, group_of_partition
 from ...statemachine.assumed_indexes import CatalogDiffers, serving_in
 from ...statemachine.catalog import READY, definition_of
 from ...statemachine.levels import not_enabled
-from ...statemachine.queries import Edges, QuerySpec
+from ...statemachine.query_spec import (
+    Edges,
+    Output,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+)
 from ...statemachine.stored_names import with_rebuilt_id
 from ...storage.keyspace import Bounds, entry_range
 from ..records import is_stale
-from .coverage import Coverage
+from .coverage import Coverage, reading_of
 from .filters import filter_identity, filter_of
 from .selections import check_combinations, check_lengths, check_paths, invalid, is_reversed, selected_ranges
 
@@ -71,7 +76,7 @@ class Plan(NamedTuple):
 
     @property
     def index_name(self) -> str:
-        return self.definition.name if self.definition else self.spec.index
+        return self.definition.name if self.definition else self.spec.source.index
 
     @property
     def rebuilds(self) -> int:
@@ -82,9 +87,9 @@ class Plan(NamedTuple):
         """What the page tokens of the query are bound to."""
         spec = self.spec
         ids = [(name.encode(), b"%d" % each.token_id) for name, each in self.declared.items()]
-        where = [with_rebuilt_id(edges, 0) for edges in spec.where] if ids and spec.where else spec.where
-        tag = [(spec.hash_tag,)] if spec.hash_tag else []
-        return [spec.bounds, *where, *spec.ranges, *ids, *tag, *filter_identity(spec.filter)]
+        where = [with_rebuilt_id(edges, 0) for edges in spec.test.where] if ids and spec.test.where else spec.test.where
+        tag = [(spec.test.hash_tag,)] if spec.test.hash_tag else []
+        return [spec.source.bounds, *where, *spec.source.ranges, *ids, *tag, *filter_identity(spec.test.filter)]
 
 
 class Shape(NamedTuple):
@@ -127,7 +132,9 @@ class Planner:
                     if is_by_definition and topology.feature_level >= SELECTION_LEVEL:
                         # The request may be valid by definitions that this gateway does not know yet.
                         probe = probe_of(names, declared)
-                        await self._coverage.gather(asked_groups(request, topology)[:1], probe, request, deadline)
+                        await self._coverage.gather(
+                            asked_groups(request, topology)[:1], probe, reading_of(request), deadline
+                        )
                     raise
             except CatalogDiffers as differs:
                 version = differs.catalog.catalog.version
@@ -154,7 +161,12 @@ class Planner:
         request = kv_pb2.GetByIndexRequest(index=name, range={})
 
         async def confirm(plan: Plan) -> tuple[int, IndexDefinition] | None:
-            await self._coverage.gather(plan.groups, replace(plan.spec, bounds=NOTHING, limit=1), request, deadline)
+            await self._coverage.gather(
+                plan.groups,
+                plan.spec.with_source(bounds=NOTHING).with_limits(matches_max=1),
+                reading_of(request),
+                deadline,
+            )
             return None if plan.definition is None else (plan.declared[name].id, plan.definition)
 
         return await self.run(request, topology, deadline, confirm, NO_RIGHTS)
@@ -190,16 +202,15 @@ class Planner:
         names = [request.index, *(each.index for each in request.where)]
         declared = {name: self._known[name] for name in names if name in self._known}
         spec = QuerySpec(
-            index=stored_name_in(declared, request.index),
-            bounds=NOTHING,
-            descending=False,
-            limit=limits.page_examined_max if request.where or request.filter else limits.page_counted_max,
-            bytes_max=limits.page_bytes_max,
-            with_records=False,
-            hash_tag=request.hash_tag,
-            declared=assumed_ids(declared),
-            fields=tuple(request.fields),
-            filter=filter_of(request, topology),
+            source=Source(
+                index=stored_name_in(declared, request.index), bounds=NOTHING, declared=assumed_ids(declared)
+            ),
+            limits=PageLimits(
+                matches_max=limits.page_examined_max if request.where or request.filter else limits.page_counted_max,
+                bytes_max=limits.page_bytes_max,
+            ),
+            test=RecordTest(hash_tag=request.hash_tag, filter=filter_of(request, topology)),
+            result=Output(fields=tuple(request.fields)),
         )
         return Shape(names, declared, spec)
 
@@ -222,7 +233,7 @@ class Planner:
         definition = definition_in(declared, names[0])
         ranges = selected_ranges(request, definition, limits) or [NOTHING]
         if len(names) == len(ranges) == 1:
-            return Plan(replace(spec, bounds=ranges[0]), asked_groups(request, topology), definition, declared)
+            return Plan(spec.with_source(bounds=ranges[0]), asked_groups(request, topology), definition, declared)
         where: list[Edges] = []
         for each in request.where:
             allowed = selected_ranges(each, definition_in(declared, each.index), limits) or [NOTHING]
@@ -232,7 +243,7 @@ class Planner:
         if sum(map(len, chain(*ranges, *where))) > EDGE_BYTES_MAX:
             raise invalid("the combinations of values in the query are too large: use fewer or shorter values")
         bounds = Bounds(ranges[0].start, ranges[-1].end)
-        spec = replace(spec, bounds=bounds, where=where, ranges=ranges if len(ranges) > 1 else ())
+        spec = spec.with_source(bounds=bounds, ranges=ranges if len(ranges) > 1 else ()).with_test(where=where)
         return Plan(spec, asked_groups(request, topology), definition, declared)
 
 
@@ -270,7 +281,11 @@ def probe_of(names: Sequence[str], declared: Mapping[str, KnownIndex]) -> QueryS
     """A query that finds nothing, but makes a partition check what is assumed of these indexes."""
     index, *others = (stored_name_in(declared, name) for name in names)
     where = [entry_range(name, NOTHING) for name in others]
-    return QuerySpec(index, NOTHING, False, 1, 1, False, where=where, declared=assumed_ids(declared))
+    return QuerySpec(
+        source=Source(index=index, bounds=NOTHING, declared=assumed_ids(declared)),
+        limits=PageLimits(matches_max=1, bytes_max=1),
+        test=RecordTest(where=where),
+    )
 
 
 def asked_groups(request: kv_pb2.GetByIndexRequest, topology: Topology) -> Sequence[int]:

@@ -9,7 +9,6 @@ from functools import partial
 from typing import Annotated
 
 import msgspec
-from msgspec.structs import replace
 
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.filters.parsing import parse_filter
@@ -25,12 +24,15 @@ from ....ring.topology import Topology
 from ...runtime.slices import in_portions
 from ...statemachine.encoding import decode_row
 from ...statemachine.projection import PATHS_MAX
-from ...statemachine.queries import QuerySpec, has_key_prefix
+from ...statemachine.queries import has_key_prefix
+from ...statemachine.query_spec import (
+    QuerySpec,
+)
 from ...storage.keyspace import END, Bounds, bounds_from
 from ..leader.local_query import max_behind_ms
 from ..records import fill_record, incomplete_error, is_stale
 from .counts import Counts
-from .coverage import Coverage, GatheredPage
+from .coverage import Coverage, GatheredPage, Reading
 from .field_bounds import Scope
 from .index_advice import advice_on
 from .index_choice import Order, parse_order
@@ -90,7 +92,7 @@ class QueryCall(msgspec.Struct, frozen=True, kw_only=True):
     """One request, and what follows from it alone. `reading` has its consistency, as the parts below here take it."""
 
     request: queries_pb2.QueryRequest
-    reading: kv_pb2.GetByIndexRequest
+    reading: Reading
     cursor: Cursor
     checksum: bytes
     topology: Topology
@@ -126,14 +128,13 @@ class QueryPages:
         check_query_lists(request, limits)
         check_paths(request.fields)
         page_limit(request.limit, limits)
-        is_stale(request.consistency)
         order = parse_order(request.order_by)
         if request.count_only and (order.fields or request.fields or request.start_at or request.reversed):
             raise invalid("a count has no order and no fields")
         checksum = checksum_of(request, order)
         call = QueryCall(
             request=request,
-            reading=kv_pb2.GetByIndexRequest(consistency=request.consistency),
+            reading=Reading(is_stale(request.consistency)),
             cursor=Cursor.decode(request.page_token, checksum) if request.page_token else Cursor(),
             checksum=checksum,
             topology=topology,
@@ -192,7 +193,7 @@ class QueryPages:
         lookup = kv_pb2.GetByIndexRequest(
             index=plan.index_name,
             select={"fields": [{"any_of": {"values": [{"value": each}]}} for each in values]},
-            consistency=call.reading.consistency,
+            consistency=request.consistency,
             with_records=True,
             explain=request.explain,
             stored_format=STORED_FORMAT,
@@ -200,7 +201,7 @@ class QueryPages:
         has_claims = plan.declared[plan.index_name].claims_cluster_id == call.topology.cluster_id
         if not has_claims or whole_values(lookup, len(values)) is None:
             return None
-        with_fields = plan._replace(spec=replace(plan.spec, fields=tuple(request.fields)))
+        with_fields = plan._replace(spec=plan.spec.with_result(fields=tuple(request.fields)))
         found = await self._lookups.look_up(lookup, call.topology, call.deadline, call.user, with_fields)
         if found is None:
             return None
@@ -213,8 +214,9 @@ class QueryPages:
         return response
 
     async def _count(self, call: QueryCall, planned: QueryPlan) -> queries_pb2.QueryResponse:
-        call.reading.page_token = call.cursor.edge
-        counted = await self._counts.matches(call.reading, call.topology, call.deadline, planned.plan)
+        consistency = call.request.consistency if call.reading.is_stale else None
+        asked = kv_pb2.GetByIndexRequest(page_token=call.cursor.edge, consistency=consistency)
+        counted = await self._counts.matches(asked, call.topology, call.deadline, planned.plan)
         response = queries_pb2.QueryResponse(
             count=counted.count, examined=counted.examined, topology_epoch=counted.topology_epoch, stale=counted.stale
         )
@@ -248,7 +250,7 @@ class QueryPages:
         page = await (visible_page(spec, read, clock, call.deadline) if planned.hides_keys else read(spec))
         onward = b""
         if page.more and page.resume is not None:
-            edge = page.resume if spec.descending else page.resume + b"\x00"
+            edge = page.resume if spec.source.descending else page.resume + b"\x00"
             onward = Cursor(planned.choice, edge, call.cursor.is_backward).token(call.checksum)
         back = b""
         if call.cursor.edge and not request.count_only:
@@ -269,18 +271,15 @@ class QueryPages:
         request = call.request
         limits = self._coverage.limits
         spec = planned.plan.spec
-        descending = spec.descending ^ request.reversed ^ call.cursor.is_backward
-        bounds = from_edge(spec.bounds, call.cursor.edge, descending=descending)
+        descending = spec.source.descending ^ request.reversed ^ call.cursor.is_backward
+        bounds = from_edge(spec.source.bounds, call.cursor.edge, descending=descending)
         if request.start_at:
-            pair = request.start_at if spec.index else request.start_at.removeprefix(END)
+            pair = request.start_at if spec.source.index else request.start_at.removeprefix(END)
             bounds = bounds_from(bounds, pair, descending=descending)
-        return replace(
-            spec,
-            bounds=bounds,
-            descending=descending,
-            limit=limits.page_items_max if request.count_only else page_limit(request.limit, limits),
-            with_records=not request.count_only,
-            fields=tuple(request.fields),
+        return (
+            spec.with_source(bounds=bounds, descending=descending)
+            .with_limits(matches_max=limits.page_items_max if request.count_only else page_limit(request.limit, limits))
+            .with_result(with_records=not request.count_only, fields=tuple(request.fields))
         )
 
 

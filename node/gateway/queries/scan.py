@@ -17,15 +17,20 @@ from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.slices import ITEM_WORK, in_portions
 from ...statemachine.encoding import decode_row
-from ...statemachine.queries import QuerySpec
+from ...statemachine.query_spec import (
+    NO_INDEX,
+    Output,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+)
 from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_between, keys_with_prefix
 from ..records import fill_record, incomplete_error
-from .coverage import Coverage, PageRequest
+from .coverage import Coverage, PageRequest, reading_of
 from .filters import filter_identity, filter_of
 from .index_query import groups_of, page_limit
 from .shares import fill_share, fill_stored
-
-NO_INDEX = ""
 
 RangeRequest: TypeAlias = kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
 
@@ -47,31 +52,35 @@ async def scan_page(
         last = page_token.decode_position(request.page_token, checksum)
         bounds = bounds_after(bounds, last, descending=request.descending)
     spec = QuerySpec(
-        index=NO_INDEX,
-        bounds=bounds_from(bounds, request.start_at, descending=request.descending),
-        descending=request.descending,
-        limit=page_limit(request.limit, limits),
-        bytes_max=limits.page_bytes_max,
-        with_records=not request.keys_only,
-        examined_max=limits.page_examined_max,
-        filter=wanted,
+        source=Source(
+            index=NO_INDEX,
+            bounds=bounds_from(bounds, request.start_at, descending=request.descending),
+            descending=request.descending,
+        ),
+        limits=PageLimits(
+            matches_max=page_limit(request.limit, limits),
+            bytes_max=limits.page_bytes_max,
+            examined_max=limits.page_examined_max,
+        ),
+        test=RecordTest(filter=wanted),
+        result=Output(with_records=not request.keys_only),
     )
     if request.shares:
         return await fill_share(kv_pb2.ScanResponse(), coverage, topology, spec, request.shares, checksum, deadline)
-    gathered = await coverage.gather(groups, spec, request, deadline)
+    gathered = await coverage.gather(groups, spec, reading_of(request), deadline)
     page = gathered.merge(spec, groups)
     response = kv_pb2.ScanResponse(next_page_token=page_token.after_page(page, checksum))
     gathered.describe(response, topology)
     if request.filter:
         response.examined = gathered.examined
     if request.stored_format:
-        fill_stored(response.stored, page.matches, with_records=spec.with_records)
+        fill_stored(response.stored, page.matches, with_records=spec.result.with_records)
         return response
     add = response.records.add
 
     def fill(matches: Sequence[Match]) -> None:
         for key, row in matches:
-            if spec.with_records:
+            if spec.result.with_records:
                 fill_record(add(), key, decode_row(row))
             else:
                 add(key=key)

@@ -16,7 +16,9 @@ from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology, partition_of_group
 from ...statemachine.encoding import without_derived
-from ...statemachine.queries import QuerySpec
+from ...statemachine.query_spec import (
+    QuerySpec,
+)
 from ..leader.local_query import without
 from ..records import is_stale
 from .coverage import SHORT_PAGES_MAX, Coverage, PageRequest, PageResponse, node_spec
@@ -59,7 +61,7 @@ async def fill_share(
     groups = coverage.local_queries.led(topology.partitions)
     own = spec
     if groups:
-        short_max = SHORT_PAGES_MAX if spec.count_only else SHORT_MERGES_MAX
+        short_max = SHORT_PAGES_MAX if spec.result.count_only else SHORT_MERGES_MAX
         own = node_spec(spec, len(groups), topology.partitions, min(nodes, topology.partitions), short_max)
     timeout_s = deadline - coverage.router.clock.now()
     try:
@@ -74,13 +76,13 @@ async def fill_share(
         counted = [count.group for count in counts]
         groups = counted + without([*counted, *refused], groups)
         share.counts.extend([count.pairs for count in counts])
-    share.MergeFrom(share_of(tuple(groups), spec.bytes_max))
+    share.MergeFrom(share_of(tuple(groups), spec.limits.bytes_max))
     if found.has_more:
         share.has_more = True
     if read_until := counts[-1].last if counts else found.read_until:
         share.read_until = read_until
-    fill_stored(response.stored, found.matches, with_records=spec.with_records)
-    if isinstance(response, kv_pb2.GetByIndexResponse) or spec.filter is not None:
+    fill_stored(response.stored, found.matches, with_records=spec.result.with_records)
+    if isinstance(response, kv_pb2.GetByIndexResponse) or spec.test.filter is not None:
         response.examined = found.examined
     return response
 

@@ -6,20 +6,21 @@ sweep asks as many partitions at once as answer completely, and scans only one t
 """
 
 from collections.abc import Sequence
-from itertools import chain
 from typing import Annotated
 
 import msgspec
-from msgspec.structs import replace
 
 from ....api._internal.wire.merge import Page
-from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.hashing import hashed_part
-from ...statemachine.queries import FILTERS_MAX, QuerySpec
-from ...storage.keyspace import END, bounds_after, entry_range, keys_with_prefix
-from .coverage import Coverage
+from ...statemachine.queries import FILTERS_MAX
+from ...statemachine.query_spec import (
+    NO_INDEX,
+    QuerySpec,
+    selected_entries,
+)
+from ...storage.keyspace import END, bounds_after, keys_with_prefix
+from .coverage import Coverage, Reading
 from .plans import Plan
-from .scan import NO_INDEX
 from .visible_matches import SKIPPING_S_MAX
 
 
@@ -33,11 +34,6 @@ class SweepPosition(msgspec.Struct, array_like=True, frozen=True):
     span: Annotated[int, msgspec.Meta(ge=0)]
     prefix: Annotated[int, msgspec.Meta(ge=0)] = 0
     last_key: bytes = b""
-
-
-def selected_entries(spec: QuerySpec) -> tuple[bytes, ...]:
-    """The ranges of a query as a condition on a record."""
-    return tuple(chain.from_iterable(entry_range(spec.index, each) for each in spec.ranges or [spec.bounds]))
 
 
 def common_prefixes(prefixes: Sequence[bytes], other: bytes) -> tuple[bytes, ...]:
@@ -75,7 +71,7 @@ class Sweep:
     async def _read_index(self, position: SweepPosition) -> tuple[list[bytes], SweepPosition]:
         groups = self._plan.groups[position.done : position.done + position.span]
         page = await self._read(
-            groups, replace(self._plan.spec, key_prefixes=() if b"" in self._prefixes else self._prefixes)
+            groups, self._plan.spec.with_test(key_prefixes=() if b"" in self._prefixes else self._prefixes)
         )
         keys = [pair.partition(END)[2] for pair, _ in page.matches]
         if page.more:
@@ -89,15 +85,17 @@ class Sweep:
         if position.last_key:
             bounds = bounds_after(bounds, position.last_key, descending=False)
         # A condition that has no room only lets more keys through: the deletion of each tests them all.
-        where = [selected_entries(spec), *spec.where][:FILTERS_MAX]
-        scan = replace(spec, index=NO_INDEX, bounds=bounds, where=where, ranges=(), hash_tag=b"")
+        where = [selected_entries(spec), *spec.test.where][:FILTERS_MAX]
+        scan = spec.with_source(index=NO_INDEX, bounds=bounds, ranges=()).with_test(where=where, hash_tag=b"")
         page = await self._read([self._plan.groups[position.done]], scan)
-        keys = [key for key, _ in page.matches if not spec.hash_tag or hashed_part(key) == spec.hash_tag != key]
+        keys = [
+            key for key, _ in page.matches if not spec.test.hash_tag or hashed_part(key) == spec.test.hash_tag != key
+        ]
         if not page.more:
             return keys, SweepPosition(position.done, 0, position.prefix + 1)
         assert page.resume is not None, "a page that is not the last one has an end"
         return keys, SweepPosition(position.done, 0, position.prefix, page.resume)
 
     async def _read(self, groups: Sequence[int], spec: QuerySpec) -> Page:
-        gathered = await self._coverage.gather(groups, spec, kv_pb2.GetByIndexRequest(), self._deadline)
+        gathered = await self._coverage.gather(groups, spec, Reading(), self._deadline)
         return gathered.merge(spec, groups)

@@ -25,7 +25,7 @@ from ...statemachine.queries import RowsDamaged, meets, projected
 from ...storage.keyspace import END, escape
 from ..leader.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
 from ..transactions.claims import group_of_claim
-from .coverage import Coverage
+from .coverage import Coverage, reading_of
 from .filters import row_matches
 from .index_query import explain_plan, fill_matches, page_limit
 from .plans import Plan, probe_of
@@ -62,7 +62,12 @@ class UniqueLookups:
         has_claims = known is not None and known.claims_cluster_id == topology.cluster_id
         fields = len(plan.definition.fields) if plan.definition else 1
         response = None
-        if has_claims and not request.shares and not plan.spec.ranges and whole_values(request, fields) is not None:
+        if (
+            has_claims
+            and not request.shares
+            and not plan.spec.source.ranges
+            and whole_values(request, fields) is not None
+        ):
             response = await self.look_up(request, topology, deadline, user, plan)
         if response is None:
             response = await ask_partitions(plan)
@@ -70,7 +75,7 @@ class UniqueLookups:
         else:
             self._routes.add_lookup()
         if has_claims and request.stored_format:
-            response.claims.name = plan.spec.index
+            response.claims.name = plan.spec.source.index
             response.claims.fields = fields
         return response
 
@@ -91,7 +96,7 @@ class UniqueLookups:
             page_limit(request.limit, self._coverage.limits)
         spec = plan.spec
         value = stored_value(plan)
-        lookup = Lookup(escape(spec.index.encode()) + value, assumed_ids(request, plan), prefixes)
+        lookup = Lookup(escape(spec.source.index.encode()) + value, assumed_ids(request, plan), prefixes)
         group = group_of_claim(lookup.entry, topology.partitions)
         began_at = self._router.clock.now()
         if self._complete_ids.issuperset([each.id for each in plan.declared.values()]):
@@ -101,13 +106,13 @@ class UniqueLookups:
         if holder is None:
             return None
         try:
-            is_match = holder.key and (not spec.where or meets(group, holder.row, spec.where))
+            is_match = holder.key and (not spec.test.where or meets(group, holder.row, spec.test.where))
         except RowsDamaged:  # a row that another node has sent
             return None
-        needs_memory = (spec.filter is not None or spec.fields) and has_many_values(holder.row)
+        needs_memory = (spec.test.filter is not None or spec.result.fields) and has_many_values(holder.row)
         async with self._large_turn if needs_memory else nullcontext():  # one at a time (P12)
-            if is_match and spec.filter is not None:
-                is_match = await row_matches(spec.filter, holder.row)
+            if is_match and spec.test.filter is not None:
+                is_match = await row_matches(spec.test.filter, holder.row)
             response = await page_of(request, plan, [(value + holder.key, holder.row)] if is_match else [], group)
         response.topology_epoch = topology.epoch
         if sees_all and holder.key:
@@ -150,7 +155,7 @@ class UniqueLookups:
         if (before := await self._find(group, lookup, now(), deadline)) is None:
             return None
         names = [request.index, *(each.index for each in request.where)]
-        await self._coverage.gather(plan.groups, probe_of(names, plan.declared), request, deadline)
+        await self._coverage.gather(plan.groups, probe_of(names, plan.declared), reading_of(request), deadline)
         holder = await self._find(group, lookup, now(), deadline)
         if holder is None or holder.catalog_version != before.catalog_version:
             return None
@@ -193,7 +198,7 @@ def is_compound(plan: Plan) -> bool:
 
 def stored_value(plan: Plan) -> bytes:
     """The one value of a query as a pair begins with it. The range of a compound one is that of a prefix."""
-    start = plan.spec.bounds.start
+    start = plan.spec.source.bounds.start
     return start + END if is_compound(plan) else start
 
 
@@ -206,8 +211,8 @@ async def page_of(
         response.count = len(matches)
         return response
     response.is_compound = is_compound(plan)
-    if plan.spec.fields and request.with_records:
-        matches = await with_pauses(projected(matches, plan.spec.fields))
+    if plan.spec.result.fields and request.with_records:
+        matches = await with_pauses(projected(matches, plan.spec.result.fields))
     if request.stored_format:
         fill_stored(response.stored, matches, with_records=request.with_records)
     else:

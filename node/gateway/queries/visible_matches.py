@@ -7,12 +7,13 @@ that takes too long, the page ends early. See docs/operate/security.md.
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from msgspec.structs import replace
-
 from ....api._internal.keys import prefix_end
 from ....api._internal.wire.merge import Match, Page, response_bytes, truncate_to_bytes
 from ...runtime.clock import Clock
-from ...statemachine.queries import QuerySpec, has_key_prefix
+from ...statemachine.queries import has_key_prefix
+from ...statemachine.query_spec import (
+    QuerySpec,
+)
 from ...storage.keyspace import END, Bounds, bounds_after, make_pair, split_pair
 
 SKIPPING_S_MAX = 1.0
@@ -22,19 +23,19 @@ SKIPPING_S_MAX = 1.0
 async def visible_page(
     spec: QuerySpec, read: Callable[[QuerySpec], Awaitable[Page]], clock: Clock, deadline: float
 ) -> Page:
-    """The first matches with one of `spec.key_prefixes`. `read` queries all partitions once.
+    """The first matches with one of `spec.test.key_prefixes`. `read` queries all partitions once.
 
     One match more than the page has room for shows that there is a next page.
     """
     stop_at = clock.now() + min(SKIPPING_S_MAX, (deadline - clock.now()) / 2)
-    rest = replace(spec, limit=spec.limit + 1)
+    rest = spec.with_limits(matches_max=spec.limits.matches_max + 1)
     matches: list[Match] = []
     passed = b""
     while True:
         page = await read(rest)
         # Nodes of release 8549a2d don't know the prefixes.
-        matches += [match for match in page.matches if has_key_prefix(match[0], spec.key_prefixes)]
-        shown = truncate_to_bytes(matches[: spec.limit], spec.bytes_max)
+        matches += [match for match in page.matches if has_key_prefix(match[0], spec.test.key_prefixes)]
+        shown = truncate_to_bytes(matches[: spec.limits.matches_max], spec.limits.bytes_max)
         if len(shown) == len(matches) and not page.more:
             return Page(shown, False, None)
         is_late = clock.now() >= stop_at
@@ -43,8 +44,10 @@ async def visible_page(
         assert page.resume is not None, "a page that is not the last one has an end"
         if is_late and passed:
             return Page([], True, shortest_between(passed, page.resume))
-        passed, room = page.resume, max(1, spec.bytes_max - response_bytes(matches))
-        rest = replace(rest, bounds=bounds_after(rest.bounds, passed, descending=spec.descending), bytes_max=room)
+        passed, room = page.resume, max(1, spec.limits.bytes_max - response_bytes(matches))
+        rest = rest.with_source(
+            bounds=bounds_after(rest.source.bounds, passed, descending=spec.source.descending)
+        ).with_limits(bytes_max=room)
 
 
 def shortest_between(passed: bytes, reached: bytes) -> bytes:

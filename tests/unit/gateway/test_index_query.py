@@ -17,7 +17,9 @@ from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.leader.local_query import NodeAnswer
 from ringhold.node.gateway.queries.coverage import SHORT_PAGES_MAX, node_limit
 from ringhold.node.peers.exchange import Respond
-from ringhold.node.statemachine.queries import QuerySpec
+from ringhold.node.statemachine.query_spec import (
+    QuerySpec,
+)
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.engine import EngineView, KeyRange, ViewClosed, WriteBatch
 from ringhold.ring.hashing import partition_of

@@ -175,6 +175,6 @@ async def test_a_shape_is_checked_once_for_each_feature_level(monkeypatch):
 
 def test_the_query_of_a_node_names_each_group_once():
     """The first scan of a query would find the matches of a repeated group twice."""
-    assert query_spec(QueryRequest(groups=[1, 2], limit=1, bytes_max=1)).limit == 1
+    assert query_spec(QueryRequest(groups=[1, 2], limit=1, bytes_max=1)).limits.matches_max == 1
     with pytest.raises(RingholdError, match="a group twice"):
         query_spec(QueryRequest(groups=[1, 2, 1], limit=1, bytes_max=1))

@@ -157,7 +157,7 @@ async def test_a_record_is_deleted_that_evades_every_read_of_a_part_of_the_index
         gather = Coverage.gather
 
         async def move_and_gather(coverage, groups, spec, *arguments):
-            moved = set_request("x/moves", "", {"i": "a" if spec.bounds.start else "z", **entries})
+            moved = set_request("x/moves", "", {"i": "a" if spec.source.bounds.start else "z", **entries})
             if await is_stored(b"x/moves"):
                 await cluster.store(moved)
             return await gather(coverage, groups, spec, *arguments)

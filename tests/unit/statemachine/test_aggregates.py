@@ -5,7 +5,6 @@ import random
 from collections import Counter
 
 import pytest
-from msgspec.structs import replace
 from support.rows import DictEngine, run_in_slices
 
 from ringhold.api._internal.aggregates.notation import NamedAggregation
@@ -16,19 +15,28 @@ from ringhold.node.statemachine import aggregates
 from ringhold.node.statemachine.aggregates import aggregate_in_slices
 from ringhold.node.statemachine.encoding import StoredRecord
 from ringhold.node.statemachine.expiry import ReadTime
-from ringhold.node.statemachine.queries import NO_TTL, AggregateSpec, QuerySpec, RowsDamaged
+from ringhold.node.statemachine.queries import NO_TTL, RowsDamaged
+from ringhold.node.statemachine.query_spec import (
+    AggregateSpec,
+    Output,
+    PageLimits,
+    QuerySpec,
+    Source,
+)
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.keyspace import Bounds, equals_bounds, index_key, range_bounds, row_key
 
 BY_KEY = NamedAggregation.parse({"m": {"$max": "m"}}, "key", skip_invalid=False).aggregation
 SCAN = QuerySpec(
-    "", Bounds(b"", b""), False, 50_000, MIB, True, count_only=True, aggregate=AggregateSpec(BY_KEY, b"", b"", {})
+    source=Source(index="", bounds=Bounds(b"", b"")),
+    limits=PageLimits(matches_max=50_000, bytes_max=MIB),
+    result=Output(with_records=True, count_only=True, aggregate=AggregateSpec(BY_KEY, b"", b"", {})),
 )
 ROUTES = {
     "scan": SCAN,
-    "one value": replace(SCAN, index="i", bounds=equals_bounds(b"b")),
-    "range": replace(SCAN, index="i", bounds=range_bounds(b"a", b"d")),
-    "values": replace(SCAN, index="i", ranges=[equals_bounds(b"b"), equals_bounds(b"c")]),
+    "one value": SCAN.with_source(index="i", bounds=equals_bounds(b"b")),
+    "range": SCAN.with_source(index="i", bounds=range_bounds(b"a", b"d")),
+    "values": SCAN.with_source(index="i", ranges=[equals_bounds(b"b"), equals_bounds(b"c")]),
 }
 
 
@@ -52,8 +60,10 @@ def counted(engine, groups, next_spec, **options):
     left = dict.fromkeys(groups, b"")
     while left:
         spec = next_spec()
-        answer, _ = page(engine, list(left), replace(spec, aggregate=spec.aggregate._replace(after=left)), **options)
-        assert len(answer.part) <= max(spec.bytes_max, 3 * KIB)
+        answer, _ = page(
+            engine, list(left), spec.with_result(aggregate=spec.result.aggregate._replace(after=left)), **options
+        )
+        assert len(answer.part) <= max(spec.limits.bytes_max, 3 * KIB)
         for group in AggregatePart.FromString(answer.part).groups:
             found[json.loads(group.key[0]).encode()] += group.count
         for count in answer.counts:
@@ -92,12 +102,11 @@ def test_a_match_counts_once_while_its_entries_move_and_the_route_changes(seed, 
                 expiries[key],
                 hit=key in hits,
             )
-        return replace(
-            ROUTES[route],
-            limit=dice.choice((1, 3, 30, 1_000)),
-            bytes_max=dice.choice((300, MIB)),
-            filter=parse_filter('{"hit": true}'),
-            aggregate=AggregateSpec(BY_KEY, b"p/", tag, {}),
+        return (
+            ROUTES[route]
+            .with_limits(matches_max=dice.choice((1, 3, 30, 1_000)), bytes_max=dice.choice((300, MIB)))
+            .with_test(filter=parse_filter('{"hit": true}'))
+            .with_result(aggregate=AggregateSpec(BY_KEY, b"p/", tag, {}))
         )
 
     times = dict.fromkeys((1, 2, 3), ReadTime(2, 2))
@@ -122,7 +131,7 @@ def test_a_late_page_adds_records_in_proportion_to_the_entries_that_it_has_read(
     engine = DictEngine()
     for number in range(4_100):
         store(engine, 1, b"%d" % number)
-    answer, _ = page(engine, [1], replace(ROUTES[route], limit=limit), is_late=lambda: True)
+    answer, _ = page(engine, [1], ROUTES[route].with_limits(matches_max=limit), is_late=lambda: True)
     assert 500 <= answer.examined < 600
 
 
@@ -131,7 +140,7 @@ def test_a_page_ends_before_its_groups_are_too_large():
     engine = DictEngine()
     for number in range(300):
         store(engine, 1, b"%03d" % number, m="x" * (1_000 if number > 100 else 1))
-    assert len(counted(engine, [1], lambda: replace(SCAN, bytes_max=32 * KIB))) == 300
+    assert len(counted(engine, [1], lambda: SCAN.with_limits(bytes_max=32 * KIB))) == 300
 
 
 def test_large_records_have_pauses_and_end_a_page(monkeypatch):
@@ -139,7 +148,7 @@ def test_large_records_have_pauses_and_end_a_page(monkeypatch):
     engine = DictEngine()
     for number in range(20):
         store(engine, 1, b"%02d" % number, pad="p" * 200_000)
-    for spec in (SCAN, replace(SCAN, filter=parse_filter('{"none": 1}'))):
+    for spec in (SCAN, SCAN.with_test(filter=parse_filter('{"none": 1}'))):
         answer, pauses = page(engine, [1], spec)
         assert answer.examined <= 6
         assert pauses >= answer.examined

@@ -5,7 +5,6 @@ import random
 from dataclasses import dataclass
 
 import pytest
-from msgspec.structs import replace
 from support.rows import DictEngine, run_in_slices
 
 from ringhold.api._internal.filters.parsing import parse_filter
@@ -15,14 +14,26 @@ from ringhold.node.statemachine import filtered_queries, queries
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
 from ringhold.node.statemachine.expiry import ReadTime
 from ringhold.node.statemachine.filtered_queries import filtered_count, filtered_query
-from ringhold.node.statemachine.queries import NO_TTL, QuerySpec, RowsDamaged
+from ringhold.node.statemachine.queries import NO_TTL, RowsDamaged
+from ringhold.node.statemachine.query_spec import (
+    Output,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+)
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import add_checksum
 from ringhold.node.storage.keyspace import Bounds, bounds_after, make_pair
 
 ALL = Bounds(b"", b"")
 HITS = parse_filter('{"hit": true}')
-SPEC = QuerySpec("", ALL, False, 100, 3 * MIB, True, examined_max=10_000, filter=HITS)
+SPEC = QuerySpec(
+    source=Source(index="", bounds=ALL),
+    limits=PageLimits(matches_max=100, bytes_max=3 * MIB, examined_max=10_000),
+    test=RecordTest(filter=HITS),
+    result=Output(with_records=True),
+)
 EXPIRED_MS, NOW_MS, LIVE_MS = 1, 2, 1_000
 
 
@@ -56,9 +67,9 @@ def all_pages(engine, groups, spec, times=NO_TTL):
         if not page.has_more and not page.read_until:
             return
         last = page.read_until or page.matches[-1][0]
-        rest = bounds_after(spec.bounds, last, descending=spec.descending)
-        assert rest != spec.bounds
-        spec = replace(spec, bounds=rest)
+        rest = bounds_after(spec.source.bounds, last, descending=spec.source.descending)
+        assert rest != spec.source.bounds
+        spec = spec.with_source(bounds=rest)
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -75,36 +86,35 @@ def test_the_pages_have_each_live_match_once_and_in_order_whatever_ends_them(see
             row.expiry_ms = dice.choice((0, 0, EXPIRED_MS, LIVE_MS))
         monkeypatch.setattr(filtered_queries, "TESTED_BYTES_PER_PAGE_MAX", dice.choice((1, 3_000, MIB)))
         monkeypatch.setattr(filtered_queries, "HELD_BYTES_MAX", dice.choice((1, 600, MIB)))
-        spec = replace(
-            SPEC,
-            index=dice.choice(("", "i")),
-            descending=dice.random() < 0.5,
-            limit=dice.choice((1, 3, 100)),
+        spec = SPEC.with_source(index=dice.choice(("", "i")), descending=dice.random() < 0.5).with_limits(
+            matches_max=dice.choice((1, 3, 100)),
             bytes_max=dice.choice((1, 700, MIB)),
             examined_max=dice.choice((0, 2, 25, 10_000)),
         )
         wanted = [row for row in rows if row.hit and row.expiry_ms != EXPIRED_MS]
-        if spec.index and dice.random() < 0.5:
-            spec = replace(spec, ranges=[keyspace.equals_bounds(b"u"), keyspace.equals_bounds(b"w")])
+        if spec.source.index and dice.random() < 0.5:
+            spec = spec.with_source(ranges=[keyspace.equals_bounds(b"u"), keyspace.equals_bounds(b"w")])
             wanted = [row for row in wanted if row.entry != b"v"]
-        if spec.index and dice.random() < 0.5:
-            spec = replace(spec, key_prefixes=(b"a",))
+        if spec.source.index and dice.random() < 0.5:
+            spec = spec.with_test(key_prefixes=(b"a",))
             wanted = [row for row in wanted if row.key.startswith(b"a")]
         times = dict.fromkeys(groups, ReadTime(NOW_MS, NOW_MS))
         pages = list(all_pages(engine_with(rows), groups, spec, times))
         found = [(pair, decode_row(row).value) for page in pages for pair, row in page.matches]
-        pairs = [(make_pair(row.entry, row.key) if spec.index else row.key, row.value) for row in wanted]
-        assert found == sorted(pairs, reverse=spec.descending)
+        pairs = [(make_pair(row.entry, row.key) if spec.source.index else row.key, row.value) for row in wanted]
+        assert found == sorted(pairs, reverse=spec.source.descending)
         for page in pages:
-            assert len(page.matches) <= spec.limit
-            assert len(page.matches) <= 1 or response_bytes(page.matches) <= spec.bytes_max
+            assert len(page.matches) <= spec.limits.matches_max
+            assert len(page.matches) <= 1 or response_bytes(page.matches) <= spec.limits.bytes_max
 
 
 @pytest.mark.parametrize("index", ["", "i"])
 def test_a_page_tests_few_records_beyond_its_last_match(index):
     dice, groups = random.Random(0), range(1, 9)
     rows = [Row(b"%05d" % number, dice.choice(groups), number % 10 == 0) for number in range(2_000)]
-    page, _ = run_in_slices(filtered_query(engine_with(rows), groups, replace(SPEC, index=index, limit=50)))
+    page, _ = run_in_slices(
+        filtered_query(engine_with(rows), groups, SPEC.with_source(index=index).with_limits(matches_max=50))
+    )
     assert len(page.matches) == 50
     assert 491 <= page.examined < 650
 
@@ -115,12 +125,12 @@ def test_large_records_are_tested_one_in_a_slice_and_once_and_a_page_ends_by_the
         monkeypatch.setattr(module, "TESTED_BYTES_PER_PAGE_MAX", 8 * MIB)
     groups = range(1, 4)
     engine = engine_with([Row(b"%02d" % number, 1 + number % 3, False, padding=MIB - 100) for number in range(12)])
-    spec = replace(SPEC, index=index)
+    spec = SPEC.with_source(index=index)
     page, pauses = run_in_slices(filtered_query(engine, groups, spec))
     assert page.read_until
     assert 1 < page.examined <= min(8, pauses)
     assert sum(each.examined for each in all_pages(engine, groups, spec)) == 12
-    counted, pauses = run_in_slices(filtered_count(engine, groups, replace(spec, count_only=True)))
+    counted, pauses = run_in_slices(filtered_count(engine, groups, spec.with_result(count_only=True)))
     assert counted.counts[-1].last
     assert 1 < counted.examined <= min(8, pauses)
 
@@ -130,13 +140,13 @@ def test_a_small_record_that_is_much_work_for_the_filter_has_pauses():
     record = StoredRecord(json.dumps({"a": [0] * 2_000}).encode(), 1, 1)
     engine.rows[keyspace.row_key(1, b"k")] = add_checksum(record.encode())
     costly = parse_filter(json.dumps({"$or": [{"a": {"$gt": number}} for number in range(50)]}))
-    page, pauses = run_in_slices(filtered_query(engine, [1], replace(SPEC, filter=costly)))
+    page, pauses = run_in_slices(filtered_query(engine, [1], SPEC.with_test(filter=costly)))
     assert not page.matches
     assert pauses > 20
 
 
 def test_nothing_in_an_answer_depends_on_the_values_of_skipped_keys():
-    spec = replace(SPEC, index="i", key_prefixes=(b"a",), limit=3, examined_max=10)
+    spec = SPEC.with_source(index="i").with_limits(matches_max=3, examined_max=10).with_test(key_prefixes=(b"a",))
 
     def pages(hidden_hit):
         rows = [Row(b"a%02d" % number, 1, number % 4 == 0, b"%02d" % number) for number in range(30)]
@@ -152,4 +162,4 @@ def test_a_damaged_row_is_an_error_and_no_mismatch(index):
     key = keyspace.row_key(1, b"k")
     engine.rows[key] = engine.rows[key].replace(b"true", b"null")
     with pytest.raises(RowsDamaged):
-        run_in_slices(filtered_query(engine, [1], replace(SPEC, index=index)))
+        run_in_slices(filtered_query(engine, [1], SPEC.with_source(index=index)))

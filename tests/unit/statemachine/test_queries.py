@@ -5,7 +5,13 @@ from support.rows import DictEngine, apply, command_of, query, run_in_slices, se
 
 from ringhold.api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
-from ringhold.node.statemachine.queries import QuerySpec, RowsDamaged, query_in_slices
+from ringhold.node.statemachine.queries import RowsDamaged, query_in_slices
+from ringhold.node.statemachine.query_spec import (
+    Output,
+    PageLimits,
+    QuerySpec,
+    Source,
+)
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.storage import keyspace
 from ringhold.node.storage.checksums import Damaged
@@ -36,7 +42,11 @@ def spec_of(
     bytes_max: int = 1_000_000,
     with_records: bool = False,
 ) -> QuerySpec:
-    return QuerySpec("n", bounds, descending, limit, bytes_max, with_records)
+    return QuerySpec(
+        source=Source(index="n", bounds=bounds, descending=descending),
+        limits=PageLimits(matches_max=limit, bytes_max=bytes_max),
+        result=Output(with_records=with_records),
+    )
 
 
 def test_matches_of_all_groups_in_order() -> None:
@@ -170,7 +180,11 @@ def test_invalid_index_entry_is_damage() -> None:
 def test_a_scan_of_one_group_reads_few_rows_that_it_does_not_return() -> None:
     """It stops at the first large row that does not fit. A damaged row is never omitted."""
     rows = rows_of(1, 90, b"v" * 100_000)
-    spec = QuerySpec("", Bounds(b"", b""), False, 100, 350_000, True)
+    spec = QuerySpec(
+        source=Source(index="", bounds=Bounds(b"", b"")),
+        limits=PageLimits(matches_max=100, bytes_max=350_000),
+        result=Output(with_records=True),
+    )
     answer = query(rows, [1], spec)
     assert ([key for key, _ in answer.matches], answer.has_more, answer.examined) == ([b"000", b"001", b"002"], True, 4)
     assert run_in_slices(query_in_slices(rows, [1], spec))[1] == 1
@@ -187,6 +201,14 @@ def test_a_large_page_of_a_scan_reads_adjacent_rows(descending: bool, bytes_max:
     for key in range(4, 900, 8):
         del rows.rows[keyspace.row_key(1, b"%03d" % key)]
     keys = sorted((key for key in range(900) if key % 8 != 4), reverse=descending)[:count]
-    answer = query(rows, [1, 2, 3, 4], QuerySpec("", Bounds(b"", b""), descending, 400, bytes_max, True))
+    answer = query(
+        rows,
+        [1, 2, 3, 4],
+        QuerySpec(
+            source=Source(index="", bounds=Bounds(b"", b""), descending=descending),
+            limits=PageLimits(matches_max=400, bytes_max=bytes_max),
+            result=Output(with_records=True),
+        ),
+    )
     assert answer.matches == [(b"%03d" % key, rows.record(key % 4 + 1, b"%03d" % key)) for key in keys]
     assert answer.examined < 1.3 * 400

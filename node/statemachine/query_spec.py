@@ -1,0 +1,138 @@
+"""What a leader is asked for by any scan, query, count or aggregate: a source, a test, a result and limits.
+
+These are structs because each layer narrows them, and `dataclasses.replace` would be a twentieth of a small query.
+See docs/internals/pages.md.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from itertools import chain
+from types import MappingProxyType
+from typing import NamedTuple, TypeAlias
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from ...api._internal.aggregates.aggregations import Aggregation
+from ...api._internal.filters.parsing import Filter
+from ...api._internal.slicing import Sliced
+from ..storage.engine import KeyRange
+from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, entry_range, escape, index_ranges, kind_range, row_ranges
+
+NO_INDEX = ""
+WHOLE_VALUE = -1
+
+Edges: TypeAlias = Sequence[bytes]
+"""The starts and ends of ranges, in ascending order. `Bounds` are those of one range."""
+
+
+class Source(Struct, frozen=True):
+    """The pairs that are read (storage/keyspace.py), and their order. Those of NO_INDEX are the keys of records."""
+
+    index: str
+    bounds: Bounds
+    descending: bool = False
+    ranges: Sequence[Bounds] = ()
+    """If there are any, only these parts of `bounds` are read."""
+    merged_fields: int = 0
+    """So many leading fields are no part of the pairs and their order (merged_ranges.py)."""
+    all_indexes: bool = False
+    """The entries of all indexes, from `bounds.start` on. Only a count reads them."""
+    declared: Mapping[str, int] = MappingProxyType({})
+    """The ids that the gateway has assumed for declared indexes."""
+    outdated_from: int = 0
+    """A group whose catalog has this version, or a later one, sends that instead of an answer."""
+
+    def stored_ranges(self, groups: Sequence[int]) -> list[KeyRange]:
+        """The range of stored keys in each group."""
+        if self.all_indexes:
+            ranges = [kind_range(Kind.INDEX, group) for group in groups]
+            return [(start + self.bounds.start, end) for start, end in ranges]
+        return index_ranges(groups, self.index, self.bounds) if self.index else row_ranges(groups, self.bounds)
+
+    def pair_offset(self) -> int:
+        """The position of the pair in a stored key."""
+        return PREFIX_BYTES + len(escape(self.index.encode())) if self.index else PREFIX_BYTES
+
+
+class RecordTest(Struct, frozen=True):
+    """What makes a pair a match. Keys without one of the `key_prefixes`, or the `hash_tag`, are skipped unread."""
+
+    key_prefixes: tuple[bytes, ...] = ()
+    hash_tag: bytes = b""
+    where: Sequence[Edges] = ()
+    """The record has an index entry within each item (`keyspace.entry_range`)."""
+    once: bool = False
+    """A record matches only with its first entry in the last item of `where`, or with `once_last` its last."""
+    once_last: bool = False
+    filter: Filter | None = None
+    """On the value of the record (filtered_queries.py)."""
+
+
+class AggregateSpec(NamedTuple):
+    """Adds up the records whose keys have `prefix` and `hash_tag`. In some groups, only those `after` a key."""
+
+    aggregation: Aggregation
+    prefix: bytes
+    hash_tag: bytes
+    after: Mapping[int, bytes]
+
+
+class Output(Struct, frozen=True):
+    """What is returned of the matches: their pairs, also their records, their number, or an aggregate."""
+
+    with_records: bool = False
+    fields: Sequence[str] = ()
+    """If there are any, records are cut to them."""
+    count_only: bool = False
+    counted_fields: int = 0
+    """Makes a count by that many leading fields, or by the WHOLE_VALUE."""
+    aggregate: AggregateSpec | None = None
+
+
+class PageLimits(Struct, frozen=True):
+    """Where an answer ends. For a count, `matches_max` limits the pairs that are read."""
+
+    matches_max: int
+    bytes_max: int
+    examined_max: int = 0
+    """A query whose test skips pairs ends early after so many."""
+
+
+class QuerySpec(Struct, frozen=True):
+    """The first pairs of the `source` that pass the `test`."""
+
+    source: Source
+    limits: PageLimits
+    test: RecordTest = RecordTest()
+    result: Output = Output()
+    announce: Callable[[Sequence[bytes]], Sliced[None]] | None = None
+    """If there is one, it gets the keys of rows before they are looked up, and may pause until they are warm."""
+
+    def with_source(self, **changes: object) -> "QuerySpec":
+        return replace(self, source=replace(self.source, **changes))
+
+    def with_limits(self, **changes: object) -> "QuerySpec":
+        return replace(self, limits=replace(self.limits, **changes))
+
+    def with_test(self, **changes: object) -> "QuerySpec":
+        return replace(self, test=replace(self.test, **changes))
+
+    def with_result(self, **changes: object) -> "QuerySpec":
+        return replace(self, result=replace(self.result, **changes))
+
+    def parts(self) -> list["QuerySpec"]:
+        """One query for each of the ranges that are within the bounds, in the order of the matches."""
+        source = self.source
+        if not source.ranges:
+            return [self]
+        low, high = source.bounds
+        cut = [Bounds(max(start, low), min(end, high) if end and high else end or high) for start, end in source.ranges]
+        parts = [self.with_source(bounds=each, ranges=()) for each in cut if not each.end or each.start < each.end]
+        return parts[::-1] if source.descending else parts
+
+
+def selected_entries(spec: QuerySpec) -> tuple[bytes, ...]:
+    """The ranges of a query as a condition on a record."""
+    return tuple(
+        chain.from_iterable(entry_range(spec.source.index, each) for each in spec.source.ranges or [spec.source.bounds])
+    )
