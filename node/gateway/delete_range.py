@@ -20,11 +20,12 @@ from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.topology import Topology, group_of_partition
 from ..statemachine.levels import owner_at
 from ..statemachine.operations import DELETE_RANGE, Command, encode_operation
+from ..statemachine.query_spec import NO_INDEX
 from ..statemachine.records import RANGE_KEYS_MAX
 from ..storage.keyspace import Bounds
 from .key_pages import stopped_by_mode
 from .outcomes import applied_outcome
-from .queries.scan import NO_INDEX, check_selection, selected_keys
+from .queries.scan import check_selection, selected_keys
 from .routing.router import Router
 
 PARTITIONS_PER_PAGE = 8

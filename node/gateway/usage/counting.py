@@ -55,7 +55,7 @@ class Count:
 
     async def run(self, is_wanted: Callable[[], bool]) -> PrefixUsage | None:
         """None if it is no longer wanted. Until then it waits for a missing partition. Raises DataLoss, Unsupported."""
-        tree = PrefixTree(self._levels, self.spec.limits.matches_max)
+        tree = PrefixTree(self._levels, self.spec.limit)
         for scope in self.spec.scopes:
             positions = [(scope, group) for group in self.spec.groups]  # sorted, and so a heap
             while positions:
