@@ -17,8 +17,8 @@ LEASE_S = 300.0
 
 RENEWAL_S = 30.0
 
-BEGIN_TIMEOUT_S = 60.0
-"""All partitions must answer within one hold, which takes a cluster under heavy load many attempts."""
+BEGIN_TIMEOUT_S = 120.0
+"""An instant takes three commits in a row if they are slow, and the attempts of the call must grow to that time."""
 
 
 def begin_instant(client: Client, *, begins_journal: bool = False) -> BeginInstantResponse:

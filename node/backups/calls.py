@@ -46,9 +46,13 @@ class BackupPeers:
         asked = BackupRequest(group=group, instant=instant)
         if command is not None:
             asked.command = command.SerializeToString()
+        began = router.retry_policy.clock.now()
 
         async def ask(leader: str, _: float = 0.0) -> tuple[str, BackupReply]:
-            reply = await self.call(leader, group, Request(backup=asked), router.retry_policy.timeout_s(deadline))
+            now = router.retry_policy.clock.now()
+            # The attempts grow, so that one of them outlasts a slow commit.
+            timeout_s = max(router.retry_policy.timeout_s(deadline), min(now - began, deadline - now))
+            reply = await self.call(leader, group, Request(backup=asked), timeout_s)
             return leader, reply.backup
 
         return await router.call_leader(group, deadline, lambda: ask(router.node_id), ask)

@@ -1,4 +1,4 @@
-"""Takes an instant of the whole cluster (P17). Any gateway can do it, and it keeps no state afterwards.
+"""Takes an instant of the whole cluster (P17). Any gateway can do it.
 
 An attempt holds all groups. When every leader has answered, all are held at once, and that moment is the instant. Each
 leader then logs a marker if its hold is unbroken. docs/internals/backup.md says why this needs no clock.
@@ -8,11 +8,12 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from math import ceil
 
 from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, HoldRequest, ReleaseRequest, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
-from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ClusterMode, PartitionAtInstant
+from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
@@ -20,13 +21,16 @@ from ..peers.exchange import RequestLost
 from ..statemachine.backup_commands import INSTANT_BYTES
 from ..statemachine.instants import INSTANTS_MAX
 from ..statemachine.journals import JOURNALS_MAX
-from .calls import BackupPeers, decode_reply, for_groups, mode_in
-from .leader import STRETCHES, committed_by_group
+from .calls import GROUPS_AT_ONCE, BackupPeers, decode_reply, for_groups
+from .leader import STRETCH_MAX, committed_by_group
 
 PAUSE_HOLDS_MAX = 4
 """After a failed attempt, writes run for at least as long as a hold, and at most this many times as long."""
 
 CLEANUP_S_MAX = 5.0
+
+COMMITS_PER_HOLD = 3
+"""A barrier may wait for a sync that has just begun, and then for its own. The third is the margin."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,11 +44,6 @@ class WantedInstant:
     lease_ms: int
     begins_journal: bool = False
     kept_from: Mapping[int, int] | None = None
-
-    def stretch_after(self, failures: int, *, is_standby: bool) -> int:
-        """For `HoldRequest.stretch`. A standby needs an instant to compare its records, and has no writers to delay."""
-        is_continuous = self.begins_journal or self.kept_from is not None or is_standby
-        return STRETCHES[min(failures, len(STRETCHES) - 1)] if is_continuous else 0
 
     def check_possible(self, group: int, reply: BackupReply) -> None:
         """Raises RingholdError."""
@@ -76,6 +75,8 @@ class InstantCoordinator:
         self._context = context
         self._peers = peers
         self._hold_s_max = hold_s_max
+        self._commit_s = 0.0
+        """How long the slowest leader took for the last barriers. A client's next attempt, or point, begins with it."""
 
     async def begin(self, wanted: WantedInstant, deadline: float) -> BeginInstantResponse:
         """The markers of an attempt replace those of the earlier ones. If all fail, they are removed."""
@@ -84,16 +85,23 @@ class InstantCoordinator:
         try:
             while True:
                 instant = wanted.id + context.rng.randbytes(INSTANT_BYTES - len(wanted.id))
-                led, is_standby = await self._find_leaders(instant, wanted, deadline)
-                stretch = wanted.stretch_after(failures, is_standby=is_standby)
+                led = await self._find_leaders(instant, wanted, deadline)
+                if failures or self._lacks_time(deadline):
+                    await self._measure_commits(instant, led, deadline)
+                if self._lacks_time(deadline):  # a hold would delay writes in vain
+                    message = f"commits take {self._commit_s:.1f} s, so an instant needs a longer timeout"
+                    raise error_for(Reason.NO_QUORUM, message)
+                stretch = self._stretch_after(failures, deadline)
+                began = context.clock.now()
                 try:
                     holds = await self._hold(led, stretch)
+                    self._commit_s = context.clock.now() - began
                     attempted.append(instant)
                     return await self._mark(instant, led, holds, wanted, deadline)
                 except PEER_ERRORS as error:
                     failures += 1
                     pause_s = self._hold_s_max * context.rng.uniform(1, min(1 + failures, PAUSE_HOLDS_MAX))
-                    pause_s = max(pause_s, self._hold_s_max * stretch)
+                    pause_s = max(pause_s, min(context.clock.now() - began, self._hold_s_max * stretch))
                     if context.clock.now() + pause_s + self._hold_s_max >= deadline:
                         message = f"the partitions could not be held all at once in {failures} attempts: {error}"
                         raise error_for(Reason.NO_QUORUM, message) from error
@@ -118,7 +126,7 @@ class InstantCoordinator:
         return [group for group in self._context.topology_store.topology.groups if group != SYSTEM_GROUP]
 
     async def _clean_up(self, instants: Sequence[bytes], wanted: WantedInstant) -> None:
-        deadline = self._context.clock.now() + CLEANUP_S_MAX
+        deadline = self._context.clock.now() + CLEANUP_S_MAX + COMMITS_PER_HOLD * self._commit_s
 
         async def log(command: BackupCommand) -> None:
             with suppress(RingholdError):  # the lease ends what is left
@@ -130,21 +138,33 @@ class InstantCoordinator:
                 commands.append(BackupCommand(instant=instant, end_journal=True))
             await asyncio.gather(*map(log, commands))
 
-    async def _find_leaders(
-        self, instant: bytes, wanted: WantedInstant, deadline: float
-    ) -> tuple[dict[str, list[int]], bool]:
-        """The groups by their leaders, and whether the cluster is a standby.
+    def _lacks_time(self, deadline: float) -> bool:
+        """For a barrier and a marker."""
+        return self._context.clock.now() + 2 * self._commit_s > deadline
 
-        Nothing is held until all answer, so a node that is down delays no write.
-        """
+    def _stretch_after(self, failures: int, deadline: float) -> int:
+        """For `HoldRequest.stretch`. It also grows if commits vary so much that the measured time was not enough."""
+        measured = max(1, ceil(COMMITS_PER_HOLD * self._commit_s / self._hold_s_max))
+        until_deadline = max(1, int((deadline - self._context.clock.now()) / self._hold_s_max))
+        return min(STRETCH_MAX, until_deadline, measured << max(0, failures - 1))
+
+    async def _measure_commits(self, instant: bytes, led: Mapping[str, Sequence[int]], deadline: float) -> None:
+        """Log barriers without a hold, at every leader: the fast ones must wait for the slowest."""
+        sample = [group for groups in led.values() for group in groups[: max(1, GROUPS_AT_ONCE // len(led))]]
+        barrier = BackupCommand(instant=instant, barrier=True)
+        began = self._context.clock.now()
+        await for_groups(sample, lambda group: self._peers.ask_leader(group, instant, deadline, barrier))
+        self._commit_s = self._context.clock.now() - began
+
+    async def _find_leaders(self, instant: bytes, wanted: WantedInstant, deadline: float) -> dict[str, list[int]]:
+        """The groups by their leaders. Nothing is held until all answer, so a node that is down delays no write."""
         groups = [SYSTEM_GROUP, *self.partitions]
         answers = await for_groups(groups, lambda group: self._peers.ask_leader(group, instant, deadline))
         led: dict[str, list[int]] = {}
         for group, (leader, reply) in answers.items():
             wanted.check_possible(group, reply)
             led.setdefault(leader, []).append(group)
-        _, of_system_group = answers[SYSTEM_GROUP]
-        return led, mode_in(of_system_group).kind == ClusterMode.KIND_STANDBY
+        return led
 
     async def _hold(self, led: Mapping[str, Sequence[int]], stretch: int) -> dict[str, HoldReply]:
         """Returns the answer of each node. If one fails, the others are released. Raises PEER_ERRORS."""
@@ -152,7 +172,7 @@ class InstantCoordinator:
 
         async def hold(node: str) -> None:
             request = Request(hold=HoldRequest(groups=led[node], stretch=stretch))
-            holds[node] = (await self._peers.call(node, led[node][0], request, self._hold_s_max * (stretch or 1))).hold
+            holds[node] = (await self._peers.call(node, led[node][0], request, self._hold_s_max * stretch)).hold
 
         async def release(node: str) -> None:
             request = Request(release=ReleaseRequest(groups=led[node], number=holds[node].number))
@@ -173,7 +193,8 @@ class InstantCoordinator:
         deadline: float,
     ) -> BeginInstantResponse:
         """End the holds with markers. Raises PEER_ERRORS unless all of them are committed."""
-        response, timeout_s = BeginInstantResponse(instant=instant), self._peers.router.retry_policy.timeout_s(deadline)
+        response = BeginInstantResponse(instant=instant)
+        timeout_s = self._peers.router.retry_policy.timeout_s(deadline) + COMMITS_PER_HOLD * self._commit_s
         partitions: dict[int, PartitionAtInstant] = {}
         definition_ids: list[int] = []
         ready_on_nodes: list[set[int]] = []

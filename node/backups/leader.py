@@ -42,9 +42,9 @@ from .pages import after_damage
 HOLD_S_MAX = 0.2
 """It leaves room for a late timer within the 250 ms that a write may be held. It grows with the timeouts."""
 
-STRETCHES = (1, 3, 9)
-"""The factors for the holds of a continuous backup, by the attempts that have failed. A hold must outlast a commit, so
-with the usual one a cluster would get no point for as long as it is overloaded."""
+STRETCH_MAX = 300
+"""A hold must outlast a commit, so a gateway may ask for one that is so many times as long. If that gateway dies,
+writes wait for all of it. Version 0.3.0 grants a factor of 9."""
 
 COMMITTED_PARTS_MAX = 32_768
 """In the reply of one node, so that it fits into a frame."""
@@ -68,7 +68,7 @@ class BackupLeader:
         unique = self._context.rng.randbytes(INSTANT_BYTES)
         barrier = self._checked(encode_backup_command(BackupCommand(instant=unique, barrier=True)))
         barriers, holds = [], []
-        hold_s_max = self.hold_s_max * min(sent.hold.stretch or 1, STRETCHES[-1])
+        hold_s_max = self.hold_s_max * min(sent.hold.stretch or 1, STRETCH_MAX)
         try:
             for group in groups:
                 if group in self._holds.by_group:
@@ -79,7 +79,7 @@ class BackupLeader:
                 for hold, applied in zip(holds, await asyncio.gather(*barriers), strict=True):
                     hold.log_time_ms = applied.log_time_ms
             committed = self._committed_parts(groups)
-        except PEER_ERRORS:
+        except (*PEER_ERRORS, asyncio.CancelledError):
             self._release_all(groups, number)
             raise
         finally:

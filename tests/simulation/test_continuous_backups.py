@@ -1,6 +1,7 @@
 """Journals and modes on simulated nodes (P20). The mixed workload has them too, with all other features."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 from simulation.index_ledger import GROUPS, group_of
@@ -203,19 +204,42 @@ async def test_a_beginning_that_fails_leaves_no_journal(monkeypatch):
             await begin(node, journals.JOURNALS_MAX)
 
 
+@pytest.mark.parametrize(
+    ("sync_s", "slow", "nodes"),
+    [(0.25, 1, 1), (5, 1, 1), (0.8, 2, 4), pytest.param(2.5, 3, 3, marks=pytest.mark.exhaustive)],
+)
 @virtual_time
-async def test_slow_commits_stop_neither_points_nor_a_standby():
-    """Their holds grow. That of a plain backup does not, because it promises to delay no write by more than 250 ms."""
-    async with cluster(1) as made:
-        node = made.node(0)
-        made.machines[0].engine.ends_sync_within = None
-        made.machines[0].engine._before_sync = lambda: pass_time(0.25)
-        point = await take_point(node, await begin(node))
-        assert len(point.partitions) == PARTITIONS
-        plain = pb2.BeginInstantRequest(request_id=b"p" * 16)
-        assert await reason_of(node.backups.begin(plain, soon(node))) == Reason.NO_QUORUM
-        await change(node, STANDBY, 1)
-        assert len((await node.backups.begin(plain, soon(node))).partitions) == PARTITIONS
+async def test_slow_commits_stop_neither_backups_nor_points(sync_s, slow, nodes):
+    """Also if only some leaders are slow, and the gateway is not among them. Writes go on meanwhile."""
+    async with cluster(nodes) as made:
+        node = made.node(nodes - 1)
+        for machine in made.machines[:slow]:
+            machine.engine.ends_sync_within = None
+            machine.engine._before_sync = lambda: pass_time(sync_s)
+
+        async def as_a_client(call, request):
+            for attempt_s in (6, 12, 24, 48):
+                with suppress(Unavailable, TimeoutError):
+                    return await asyncio.wait_for(call(request, node._clock.now() + attempt_s), attempt_s)
+            pytest.fail(f"{call.__name__} has failed in all attempts")
+
+        async def write(key):
+            while True:
+                with suppress(RingholdError):
+                    await put(node, key)
+                await pass_time(sync_s / 2)
+
+        async with asyncio.TaskGroup() as tasks:
+            writers = [tasks.create_task(write(key)) for key in KEYS.values()]
+            plain = await as_a_client(node.backups.begin, pb2.BeginInstantRequest(request_id=b"p" * 16))
+            await as_a_client(node.backups.keep, pb2.KeepInstantRequest(instant=plain.instant))
+            base = await as_a_client(
+                node.backups.begin, pb2.BeginInstantRequest(request_id=bytes(16), begins_journal=True)
+            )
+            request = pb2.TakePointRequest(journal=base.instant, kept_from=[0] * PARTITIONS)
+            assert len((await as_a_client(node.backups.take_point, request)).point.partitions) == PARTITIONS
+            for writer in writers:
+                writer.cancel()
 
 
 @virtual_time

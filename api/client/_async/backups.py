@@ -26,8 +26,7 @@ class AsyncBackupCalls:
         request = pb2.BeginInstantRequest(
             request_id=os.urandom(REQUEST_ID_BYTES), lease_ms=lease_ms(lease_s), begins_journal=begins_journal
         )
-        call = self._core.point(request, timeout) if begins_journal else self._core.bulk_read(request, timeout)
-        response: pb2.BeginInstantResponse = await self._run(call)
+        response: pb2.BeginInstantResponse = await self._run(self._core.point(request, timeout))
         return response
 
     async def read(

@@ -270,7 +270,7 @@ class ClientCore:
         )
 
     def point(self, request: Message, timeout: Duration | None) -> Call[Any]:
-        """An instant of a continuous backup. Its gateway needs time for ever longer holds."""
+        """An instant or a point. Its gateway needs time for ever longer holds."""
         timeout_s = self.call_timeout_s(timeout)
         attempt_s = 2 * self.config.bulk_attempt_timeout_s
         return ReadCall(self._context, None, timeout_s, request, lambda answer: answer, attempt_timeout_s=attempt_s)

@@ -95,7 +95,7 @@ class BackupsServicer(object):
 
     def BeginInstant(self, request, context):
         """BeginInstant makes all partitions keep their state of one instant, until its lease ends. It needs a leader in every
-        partition, and holds writes for at most 250 ms at a time. A cluster keeps at most four instants.
+        partition, and holds writes for as long as a commit takes. A cluster keeps at most four instants.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -147,7 +147,7 @@ class BackupsServicer(object):
 
     def TakePoint(self, request, context):
         """TakePoint ends the current intervals of a journal at one instant, and renews its lease. It holds writes as
-        BeginInstant does, but for up to 2 s if shorter holds have failed. It fails with JOURNAL_LOST. This method and the
+        BeginInstant does. It fails with JOURNAL_LOST. This method and the
         following ones need feature level 3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
