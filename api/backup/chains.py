@@ -3,6 +3,8 @@
 Each segment is sorted by key in all of them. So they are merged with one chunk of each in memory.
 """
 
+import secrets
+import weakref
 from collections.abc import Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import chain, groupby
@@ -13,6 +15,7 @@ from ...ring.hashing import partition_of
 from .contents import ArchivedRecord, BackupInventory, chunk_name, decode_chunk
 from .destination import BackupDestination, BackupFiles
 from .errors import BackupDamaged
+from .pins import Pin
 from .workers import BackupEvents
 
 KEY_OF = attrgetter("key")
@@ -40,6 +43,8 @@ class BackupChain:
     point_name = ""
     """The point of a continuous backup up to which changes are added; empty for none."""
 
+    why_unpinned = ""
+
     def __init__(self, destination: BackupDestination, backup: BackupFiles) -> None:
         """Raises BackupError."""
         self.inventory = backup.inventory()
@@ -51,6 +56,14 @@ class BackupChain:
             self.links.append(ChainLink(parent, parent.inventory()))
             if len(self.links[-1].inventory.segments) != len(self.inventory.segments):
                 raise BackupDamaged(f"backup {child_id} has other segments than its parent {parent_id}")
+
+    def pin(self) -> None:
+        """Keep `prune` away for as long as this object lives, if the destination can be written. Raises BackupError."""
+        pin = Pin([each.files for each in self.links], secrets.token_hex(8))
+        weakref.finalize(self, pin.release)  # a plan has a chain, and no method that would end it
+        pin.keep()
+        pin.check_not_pruned()
+        self.why_unpinned = pin.failure
 
     def records(self, segment: int) -> Iterator[ArchivedRecord]:
         """The records of a segment at the instant, in the order of their keys. Raises BackupError."""

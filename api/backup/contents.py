@@ -19,6 +19,15 @@ from .errors import BackupDamaged
 BACKUP_ID = re.compile(r"[0-9]{8}-[0-9]{6}-[0-9]{3}-[0-9a-f]{8}")
 """The day, the time and the millisecond in UTC, and a random part. Later backups have higher ids."""
 
+SERIES_PREFIX = "points-"
+SERIES_ID = re.compile(SERIES_PREFIX + BACKUP_ID.pattern)
+
+POINT_FILE = re.compile(r"([0-9]{6})-([0-9]{13})-([0-9]{1,9})\.point")
+"""Its number in the series, its time, and the number of its files of changes. So a listing needs no key."""
+
+POINT_NAME = re.compile(f"({SERIES_ID.pattern})/{POINT_FILE.pattern}")
+
+PIN_PREFIX = "pin-"
 MANIFEST = "manifest"
 INVENTORY = "inventory"
 BEGUN = "begun"
@@ -33,6 +42,7 @@ TIME_MS_MAX = 253_402_214_400_000
 
 Amount = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 BackupId = Annotated[str, msgspec.Meta(pattern=rf"\A{BACKUP_ID.pattern}\Z")]
+PointName = Annotated[str, msgspec.Meta(pattern=rf"\A{POINT_NAME.pattern}\Z")]
 
 
 class BackupOrigin(msgspec.Struct, frozen=True):
@@ -59,6 +69,11 @@ class BackupManifest(msgspec.Struct, frozen=True):
     origin: BackupOrigin | None = None
     marker: Amount = 0
     journal: bytes = b""
+    instant: bytes = b""
+    """The tag by which points witness it; empty below feature level 4. Version 0.3.0 omits the fields from here on."""
+    after: PointName | None = None
+    """The newest point that the destination had when it began."""
+    key_id: bytes = b""
 
     def __post_init__(self) -> None:
         if self.parent is not None and self.parent >= self.id:  # so a chain has no circle

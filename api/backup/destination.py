@@ -15,6 +15,7 @@ from .contents import (
     INVENTORY,
     MANIFEST,
     OWN_FILE,
+    PIN_PREFIX,
     PROGRESS,
     SERIES_HEAD,
     BackupInventory,
@@ -23,7 +24,7 @@ from .contents import (
     decode_document,
 )
 from .encryption import BackupKey
-from .envelope import FILE_BYTES_MAX, unwrap, wrap
+from .envelope import FILE_BYTES_MAX, NOT_ENCRYPTED, unwrap, wrap
 from .errors import BackupDamaged, BackupNotFound, DestinationFailed, InvalidBackupOptions, WrongBackupKey
 from .stores import BackupStore, FolderStore, StoredFile
 
@@ -75,6 +76,11 @@ class BackupDestination:
 
     def __str__(self) -> str:
         return str(self.store)
+
+    @property
+    def key_id(self) -> bytes:
+        """Tells those who lack the key which folders have the same one."""
+        return self.key.cipher_for("key id").key_check if self.key else NOT_ENCRYPTED
 
     def backups(self) -> list["BackupFiles"]:
         """All, finished or not, the oldest first. A versioned bucket also lists removed ones, which have no file."""
@@ -129,8 +135,8 @@ class FolderFiles:
         content = self.read(name)
         return None if content is None else decode_document(f"{self.id}/{name}", content, kind)
 
-    def write_document(self, name: str, document: msgspec.Struct) -> None:
-        self.write(name, msgspec.json.encode(document))
+    def write_document(self, name: str, document: msgspec.Struct) -> int:
+        return self.write(name, msgspec.json.encode(document))
 
 
 class BackupFiles(FolderFiles):
@@ -180,12 +186,45 @@ class BackupFiles(FolderFiles):
     def remove_files(self, *names: str) -> None:
         self._store.remove(self.id, names)
 
-    def remove(self) -> None:
-        """Remove the backup. If that is interrupted, the rest counts as unfinished, not as damaged."""
+    def pin(self, owner: str) -> None:
+        if not self._store.is_link(self.id):  # which is never pruned
+            self._store.write(f"{self.id}/{PIN_PREFIX}{owner}", b"")
+
+    def unpin(self, owner: str) -> None:
+        if not self._store.is_link(self.id):
+            self.remove_files(PIN_PREFIX + owner)
+
+    def pins(self) -> list[StoredFile]:
+        return list(self._store.files(self.id, PIN_PREFIX))
+
+    def pinned_s(self) -> float:
+        """When a restore has last pinned the backup, by the clock of the store; 0 if it has no pin."""
+        return max((each.written_s for each in self.pins()), default=0.0)
+
+    def remove(self, expired_s: float = 0.0) -> bool:
+        """Remove the backup, unless it has a pin from after `expired_s`. Returns whether it is gone.
+
+        If that is interrupted, the rest counts as unfinished, not as damaged.
+        """
         names = {each.name for each in self.stored()}
+        if self.pinned_s() > expired_s:
+            return False
         if MANIFEST in names:
+            is_marked = self._mark_as_being_removed()
+            self.remove_files(MANIFEST)
+            if not is_marked:  # there may be room now
+                self._mark_as_being_removed()
+        pins = self.pins()
+        if any(each.written_s > expired_s for each in pins):  # that restore may still have seen the manifest
+            return False
+        self.remove_files(*sorted(names - {MANIFEST, BEGUN}), *(each.name for each in pins))
+        self.remove_files(BEGUN)
+        return True
+
+    def _mark_as_being_removed(self) -> bool:
+        try:
             # An empty file is not valid, so it names no parent that would have to be kept.
             self._store.write(f"{self.id}/{BEGUN}", b"")
-            self.remove_files(MANIFEST)
-        self.remove_files(*sorted(names - {MANIFEST, BEGUN}))
-        self.remove_files(BEGUN)
+        except DestinationFailed:  # it may be full; any other cause also fails the removal
+            return False
+        return True

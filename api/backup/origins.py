@@ -9,19 +9,20 @@ from contextlib import suppress
 
 from ..proto.ringhold.v1.backups_pb2 import BeginInstantResponse
 from .contents import BEGUN, BackupManifest, BackupOrigin
-from .destination import BackupDestination
+from .destination import BackupDestination, BackupFiles
 from .errors import BackupDamaged, BackupTooNew, WrongBackupKey
 
 
 def readable_manifests(destination: BackupDestination) -> Iterator[BackupManifest]:
     """The manifests of the finished backups, the newest first."""
-    for backup in reversed(destination.backups()):
-        try:
-            manifest = backup.manifest()
-        except (BackupDamaged, BackupTooNew):  # `list` reports it; here an older backup names the cluster
-            continue
-        if manifest is not None:
-            yield manifest
+    return filter(None, map(readable_manifest, reversed(destination.backups())))
+
+
+def readable_manifest(backup: BackupFiles) -> BackupManifest | None:
+    try:
+        return backup.manifest()
+    except (BackupDamaged, BackupTooNew):  # `list` reports it
+        return None
 
 
 def continued_origin(

@@ -17,9 +17,10 @@ from ..errors import Reason, format_key
 from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, definition_of, holders_of
 from .chains import BackupChain
 from .contents import ArchivedIndex, ArchivedRecord
+from .continuous.listings import TimelineReader
 from .continuous.moments import time_ms_of
 from .continuous.series import point_named
-from .continuous.states import PointChain, chain_at, note_later_points
+from .continuous.states import chain_at, chain_to, note_later_points
 from .destination import BackupDestination
 from .errors import RestoreRefused
 from .patience import Patience
@@ -161,7 +162,7 @@ class RestorePlanner:
         backup_id = saved.backup_id if saved else self._options.backup_id
         if saved is not None and saved.point:
             point = point_named(destination, saved.point).read()
-            return PointChain(destination=destination, point=point, backup_id=backup_id)
+            return chain_to(TimelineReader(destination), point, self._events.note, backup_id=backup_id)
         if saved is None and self._at_ms is not None:
             return chain_at(destination, self._at_ms, backup_id, self._events.note)
         chain = BackupChain(destination, destination.finished(backup_id))

@@ -5,8 +5,11 @@ The endpoint, the region and the credentials are found by boto3, as for the AWS 
 
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
+from datetime import datetime
+from email.utils import parsedate_to_datetime
 from functools import partial
+from itertools import islice
 from operator import itemgetter
 from typing import Any, TypeVar
 
@@ -14,13 +17,15 @@ import boto3
 from botocore import exceptions
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
+from botocore.session import get_session
+from botocore.utils import parse_timestamp
 from urllib3.exceptions import HTTPError
 
 from .._internal.backoff import longest_pause_s
 from .envelope import FILE_BYTES_MAX
 from .errors import BackupDamaged, DestinationFailed
 from .stores import StoredFile
-from .workers import pause_work
+from .workers import REQUESTS_IN_FLIGHT, pause_work
 
 Result = TypeVar("Result")
 
@@ -28,13 +33,16 @@ CONFIG = Config(
     connect_timeout=10,
     read_timeout=60,
     retries={"mode": "standard"},
-    max_pool_connections=16,
+    max_pool_connections=2 * REQUESTS_IN_FLIGHT,
     # Each file has a checksum of its own. boto3 crashes on an error that carries the object's, as those of MinIO do.
     response_checksum_validation="when_required",
 )
 
 PATIENCE_S = 120.0
 """How long a request is repeated. boto3 gives up within seconds. Higher: the lease of an instant may end meanwhile."""
+
+REMOVED_AT_ONCE_MAX = 1000
+"""The limit of S3."""
 
 FIRST_PAUSE_S = 0.25
 PAUSE_S_MAX = 8.0
@@ -63,7 +71,9 @@ class S3Store:
         self._damaged: set[str] = set()
         """A command may read a file several times, and waits for it only once."""
         try:
-            self._client = boto3.session.Session().client("s3", config=CONFIG)
+            session = get_session()
+            session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=parse_time)
+            self._client = boto3.session.Session(botocore_session=session).client("s3", config=CONFIG)
         except (BotoCoreError, ValueError) as error:
             raise DestinationFailed(f"can't use {self}: {error}") from error
 
@@ -71,16 +81,28 @@ class S3Store:
         return f"s3://{self._bucket}/{self._prefix}".removesuffix("/")
 
     def folders(self) -> list[str]:
-        found = self._listed(self._prefix, "CommonPrefixes")
+        found = self._listed(self._prefix, "CommonPrefixes", Delimiter="/")
         return [each["Prefix"].removeprefix(self._prefix).removesuffix("/") for each in found]
 
     def is_link(self, _folder: str, /) -> bool:
         return False
 
-    def files(self, folder: str) -> Iterator[StoredFile]:
-        prefix = f"{self._prefix}{folder}/"
-        for each in self._listed(prefix, "Contents"):
-            yield StoredFile(each["Key"].removeprefix(prefix), each["Size"], each["LastModified"].timestamp())
+    def files(self, folder: str, prefix: str = "") -> Iterator[StoredFile]:
+        path = f"{self._prefix}{folder}/"
+        for each in self._listed(path + prefix, "Contents", Delimiter="/"):
+            yield StoredFile(each["Key"].removeprefix(path), each["Size"], each["LastModified"].timestamp())
+
+    def names_after(self, prefix: str, name: str) -> Iterator[str]:
+        for each in self._listed(self._prefix + prefix, "Contents", StartAfter=self._prefix + name):
+            yield each["Key"].removeprefix(self._prefix)
+
+    def now_s(self) -> float:
+        request = partial(self._client.list_objects_v2, Bucket=self._bucket, Prefix=self._prefix, Delimiter="/")
+        headers = self._repeated("list", "", partial(request, MaxKeys=1))["ResponseMetadata"]["HTTPHeaders"]
+        try:
+            return parsedate_to_datetime(str(headers.get("date"))).timestamp()
+        except ValueError as error:
+            raise DestinationFailed(f"can't tell the age of files in {self}: the server sends no date") from error
 
     def read(self, name: str, bytes_max: int) -> bytes | None:
         lone_failures = 0
@@ -110,9 +132,23 @@ class S3Store:
         self._repeated("write", name, request)
 
     def remove(self, folder: str, names: Iterable[str]) -> None:
-        for name in names:
-            request = partial(self._client.delete_object, Bucket=self._bucket, Key=f"{self._prefix}{folder}/{name}")
-            self._repeated("remove", f"{folder}/{name}", request)
+        keys = (f"{self._prefix}{folder}/{name}" for name in names)
+        while batch := list(islice(keys, REMOVED_AT_ONCE_MAX)):
+            if len(batch) > 1 and self._repeated("remove", folder, partial(self._removes_at_once, batch)):
+                continue
+            for key in batch:
+                request = partial(self._client.delete_object, Bucket=self._bucket, Key=key)
+                self._repeated("remove", key.removeprefix(self._prefix), request)
+
+    def _removes_at_once(self, keys: list[str]) -> bool:
+        """Some servers lack this request or its checksum. Single requests then succeed, or tell what is wrong."""
+        wanted = {"Objects": [{"Key": each} for each in keys], "Quiet": True}
+        try:
+            return not self._client.delete_objects(Bucket=self._bucket, Delete=wanted).get("Errors")
+        except ClientError as error:
+            if may_pass(error):
+                raise
+            return False
 
     def _download(self, name: str, bytes_max: int) -> bytes | None:
         try:
@@ -137,8 +173,8 @@ class S3Store:
         except FAILURES:
             return False
 
-    def _listed(self, prefix: str, kind: str) -> Iterator[dict[str, Any]]:
-        request = partial(self._client.list_objects_v2, Bucket=self._bucket, Prefix=prefix, Delimiter="/")
+    def _listed(self, prefix: str, kind: str, **options: str) -> Iterator[dict[str, Any]]:
+        request = partial(self._client.list_objects_v2, Bucket=self._bucket, Prefix=prefix, **options)
         while True:
             page = self._repeated("list", prefix.removeprefix(self._prefix), request)
             yield from page.get(kind, ())
@@ -169,6 +205,15 @@ class S3Store:
                 return result
             pause_work(longest_pause_s(failures, FIRST_PAUSE_S, PAUSE_S_MAX))
             failures += 1
+
+
+def parse_time(text: str) -> datetime:
+    """The parser of boto3 guesses the format, which takes most of the time of a listing."""
+    for parse in (datetime.fromisoformat, parsedate_to_datetime):
+        with suppress(ValueError):
+            return parse(text)
+    guessed: datetime = parse_timestamp(text)
+    return guessed
 
 
 def undelivered(name: str, error: BaseException) -> BackupDamaged:

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -28,8 +29,14 @@ class BackupStore(Protocol):
     def is_link(self, folder: str, /) -> bool:
         """Whether a folder lies elsewhere. It can be read, but not changed."""
 
-    def files(self, folder: str) -> Iterator[StoredFile]:
-        """The files in a folder, with their names in it."""
+    def files(self, folder: str, prefix: str = "") -> Iterator[StoredFile]:
+        """The files in a folder, with their names in it, if these begin with `prefix`."""
+
+    def names_after(self, prefix: str, name: str) -> Iterator[str]:
+        """The names above one, in all folders that begin with `prefix`. If they are few, it is one request."""
+
+    def now_s(self) -> float:
+        """The time by the clock that gives files theirs."""
 
     def read(self, name: str, bytes_max: int) -> bytes | None:
         """At most the first `bytes_max` bytes of a file. None if it does not exist.
@@ -41,7 +48,7 @@ class BackupStore(Protocol):
         """Create or replace a file, atomically and durably."""
 
     def remove(self, folder: str, names: Iterable[str]) -> None:
-        """Remove these files durably if they exist, and the folder if it is empty then."""
+        """Remove these files durably if they exist, in any order, and the folder if it is empty then."""
 
 
 class FolderStore:
@@ -62,13 +69,25 @@ class FolderStore:
         with failing_as("read", self._path / folder):
             return (self._path / folder).is_symlink()
 
-    def files(self, folder: str) -> Iterator[StoredFile]:
+    def files(self, folder: str, prefix: str = "") -> Iterator[StoredFile]:
         path = self._path / folder
         with failing_as("read", path), suppress(FileNotFoundError), os.scandir(path) as entries:
-            for entry in entries:
+            for entry in (each for each in entries if each.name.startswith(prefix)):
                 with suppress(FileNotFoundError):  # a running backup has renamed it
                     status = entry.stat()
                     yield StoredFile(entry.name, status.st_size, status.st_mtime)
+
+    def names_after(self, prefix: str, name: str) -> Iterator[str]:
+        for folder in self.folders():
+            if folder.startswith(prefix) and folder >= name.partition("/")[0]:
+                yield from (path for each in self.files(folder) if (path := f"{folder}/{each.name}") > name)
+
+    def now_s(self) -> float:
+        try:
+            os.utime(self._path)  # needs no room, and a file server uses its own clock
+            return self._path.stat().st_mtime
+        except OSError:  # then no folder can be removed either
+            return time.time()
 
     def read(self, name: str, bytes_max: int) -> bytes | None:
         path = self._path / name

@@ -1,7 +1,8 @@
 """Works on several segments side by side, at a limited rate, while the calling thread saves their positions."""
 
 import time
-from collections.abc import Callable, Iterable
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -14,9 +15,13 @@ from .errors import InvalidBackupOptions
 SEGMENTS_IN_FLIGHT = 6
 """Higher: more memory, and more load on the nodes at a time. Lower: the command and the nodes wait for each other."""
 
+REQUESTS_IN_FLIGHT = 32
+"""To a destination. Higher: more files in memory. Lower: its latency limits how many small files are read."""
+
 TICK_S = 0.2
 
 Piece = TypeVar("Piece")
+Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,6 +44,22 @@ def pause_work(seconds: float) -> None:
     """Sleep. In a thread of `SegmentWorkers`, Ctrl-C or the failure of another segment ends the work at once."""
     if ABANDONED.get(Event()).wait(seconds):
         raise WorkAbandoned
+
+
+def side_by_side(request: Callable[[Piece], Result], pieces: Iterable[Piece]) -> Iterator[Result]:
+    """As `map`, but it works ahead in threads. An error is raised in the place of its result."""
+    is_abandoned = Event()
+    running: deque[Future[Result]] = deque()
+    with ThreadPoolExecutor(REQUESTS_IN_FLIGHT, "destination", ABANDONED.set, (is_abandoned,)) as threads:
+        try:
+            for piece in pieces:
+                running.append(threads.submit(request, piece))
+                if len(running) == REQUESTS_IN_FLIGHT:
+                    yield running.popleft().result()
+            while running:
+                yield running.popleft().result()
+        finally:
+            is_abandoned.set()
 
 
 class SegmentWorkers:

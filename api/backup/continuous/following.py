@@ -16,7 +16,7 @@ from ...client import Client
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ClusterMode
 from ..chains import newest_of_each_key
-from ..contents import BEGUN, RECORD_ENCODER, SERIES_HEAD, ArchivedRecord, BackupManifest, encode_chunk
+from ..contents import BEGUN, RECORD_ENCODER, SERIES_HEAD, SERIES_PREFIX, ArchivedRecord, BackupManifest, encode_chunk
 from ..creating import CHUNK_BYTES, IS_STANDBY, BackupOptions, access_at, create_backup, indexes_at, next_id, now_ms
 from ..destination import BackupDestination
 from ..errors import (
@@ -33,11 +33,11 @@ from ..instants import BEGIN_TIMEOUT_S, records_in_page
 from ..origins import has_replaced, readable_manifests
 from ..patience import Patience
 from ..workers import BackupEvents, SegmentWorkers, pause_work
+from .listings import TimelineReader
 from .modes import moved_from
 from .moments import time_text
-from .points import SERIES_PREFIX, BackupPoint, PlannedMove, PointSegment, SeriesHead, changes_name
-from .series import PointFile, SeriesFiles, newest_points, series_ids, series_named
-from .states import is_in_journal
+from .points import BackupPoint, PlannedMove, PointSegment, SeriesHead, changes_name
+from .series import PointFile, SeriesFiles, point_named, series_ids, series_named
 
 EVERY_S_MIN = 0.1
 LAG_S_MAX = 3600.0
@@ -135,14 +135,16 @@ def end_journals(client: Client, destination: BackupDestination) -> bool:
 
 def last_stored(destination: BackupDestination) -> Stored | None:
     """Raises BackupError."""
-    base = next((each for each in readable_manifests(destination) if each.journal), None)
-    if (newest := next(newest_points(destination), None)) is not None:
-        point = newest.read()
-        if base is None or base.id <= point.base:
-            if not any(is_in_journal(each, point) for each in readable_manifests(destination)):
-                raise BackupDamaged(f"backup {point.base} is missing, without which no point can be restored")
-            return stored_point(point)
-    return None if base is None else stored_base(destination, base)
+    has_later_backup = False
+    for state in reversed(TimelineReader(destination).timeline.states):
+        if state.backup and state.backup.journal:
+            return stored_base(destination, state.backup)
+        if state.point:
+            if not state.bases and not has_later_backup:  # which the next point may continue
+                raise BackupDamaged(state.problem)
+            return stored_point(point_named(destination, state.point.name).read())
+        has_later_backup = True
+    return None
 
 
 def stored_point(point: BackupPoint) -> Stored:

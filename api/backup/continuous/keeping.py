@@ -12,16 +12,17 @@ from ..patience import Patience
 from ..restore_options import RestoreOptions, check_options
 from ..restored_access import missing_access
 from ..saved_positions import has_records
+from ..stores import FolderStore
 from ..workers import BackupEvents
 from .copied_access import all_as_copied, note_own_access
 from .modes import StandbyPosition, next_mode, position_of
 from .moments import time_text
 from .points import BackupPoint, PlannedMove
-from .series import PointFile, newest_points
+from .series import PointFile, newest_point_after, newest_points
 from .standby import Standby
 
 POLL_S = 1.0
-"""Each poll costs two listings of the destination."""
+"""Each poll costs one listing of the destination."""
 
 TAKEN_OVER = (Reason.MODE_CHANGED, Reason.READ_ONLY)
 NOT_EMPTY = "the cluster is not empty. To replace all its records, add --overwrite"
@@ -50,8 +51,8 @@ def keep_standby(
         standby = begin_standby(client, destination, point, patience, options, events)
         events.note(f"the standby has the state of {time_text(point.created_ms)}, and follows {destination}")
         while not stop.is_set() and patience.call(client.admin.backups.mode).step == standby.mode.step:
-            if (newest := newest_point(destination)).name == point.name:
-                stop.wait(min(POLL_S, point.every_ms / 4000))
+            if (newest := newest_point_after(destination, point.name)) is None:
+                stop.wait(min(POLL_S, point.every_ms / 4000) if isinstance(destination.store, FolderStore) else POLL_S)
             elif not standby.has(point := newest.read()):
                 standby.apply(point, standby.read_changes(destination, point))
     except RingholdError as error:

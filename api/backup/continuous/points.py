@@ -4,6 +4,7 @@ Every later release must read what this one writes (P14).
 """
 
 import re
+from collections.abc import Iterable
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -11,9 +12,11 @@ import msgspec
 from ....ring.hashing import check_partition_count
 from ..._internal.access_rules import AccessRules
 from ..contents import (
-    BACKUP_ID,
     CHUNK_DECODER,
+    POINT_FILE,
+    POINT_NAME,
     SERIES_HEAD,
+    TIME_MS_MAX,
     Amount,
     ArchivedIndex,
     ArchivedRecord,
@@ -22,19 +25,47 @@ from ..contents import (
     BackupManifest,
     BackupOrigin,
     BackupSegment,
+    PointName,
 )
 from ..errors import BackupDamaged
 
-SERIES_PREFIX = "points-"
-SERIES_ID = re.compile(SERIES_PREFIX + BACKUP_ID.pattern)
-
-POINT_FILE = re.compile(r"([0-9]{6})-([0-9]{13})-([0-9]{1,9})\.point")
-"""Its number in the series, its time, and the number of its files of changes. So a listing needs no key."""
-
-POINT_NAME = re.compile(f"({SERIES_ID.pattern})/{POINT_FILE.pattern}")
 OWN_FILE = re.compile(rf"({SERIES_HEAD}|{POINT_FILE.pattern}|[0-9]{{6}}-[0-9]{{6,}}\.changes)(\.new)?")
 
-PointName = Annotated[str, msgspec.Meta(pattern=rf"\A{POINT_NAME.pattern}\Z")]
+MERGED_CHUNK = 999_999_999
+"""The file of changes with this number has the net effect of a series up to its point. Version 0.3.0 prunes it too."""
+
+
+class PointId(NamedTuple):
+    """What the name of a point says."""
+
+    series: str
+    number: int
+    created_ms: int
+    chunks: int
+
+    @classmethod
+    def parse(cls, name: str) -> "PointId":
+        """Raises BackupDamaged."""
+        found = POINT_NAME.fullmatch(name)
+        if found is None:
+            raise BackupDamaged(f"{name!r} is not the name of a point")
+        return cls(found[1], *map(int, found.groups()[1:]))
+
+    @property
+    def name(self) -> str:
+        return f"{self.series}/{self.number:06}-{self.created_ms:013}-{self.chunks}.point"
+
+
+def points_among(series_id: str, names: Iterable[str]) -> list[PointId]:
+    """The oldest first."""
+    return sorted(PointId(series_id, *map(int, each.groups())) for each in map(POINT_FILE.fullmatch, names) if each)
+
+
+class SeriesSummary(NamedTuple):
+    """The time of the first point of a series, and the bytes of its files."""
+
+    first_ms: Annotated[int, msgspec.Meta(ge=0, le=TIME_MS_MAX)]
+    size: Amount
 
 
 class SeriesHead(msgspec.Struct, frozen=True):
@@ -45,6 +76,22 @@ class SeriesHead(msgspec.Struct, frozen=True):
     journal: bytes
     previous: PointName | None
     since: Amount
+    witnessed: tuple[bytes, ...] | None = None
+    """The instants that all partitions have had since `since`. Version 0.3.0 omits the fields from here on."""
+    key_id: bytes = b""
+    steps_back: bool = False
+    """Its time is before that of `previous`."""
+    before: SeriesSummary | None = None
+    """Of the series of `previous`, if the same process has written that."""
+
+    def begins_with(self, backup: BackupManifest) -> bool:
+        """Whether the first point is known to continue a backup."""
+        return (backup.id == self.base and self.previous is None) or backup.instant in (self.witnessed or ())
+
+    def may_contain(self, backup: BackupManifest) -> bool:
+        """Whether the marker of a backup lies in this series or after it, if both are of one history."""
+        is_of_cluster = backup.origin is not None and backup.origin.cluster_id == self.cluster_id
+        return is_of_cluster and self.since <= backup.marker
 
 
 class PointSegment(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

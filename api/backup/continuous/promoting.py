@@ -15,23 +15,23 @@ from ..destination import BackupDestination
 from ..errors import (
     BackupError,
     BackupInterrupted,
-    BackupNotFound,
     BackupStopped,
     InvalidBackupOptions,
     RestoreRefused,
     WrongMode,
 )
-from ..origins import has_replaced, readable_manifests
+from ..origins import has_replaced
 from ..patience import PASSING_ERRORS, Patience
 from ..restore_options import RestoreOptions
 from ..workers import BackupEvents
 from .copied_access import note_own_access
 from .copied_indexes import digest_of
+from .listings import TimelineReader
 from .modes import CopiedAccess, next_mode, position_of
 from .moments import LATEST_MS, time_ms_of, time_text
 from .points import BackupPoint
+from .series import point_named
 from .standby import Standby
-from .states import check_none_missing, note_if_early, point_after, points_around
 
 BUILD_POLL_S = 0.2
 LATE_POINT_MS_MAX = 5_000
@@ -71,9 +71,7 @@ def promote_standby(
         raise InvalidBackupOptions("--at needs the destination")
     if destination is not None and force:
         raise InvalidBackupOptions("--force promotes the standby as it is: omit the destination")
-    point = None if destination is None else last_point(destination, at_ms)
-    if point is not None:
-        note_if_early(point.created_ms, at_ms, events.note)
+    point = None if destination is None else last_point(destination, at_ms, events)
     patience = Patience(RestoreOptions().retry_for_s, events.note)
     standby = take_over(client, patience, events, point, must_be_whole=point is None and not force)
     try:
@@ -91,15 +89,15 @@ def promote_standby(
         raise BackupInterrupted(f"interrupted; {HOW_TO_CONTINUE}") from error
 
 
-def last_point(destination: BackupDestination, at_ms: int) -> BackupPoint:
-    last, following = points_around(destination, at_ms)
-    if last is None:
-        before = "" if following is None else f" before {time_text(following.created_ms)}"
-        raise BackupNotFound(f"{destination} has no point{before}")
-    check_none_missing(destination, last, following, last.created_ms, at_ms)
-    point = last.read()
-    newest = next((each for each in readable_manifests(destination) if each.created_ms <= at_ms), None)
-    if newest is None or at_ms == point.created_ms or point_after(newest, last) is not None:
+def last_point(destination: BackupDestination, at_ms: int, events: BackupEvents | None = None) -> BackupPoint:
+    reader = TimelineReader(destination)
+    state, _, warnings = reader.choose(at_ms, only_points=True)
+    for warning in warnings:
+        (events or BackupEvents()).note(f"warning: {warning}")
+    assert state.point is not None
+    point = point_named(destination, state.point.name).read()
+    newest = reader.timeline.backup_after(state, at_ms)
+    if newest is None or at_ms == point.created_ms:
         return point
     is_point_overdue = newest.created_ms > point.created_ms + point.every_ms + LATE_POINT_MS_MAX
     if is_point_overdue or has_replaced(newest, point.cluster_id, point.base):
@@ -152,8 +150,8 @@ def catch_up(standby: Standby, destination: BackupDestination, point: BackupPoin
     is_chosen = at_ms == point.created_ms
     if point.created_ms < at_ms < standby.position.reached_ms:
         # A destination that ends before the time, or has a gap there, lacks writes up to it which the standby may have.
-        _, following = points_around(destination, at_ms)
-        is_chosen = following is not None and following.series.head().journal == point.journal
+        following = TimelineReader(destination).choose(at_ms, only_points=True).following
+        is_chosen = bool(following and following.head and following.head.journal == point.journal)
     standby.apply(point, standby.read_changes(destination, point, may_go_back=is_chosen))
 
 

@@ -118,4 +118,5 @@ def is_needed(series: ListedSeries, later: Sequence[ListedSeries], backups: Sequ
 def remove_series(destination: BackupDestination, series: Iterable[ListedSeries]) -> None:
     """Remove what `prunable_series` has returned, after the backups that it was given."""
     for each in series:
-        series_named(destination, each.id).remove()
+        files = series_named(destination, each.id)
+        files.remove(file.name for file in files.stored())

@@ -3,14 +3,14 @@
 Each point names the one before it. So two followers that overlap can't mix their files, and a missing point has a name.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from ..contents import SERIES_HEAD, ArchivedRecord
+from ..contents import POINT_NAME, SERIES_HEAD, SERIES_ID, SERIES_PREFIX, ArchivedRecord
 from ..destination import BackupDestination, FolderFiles
 from ..errors import BackupDamaged
 from ..stores import StoredFile
-from .points import OWN_FILE, POINT_FILE, POINT_NAME, SERIES_ID, BackupPoint, SeriesHead, changes_name, decode_changes
+from .points import OWN_FILE, BackupPoint, PointId, SeriesHead, decode_changes, points_among
 
 
 class SeriesFiles(FolderFiles):
@@ -27,17 +27,22 @@ class SeriesFiles(FolderFiles):
 
     def points(self) -> list["PointFile"]:
         """The oldest first."""
-        names = (POINT_FILE.fullmatch(each.name) for each in self.stored())
-        return [PointFile(self, *map(int, each.groups())) for each in names if each]
+        return [PointFile(self, *each[1:]) for each in points_among(self.id, (file.name for file in self.stored()))]
 
-    def remove(self) -> None:
-        """The newest point goes first, so that an interrupted removal leaves a shorter series."""
-        names = sorted((each.name for each in self.stored()), key=lambda name: (".point" in name, name), reverse=True)
-        self._store.remove(self.id, [*(each for each in names if each != SERIES_HEAD), SERIES_HEAD])
+    def changes(self, name: str) -> list[ArchivedRecord]:
+        content = self.read(name)
+        if content is None:
+            raise BackupDamaged(f"{self.id}/{name} is missing")
+        return decode_changes(f"{self.id}/{name}", content)
+
+    def remove(self, names: Iterable[str]) -> None:
+        """The head goes last, so that the next `prune` knows the rest of an interrupted removal."""
+        self._store.remove(self.id, [each for each in names if each != SERIES_HEAD])
+        self._store.remove(self.id, [SERIES_HEAD])
 
 
 class PointFile(NamedTuple):
-    """What the name of a point says. Its methods raise BackupError."""
+    """A PointId in its destination. Its methods raise BackupError."""
 
     series: SeriesFiles
     number: int
@@ -46,11 +51,11 @@ class PointFile(NamedTuple):
 
     @property
     def file_name(self) -> str:
-        return f"{self.number:06}-{self.created_ms:013}-{self.chunks}.point"
+        return self.name.partition("/")[2]
 
     @property
     def name(self) -> str:
-        return f"{self.series.id}/{self.file_name}"
+        return PointId(self.series.id, *self[1:]).name
 
     def read(self) -> BackupPoint:
         point = self.series.read_document(self.file_name, BackupPoint)
@@ -59,14 +64,6 @@ class PointFile(NamedTuple):
         if point.name != self.name:
             raise BackupDamaged(f"{self.name} has the content of {point.name}")
         return point
-
-    def changes(self) -> Iterator[list[ArchivedRecord]]:
-        for number in range(self.chunks):
-            name = changes_name(self.number, number)
-            content = self.series.read(name)
-            if content is None:
-                raise BackupDamaged(f"{self.series.id}/{name} is missing")
-            yield decode_changes(f"{self.series.id}/{name}", content)
 
 
 def series_named(destination: BackupDestination, series_id: str) -> SeriesFiles:
@@ -79,10 +76,8 @@ def series_ids(destination: BackupDestination) -> list[str]:
 
 
 def point_named(destination: BackupDestination, name: str) -> PointFile:
-    found = POINT_NAME.fullmatch(name)
-    if found is None:
-        raise BackupDamaged(f"{name!r} is not the name of a point")
-    return PointFile(series_named(destination, found[1]), *map(int, found.groups()[1:]))
+    point = PointId.parse(name)
+    return PointFile(series_named(destination, point.series), *point[1:])
 
 
 def newest_points(destination: BackupDestination) -> Iterator[PointFile]:
@@ -91,15 +86,7 @@ def newest_points(destination: BackupDestination) -> Iterator[PointFile]:
         yield from reversed(series_named(destination, series_id).points())
 
 
-def points_back_to(destination: BackupDestination, last: BackupPoint, marker: int) -> Iterator[BackupPoint]:
-    """The points that have all changes from an instant to `last`, the newest first. Raises BackupError."""
-    point = last
-    yield point
-    while point.since > marker:
-        if point.previous is None:
-            raise BackupDamaged(f"the changes before {point.name} are in backup {point.base}, and in no point")
-        earlier = point_named(destination, point.previous).read()
-        if (earlier.journal, earlier.marker, len(earlier.segments)) != (last.journal, point.since, len(last.segments)):
-            raise BackupDamaged(f"{earlier.name} is not the point before {point.name}")
-        point = earlier
-        yield point
+def newest_point_after(destination: BackupDestination, name: str) -> PointFile | None:
+    """The newest point, if that is later than a known one. It takes one request, so it suits a poll."""
+    newest = max(filter(POINT_NAME.fullmatch, destination.store.names_after(SERIES_PREFIX, name)), default=name)
+    return point_named(destination, newest) if newest > name else None

@@ -17,19 +17,20 @@ from ..contents import ArchivedRecord
 from ..destination import BackupDestination
 from ..errors import BackupDamaged, BackupError, RestoreRefused
 from ..instants import LeasedInstant, begin_instant
-from ..origins import readable_manifests
 from ..patience import Patience
 from ..restore_options import RestoreOptions
 from ..selection import Selection, in_batches
 from ..workers import BackupEvents
+from .changes import changes_since
 from .copied_access import plan_access, united
 from .copied_indexes import CopiedIndexes, digest_of, ready_indexes
 from .copied_records import RecordCopier, changes_from_instant, live_among
+from .listings import TimelineReader
 from .modes import StandbyPosition, WholePoint, next_mode
 from .moments import time_text
 from .points import BackupPoint
 from .spool import Spool
-from .states import PointChain, add_changes, base_for, can_be_base
+from .states import PointChain, chain_to
 
 VERSIONS_AHEAD = 2**36
 """The revisions of a standby are at least so far above those of its source. So after a promotion, new versions also
@@ -128,7 +129,7 @@ class Standby:
             with suppress(BackupDamaged):  # a later backup may lead past the file; otherwise the chain names it
                 changes = Spool(self._partitions)
                 if point.marker > whole.marker:
-                    add_changes(destination, point, whole.marker, changes)
+                    changes_since(destination, point, whole.name, whole.marker, changes)
                 self._check_limits(point, changes)
                 return changes
         chain = self._read_state(destination, point)
@@ -138,19 +139,10 @@ class Standby:
 
     def _read_state(self, destination: BackupDestination, point: BackupPoint) -> PointChain:
         """If a chain of backups is damaged, the newest intact one before it serves, with more points."""
-        base = base_for(destination, point)
-        try:
-            return self._verified(point, PointChain(destination=destination, point=point, backup_id=base.id))
-        except BackupDamaged as error:
-            self._events.note(f"warning: looking for an earlier backup: {error}")
-            for earlier in readable_manifests(destination):
-                if earlier.id < base.id and can_be_base(earlier, point):
-                    with suppress(BackupDamaged):  # the first damage is reported
-                        chain = PointChain(destination=destination, point=point, backup_id=earlier.id)
-                        return self._verified(point, chain)
-            raise
+        return chain_to(TimelineReader(destination), point, self._events.note, check=partial(self._verified, point))
 
     def _verified(self, point: BackupPoint, chain: PointChain) -> PointChain:
+        chain.pin()
         self._check_limits(point, (each for _, records in chain.verified_segments(self._events) for each in records))
         return chain
 

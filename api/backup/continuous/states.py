@@ -1,47 +1,43 @@
 """Reads the state of the cluster at a point: a backup, and the net effect of the points since.
 
 A point has whole records, not operations. So it also leads to the right state from any instant between itself and the
-point before it, and every backup that was made while the cluster was followed can serve as the base.
+point before it, and every backup that was made between two points of one history can serve as the base.
 """
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from datetime import timedelta
 from typing import NamedTuple
 
-from ....ring.hashing import partition_of
 from ..chains import BackupChain, newest_of_each_key
-from ..contents import ArchivedRecord, BackupInventory, BackupManifest
+from ..contents import CHUNK_SUFFIX, ArchivedRecord, BackupInventory, BackupManifest
 from ..destination import BackupDestination
-from ..errors import BackupDamaged, BackupError, BackupNotFound, BackupTooNew, InvalidBackupOptions, WrongBackupKey
-from ..origins import has_replaced, readable_manifests
+from ..errors import BackupDamaged, BackupError, BackupTooNew, WrongBackupKey
 from ..workers import BackupEvents
+from .changes import ChangesReader
+from .listings import TimelineReader
 from .moments import LATEST_MS, time_text
-from .points import BackupPoint
-from .series import PointFile, newest_points, point_named, points_back_to
+from .points import BackupPoint, PointId
+from .series import point_named
 from .spool import Spool
+from .timeline import Base, is_suspect
 
-EARLY_MS_MAX = 60_000
-"""A restore warns if its state is so much older than the time that was asked for."""
+Note = Callable[[str], object]
 
 
 class PointChain(BackupChain):
-    """`links` are those of the base, and `inventory` is that of the point. It has read `points` points."""
+    """`links` are those of the base, and `inventory` is that of the point. It has read the points from `first` on."""
 
-    def __init__(self, *, destination: BackupDestination, point: BackupPoint, backup_id: str | None) -> None:
+    def __init__(self, reader: TimelineReader, base: BackupChain, point: BackupPoint) -> None:
         """Raises BackupError."""
-        self._base = BackupChain(destination, destination.finished(backup_id or base_for(destination, point).id))
-        manifest = self._base.inventory.manifest
-        if not can_be_base(manifest, point):
-            raise InvalidBackupOptions(f"the point {point.name} does not continue backup {manifest.id}")
-        if len(self._base.inventory.segments) != len(point.segments):
-            raise BackupDamaged(f"{point.name} has other segments than backup {manifest.id}")
-        self.links = self._base.links
+        manifest = base.inventory.manifest
+        self._base = base
+        self.links = base.links
         self.inventory = point.as_inventory(manifest)
         self.point_name = point.name
         self._point = point
         self._changes = Spool(len(point.segments))
-        self.points = add_changes(destination, point, manifest.marker, self._changes)
+        changes = ChangesReader(reader.destination, reader.series)
+        self.points, self.first = changes.add(point, manifest.marker, self._changes)
 
     def records(self, segment: int) -> Iterator[ArchivedRecord]:
         return self._with_changes(segment, self._base.records(segment))
@@ -69,93 +65,94 @@ def is_live(record: ArchivedRecord, clock_ms: int) -> bool:
     return bool(record.version) and not 0 < record.expires_ms <= clock_ms
 
 
-def add_changes(destination: BackupDestination, last: BackupPoint, marker: int, spool: Spool) -> int:
-    """Read and check all changes from an instant to a point. Returns the number of points. Raises BackupError."""
-    count = 0
-    for point in points_back_to(destination, last, marker):
-        count += 1
-        for records in point_named(destination, point.name).changes():
-            for record in records:
-                revision = point.segments[partition_of(record.key, len(point.segments))].revision
-                if record.version and not 0 < record.create_version <= record.version <= revision:
-                    raise BackupDamaged(f"{point.name} is damaged: it has a record with impossible versions")
-            spool.add_missing(records)
-    return count
-
-
-def is_in_journal(manifest: BackupManifest, point: BackupPoint) -> bool:
-    """Whether a backup was made since the journal of a point began."""
-    is_of_cluster = manifest.origin is not None and manifest.origin.cluster_id == point.cluster_id
-    return is_of_cluster and manifest.id >= point.base and point.base_marker <= manifest.marker
-
-
-def can_be_base(manifest: BackupManifest, point: BackupPoint) -> bool:
-    return is_in_journal(manifest, point) and manifest.marker < point.marker
-
-
-def base_for(destination: BackupDestination, point: BackupPoint) -> BackupManifest:
-    """The newest backup before a point. Raises BackupDamaged."""
-    for manifest in readable_manifests(destination):
-        if can_be_base(manifest, point):
-            return manifest
-    raise BackupDamaged(f"{point.name} continues backup {point.base} of cluster {point.cluster_id}, which is missing")
-
-
-def points_around(destination: BackupDestination, at_ms: int) -> tuple[PointFile | None, PointFile | None]:
-    """The last point up to a time, and the one after it."""
-    following = None
-    for point in newest_points(destination):
-        if point.created_ms <= at_ms:
-            return point, following
-        following = point
-    return None, following
-
-
-def check_none_missing(
-    destination: BackupDestination, last: PointFile | None, following: PointFile | None, chosen_ms: int, at_ms: int
-) -> None:
-    """Raises BackupDamaged if a point is missing that may be the right one. An older one must not stand in for it."""
-    if following is None or chosen_ms == at_ms:
-        return
-    if following.number:
-        if last is not None and (last.series.id, last.number + 1) == (following.series.id, following.number):
-            return
-        missing = f"point {following.number - 1:06} of {following.series.id}"
-    else:
-        previous = following.series.head().previous
-        if previous is None or point_named(destination, previous).created_ms <= chosen_ms:
-            return
-        missing = previous
-    raise BackupDamaged(f"{missing} is missing; for the last state before it, use --at {time_text(chosen_ms)}")
-
-
-def chain_at(
-    destination: BackupDestination, at_ms: int, backup_id: str | None, note: Callable[[str], object]
-) -> BackupChain:
+def chain_at(destination: BackupDestination, at_ms: int, backup_id: str | None, note: Note) -> BackupChain:
     """The last point or backup up to a time. With `backup_id`, no other backup is used. Raises BackupError."""
-    if backup_id is not None:
+    reader = TimelineReader(destination)
+    if backup_id is not None or not any(each.backup for each in reader.timeline.states):
         destination.finished(backup_id)
-
-    def allowed() -> Iterator[BackupManifest]:
-        return (each for each in readable_manifests(destination) if backup_id in (None, each.id))
-
-    backup = next((each for each in allowed() if each.created_ms <= at_ms), None)
-    if backup is None:
-        destination.finished()
-        earliest = min((time_text(each.created_ms) for each in allowed()), default="gone")
-        raise BackupNotFound(f"{destination} has no state as early as {time_text(at_ms)}: the earliest is {earliest}")
-    if backup_id is None:
+    else:
         note_if_newest_is_unreadable(destination, note)
-    last, following = points_around(destination, at_ms)
-    point = None if last is None else point_after(backup, last)
-    chosen_ms = (point or backup).created_ms
-    check_none_missing(destination, last, following, chosen_ms, at_ms)
-    note_if_early(chosen_ms, at_ms, note)
-    if point is None:
-        return BackupChain(destination, destination.backup(backup.id))
+    state, _, warnings = reader.choose(at_ms, backup_id)
+    for warning in warnings:
+        note(f"warning: {warning}")
+    if state.backup is not None:
+        return BackupChain(destination, destination.backup(state.backup.id))
+    assert state.point is not None
+    reader.bases_of(state.point, backup_id)  # its refusal has advice, unlike that of reading the point
+    point = point_named(destination, state.point.name).read()
     if point.frozen_step:  # its time keeps advancing, and its records do not
         note("warning: the cluster was frozen at that point, so this lacks the writes of one that has replaced it")
-    return PointChain(destination=destination, point=point, backup_id=backup_id)
+    return chain_to(reader, point, note, backup_id=backup_id)
+
+
+def chain_to(
+    reader: TimelineReader,
+    point: BackupPoint,
+    note: Note,
+    *,
+    backup_id: str | None = None,
+    check: Callable[[PointChain], object] = lambda _chain: None,
+) -> PointChain:
+    """The state at a point, from the best base that can be read, also by `check`. Raises BackupError."""
+    name = PointId.parse(point.name)
+    bases = reader.bases_of(name, backup_id)
+    failures: list[BackupError] = []
+    for base in bases:
+        if failures:
+            note(f"warning: looking for an earlier backup: {failures[-1]}")
+        try:
+            backups = complete_chain(reader.destination, base.manifest.id)
+            check_is_before(backups.inventory, point)
+        except (BackupDamaged, WrongBackupKey) as error:
+            failures.append(error)
+            continue
+        chain = PointChain(reader, backups, point)  # every earlier base would need a damaged point too
+        try:
+            check_is_before(backups.inventory, chain.first)
+            check(chain)
+        except BackupDamaged as error:
+            failures.append(error)
+            continue
+        note_doubts(base, bases, name, note)
+        return chain
+    raise failures[0]
+
+
+def complete_chain(destination: BackupDestination, backup_id: str) -> BackupChain:
+    """Raises BackupDamaged if `list` shows the backup as damaged."""
+    chain = BackupChain(destination, destination.backup(backup_id))
+    for files, inventory in chain.links:
+        if sum(each.size for each in files.stored() if each.name.endswith(CHUNK_SUFFIX)) != inventory.manifest.size:
+            chain.verify(b"", BackupEvents())  # it names the file
+    return chain
+
+
+def check_is_before(base: BackupInventory, point: BackupPoint) -> None:
+    """The key protects what this compares, unlike the heads from which the timeline has chosen the base."""
+    manifest = base.manifest
+    if len(base.segments) != len(point.segments):
+        raise BackupDamaged(f"{point.name} has other segments than backup {manifest.id}")
+    is_of_cluster = manifest.origin is not None and manifest.origin.cluster_id == point.cluster_id
+    has_gone_back = any(now.revision < then.revision for then, now in zip(base.segments, point.segments, strict=True))
+    if not is_of_cluster or has_gone_back or not point.base_marker <= manifest.marker < point.marker:
+        raise BackupDamaged(f"{point.name} is of another history than backup {manifest.id}")
+
+
+def note_doubts(chosen: Base, bases: list[Base], point: PointId, note: Note) -> None:
+    if_copied = "If the source was put back to a copy of its disks"
+    if not chosen.is_proven:
+        proven = next((each.manifest.id for each in bases if each.is_proven), None)
+        advice = f"restore with --id {proven}" if proven else "restore a backup without --at"
+        note(
+            f"warning: backup {chosen.manifest.id} or the points after it were made without feature level 4, so they "
+            f"may be of two histories. {if_copied} around {time_text(chosen.manifest.created_ms)}, {advice}"
+        )
+    for base in bases:
+        if is_suspect(base, point):
+            note(
+                f"warning: backup {base.manifest.id} is later than this point by its time, and earlier by its marker. "
+                f"{if_copied}, that backup has the later state"
+            )
 
 
 def note_if_newest_is_unreadable(destination: BackupDestination, note: Callable[[str], object]) -> None:
@@ -165,40 +162,12 @@ def note_if_newest_is_unreadable(destination: BackupDestination, note: Callable[
         note(f"warning: the newest backup is left out, and may have a later state: {error}")
 
 
-def note_if_early(chosen_ms: int, at_ms: int, note: Callable[[str], object]) -> None:
-    if chosen_ms + EARLY_MS_MAX < at_ms < LATEST_MS:
-        early = timedelta(seconds=(at_ms - chosen_ms) // 1000)
-        note(f"warning: the last state before that time is {early} older, from {time_text(chosen_ms)}")
-
-
-def point_after(backup: BackupManifest, file: PointFile) -> BackupPoint | None:
-    """The point, unless the backup is later. Clocks decide only for a backup of 0.2.0, or an unreadable point."""
-    seems_later = file.created_ms >= backup.created_ms
-    try:
-        point = file.read()
-    except (BackupDamaged, WrongBackupKey):
-        if seems_later:
-            head = file.series.head()  # the new cluster may have a new key
-            if not has_replaced(backup, head.cluster_id, head.base):
-                raise
-        return None
-    if backup.origin is not None and backup.origin.cluster_id != point.cluster_id:
-        is_later = not has_replaced(backup, point.cluster_id, point.base)
-    elif backup.origin is not None and backup.marker:
-        is_later = point.marker > backup.marker
-    else:
-        is_later = seems_later
-    return point if is_later else None
-
-
-def note_later_points(destination: BackupDestination, backup: BackupManifest, note: Callable[[str], object]) -> None:
-    last = next(newest_points(destination), None)
-    if last is None or last.created_ms <= backup.created_ms:
-        return
+def note_later_points(destination: BackupDestination, backup: BackupManifest, note: Note) -> None:
     with suppress(BackupError):  # the backup can be restored all the same
-        if point_after(backup, last) is None:
-            return
-    note(f"warning: this leaves out the changes up to {time_text(last.created_ms)}, which --at latest restores")
+        last = TimelineReader(destination).choose(LATEST_MS, backup.id).state
+        if last.point is not None:
+            remark = "which --at latest restores" if last.bases else f"of which {last.problem}"
+            note(f"warning: this leaves out the changes up to {time_text(last.created_ms)}, {remark}")
 
 
 class VerifiedPoints(NamedTuple):
@@ -213,17 +182,21 @@ def verify_points(
     destination: BackupDestination, backup_id: str | None = None, events: BackupEvents | None = None
 ) -> VerifiedPoints:
     """As `verify_backup`, and also for the points from that backup to the next one. Raises BackupError."""
+    events = events or BackupEvents()
     chain = BackupChain(destination, destination.finished(backup_id))
     backup = chain.inventory.manifest
-    later_ms = [each.created_ms for each in readable_manifests(destination) if each.id > backup.id]
-    last, _ = points_around(destination, min(later_ms, default=LATEST_MS))
-    if last is not None and (point := point_after(backup, last)) is not None:
-        continued = PointChain(
-            destination=destination, point=point, backup_id=backup.id if can_be_base(backup, point) else None
-        )
-        if continued.inventory.manifest.id != backup.id:
-            chain.verify(b"", events or BackupEvents())
-        continued.verify(b"", events or BackupEvents())
-        return VerifiedPoints([link.inventory for link in chain.links], continued.points, point.created_ms)
-    chain.verify(b"", events or BackupEvents())
-    return VerifiedPoints([link.inventory for link in chain.links], 0, backup.created_ms)
+    inventories = [link.inventory for link in chain.links]
+    reader = TimelineReader(destination)
+    points = reader.points_after(backup.id)
+    if not points:
+        chain.verify(b"", events)
+        return VerifiedPoints(inventories, 0, backup.created_ms)
+    for state in reader.timeline.points_after(backup.id):
+        if state.problem:
+            raise BackupDamaged(state.problem)
+    ChangesReader(destination, reader.series).check(points)
+    continued = chain_to(reader, point_named(destination, points[-1].name).read(), events.note)
+    if continued.inventory.manifest.id != backup.id:
+        chain.verify(b"", events)
+    continued.verify(b"", events)
+    return VerifiedPoints(inventories, len(points), points[-1].created_ms)

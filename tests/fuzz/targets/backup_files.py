@@ -42,8 +42,11 @@ class MemoryStore(dict[str, bytes]):
     def is_link(self, folder: str) -> bool:
         return False
 
-    def files(self, folder: str) -> Iterator[StoredFile]:
-        paths = (path for path in self if path.startswith(f"{folder}/"))
+    def now_s(self) -> float:
+        return 10**6
+
+    def files(self, folder: str, prefix: str = "") -> Iterator[StoredFile]:
+        paths = (path for path in self if path.startswith(f"{folder}/{prefix}"))
         return (StoredFile(path.removeprefix(f"{folder}/"), len(self[path]), 0.0) for path in paths)
 
     def read(self, name: str, bytes_max: int) -> bytes | None:

@@ -1,0 +1,112 @@
+"""Reads the changes that lead to a point, many files at a time, and checks that each point fits the next."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+from ....ring.hashing import partition_of
+from ..contents import ArchivedRecord
+from ..destination import BackupDestination
+from ..errors import BackupDamaged
+from ..workers import side_by_side
+from .points import MERGED_CHUNK, BackupPoint, PointId, changes_name, points_among
+from .series import point_named, series_named
+from .spool import Spool
+from .timeline import Series
+
+
+class Walk(NamedTuple):
+    """So many `points` were added, of which `first` is the oldest."""
+
+    points: int
+    first: BackupPoint
+
+
+def changes_since(destination: BackupDestination, last: BackupPoint, name: str, marker: int, spool: Spool) -> None:
+    """Add the changes from the point with this name and marker to a later one. Raises BackupError.
+
+    The marker alone would also fit a point of another history.
+    """
+    if ChangesReader(destination, {}).add(last, marker, spool).first.previous != name:
+        raise BackupDamaged(f"{last.name} does not continue {name}")
+
+
+class ChangesReader:
+    """It need not list the `known` series again. Its methods raise BackupError."""
+
+    def __init__(self, destination: BackupDestination, known: Mapping[str, Series]) -> None:
+        self._destination = destination
+        self._known = known
+
+    def add(self, last: BackupPoint, marker: int, spool: Spool) -> Walk:
+        """Add all changes from an instant to a point, series by series, the newest first."""
+        count = 0
+        while True:
+            walk = self._add_series(last, marker, spool)
+            count += walk.points
+            if walk.first.since <= marker:
+                return Walk(count, walk.first)
+            if walk.first.previous is None:
+                raise BackupDamaged(f"the changes before {walk.first.name} are in backup {last.base}, and in no point")
+            last = self._read(PointId.parse(walk.first.previous))
+            check_is_previous(last, walk.first)
+
+    def check(self, points: Iterable[PointId]) -> None:
+        """Read the own files of each point, which `add` skips where it finds merged ones."""
+        for _ in self._changes(side_by_side(self._read, points)):
+            pass
+
+    def _add_series(self, last: BackupPoint, marker: int, spool: Spool) -> Walk:
+        earlier = self._points_before(PointId.parse(last.name)) if last.since > marker else []
+        if earlier and earlier[0].number == 0:
+            with suppress(BackupDamaged):  # not every series has merged changes, and its points have the same
+                if (first := self._read(earlier[0])).marker > marker:
+                    spool.add_missing(self._chunk((last, MERGED_CHUNK)))
+                    return Walk(len(earlier) + 1, first)
+        walk = Walk(1, last)
+
+        def needed() -> Iterator[BackupPoint]:
+            nonlocal walk
+            yield last
+            for point in side_by_side(self._read, reversed(earlier)):
+                if point.name != walk.first.previous:  # then `add` names the missing one
+                    return
+                check_is_previous(point, walk.first)
+                walk = Walk(walk.points + 1, point)
+                yield point
+                if point.since <= marker:
+                    return
+
+        for records in self._changes(needed()):
+            spool.add_missing(records)
+        return walk
+
+    def _points_before(self, last: PointId) -> Sequence[PointId]:
+        if (known := self._known.get(last.series)) is not None and known.is_listed:
+            points = known.points
+        else:
+            stored = series_named(self._destination, last.series).stored()
+            points = points_among(last.series, (each.name for each in stored))
+        return [each for each in points if each.number < last.number]
+
+    def _read(self, point: PointId) -> BackupPoint:
+        return point_named(self._destination, point.name).read()
+
+    def _changes(self, points: Iterable[BackupPoint]) -> Iterator[list[ArchivedRecord]]:
+        chunks = ((each, number) for each in points for number in range(PointId.parse(each.name).chunks))
+        return side_by_side(self._chunk, chunks)
+
+    def _chunk(self, chunk: tuple[BackupPoint, int]) -> list[ArchivedRecord]:
+        point, number = chunk
+        file = point_named(self._destination, point.name)
+        records = file.series.changes(changes_name(file.number, number))
+        for record in records:
+            revision = point.segments[partition_of(record.key, len(point.segments))].revision
+            if record.version and not 0 < record.create_version <= record.version <= revision:
+                raise BackupDamaged(f"{point.name} is damaged: it has a record with impossible versions")
+        return records
+
+
+def check_is_previous(earlier: BackupPoint, point: BackupPoint) -> None:
+    if (earlier.journal, earlier.marker, len(earlier.segments)) != (point.journal, point.since, len(point.segments)):
+        raise BackupDamaged(f"{earlier.name} is not the point before {point.name}")

@@ -1,0 +1,310 @@
+"""Says what a destination can restore (P23), as a pure function of its listing. All commands ask it, so they agree.
+
+Order comes from predecessors and witnesses, and times only name states. See docs/internals/continuous-backup.md.
+"""
+
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import timedelta
+from itertools import takewhile
+from typing import NamedTuple
+
+from ..contents import BackupManifest
+from ..errors import BackupDamaged, BackupNotFound, InvalidBackupOptions
+from ..origins import has_replaced
+from .moments import LATEST_MS, time_text
+from .points import PointId, SeriesHead
+
+EARLY_MS_MAX = 60_000
+"""A restore warns if its state is so much older than the time that was asked for."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Series:
+    """A folder of `points`. Unless it `is_listed`, they are only those that later series name.
+
+    `missing` has a problem by the number of each point that lacks a file. `problem` says why there is no `head`.
+    """
+
+    id: str
+    head: SeriesHead | None
+    points: Sequence[PointId] = ()
+    missing: Mapping[int, str] = field(default_factory=dict)
+    problem: str = ""
+    is_listed: bool = True
+    size: int = 0
+    written_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Listing:
+    """`backups` and `series` are in the order of their ids. `markers` are those of the points that were read."""
+
+    place: str
+    backups: Sequence[BackupManifest]
+    series: Sequence[Series]
+    markers: Mapping[PointId, int] = field(default_factory=dict)
+
+
+class Base(NamedTuple):
+    """A backup that the points continue from the `series` on. Unless that `is_proven`, only their markers say so."""
+
+    manifest: BackupManifest
+    series: str
+    is_proven: bool
+
+
+class State(NamedTuple):
+    """A `backup`, or a `point` with the `bases` that lead to it, the newest first. `problem` says why it has none.
+
+    `hole` names a point of unknown time that is missing before it. One that `is_aside` is chosen only by its own time.
+    """
+
+    created_ms: int
+    backup: BackupManifest | None = None
+    point: PointId | None = None
+    head: SeriesHead | None = None
+    bases: tuple[Base, ...] = ()
+    problem: str = ""
+    hole: str = ""
+    is_aside: bool = False
+
+
+class Choice(NamedTuple):
+    """The `state` for a time, and the `following` point."""
+
+    state: State
+    following: State | None
+    warnings: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Timeline:
+    """The `states` of a destination in their order. `bases` has each backup that points may continue, by its id."""
+
+    place: str
+    states: Sequence[State]
+    bases: Mapping[str, Sequence[Base]]
+
+    def choose(self, at_ms: int, backup_id: str | None = None, *, only_points: bool = False) -> Choice:
+        """The last state up to a time. With `backup_id`, no other backup counts. Raises BackupError."""
+        states = self.states if backup_id is None else self.states[self.position_of(backup_id) :]
+        states = [
+            each for each in states if not each.backup or (not only_points and backup_id in (None, each.backup.id))
+        ]
+        state, warnings = named_by(states, at_ms)
+        position = -1 if state is None else states.index(state)
+        following = next((each for each in states[position + 1 :] if each.point and not each.is_aside), None)
+        if state is None and only_points:
+            before = "" if following is None else f" before {time_text(following.created_ms)}"
+            raise BackupNotFound(f"{self.place} has no point{before}")
+        if state is None or not (only_points or any(each.backup for each in states[: position + 1])):
+            earliest = next((time_text(each.created_ms) for each in states if each.backup), "gone")
+            raise BackupNotFound(
+                f"{self.place} has no state as early as {time_text(at_ms)}: the earliest is {earliest}"
+            )
+        if following is not None and following.hole and state.created_ms != at_ms:
+            advice = f"for the last state before it, use --at {time_text(state.created_ms)}"
+            raise BackupDamaged(f"{following.hole}; {advice}")
+        if state.created_ms + EARLY_MS_MAX < at_ms < LATEST_MS:
+            early = timedelta(seconds=(at_ms - state.created_ms) // 1000)
+            warnings.append(f"the last state before that time is {early} older, from {time_text(state.created_ms)}")
+        return Choice(state, following, warnings)
+
+    def bases_of(self, point: PointId, backup_id: str | None = None) -> list[Base]:
+        """The backups from which a point can be restored, the best first. Raises BackupError if there is none."""
+        state = self.state_of(point)
+        if not state.bases:
+            earlier = [each for each in self.states[: self.states.index(state)] if each.backup or each.bases]
+            advice = f"; for the last state before it, use --at {time_text(earlier[-1].created_ms)}" if earlier else ""
+            raise BackupDamaged(state.problem + advice)
+        bases = [each for each in state.bases if backup_id in (None, each.manifest.id)]
+        if not bases:
+            raise InvalidBackupOptions(f"the point {point.name} does not continue backup {backup_id}")
+        return sorted(bases, key=lambda each: is_suspect(each, point))
+
+    def state_of(self, point: PointId) -> State:
+        """Raises BackupDamaged."""
+        for state in reversed(self.states):
+            if state.point == point:
+                return state
+        raise BackupDamaged(f"{point.name} is missing")
+
+    def position_of(self, backup_id: str) -> int:
+        """Raises BackupNotFound."""
+        for position, state in enumerate(self.states):
+            if state.backup and state.backup.id == backup_id:
+                return position
+        raise BackupNotFound(f"{self.place} has no backup {backup_id}")
+
+    def backup_after(self, state: State, at_ms: int) -> BackupManifest | None:
+        """The last backup up to a time, if that is later than a state."""
+        later = self.states[self.states.index(state) + 1 :]
+        return next((each.backup for each in reversed(later) if each.backup and each.created_ms <= at_ms), None)
+
+    def points_after(self, backup_id: str) -> list[State]:
+        """Those from a backup to the next one."""
+        return list(takewhile(lambda each: each.point, self.states[self.position_of(backup_id) + 1 :]))
+
+
+def is_suspect(base: Base, point: PointId) -> bool:
+    """Whether markers and times contradict each other. Either a clock is wrong, or the markers have gone back."""
+    return not base.is_proven and base.manifest.created_ms > point.created_ms
+
+
+def named_by(states: Sequence[State], at_ms: int) -> tuple[State | None, list[str]]:
+    """If times have fallen, two states can claim a time. The later may have the very mistake that is to be undone."""
+    line = [each for each in states if not each.is_aside]
+    first = next(reversed(list(takewhile(lambda each: each.created_ms <= at_ms, line))), None)
+    last = next((each for each in reversed(line) if each.created_ms <= at_ms), None)
+    if first is not None and first.created_ms == at_ms:
+        return first, []
+    exact = next((each for each in states if each.created_ms == at_ms), None)
+    if last is None or first is last:
+        return exact or first, []
+    stepped = "a clock has stepped back around that time"
+    if exact is not None:
+        return exact, [f"{stepped}, so this state also has writes of states with later times"]
+    later = f"--at {time_text(last.created_ms)} gives the state after the step"
+    if first is None or first.created_ms + EARLY_MS_MAX < at_ms:
+        earlier = "" if first is None else f", and --at {time_text(first.created_ms)} that before it"
+        raise InvalidBackupOptions(f"{stepped}: {later}{earlier}")
+    return first, [f"{stepped}: {later}"]
+
+
+def timeline_of(listing: Listing) -> Timeline:
+    line = PointLine(listing)
+    placed: dict[int, list[BackupManifest]] = {}
+    joined: dict[PointId, list[Base]] = {}
+    bases: dict[str, list[Base]] = {}
+    position = 0
+    for backup in listing.backups:
+        position, joins = line.place(backup, position)
+        placed.setdefault(position, []).append(backup)
+        for point, base in joins:
+            if has_same_key(backup, line.series[base.series].head):
+                bases.setdefault(backup.id, []).append(base)
+                if point is not None:
+                    joined.setdefault(point, []).insert(0, base)
+    states: list[State] = []
+    points = list(line.states(joined))
+    for position in range(len(points) + 1):
+        for backup in placed.get(position, ()):
+            set_replaced_aside(states, backup)
+            # The machine of a scheduled backup has another clock, which must not hide the points around it.
+            is_among_points = 0 < position < len(points) and len(points[position].bases) > 1
+            is_aside = is_among_points and not (
+                points[position - 1].created_ms <= backup.created_ms <= points[position].created_ms
+            )
+            states.append(State(backup.created_ms, backup, is_aside=is_aside))
+        states += points[position : position + 1]
+    return Timeline(listing.place, states, bases)
+
+
+def has_same_key(backup: BackupManifest, head: SeriesHead | None) -> bool:
+    """A command has one key. Version 0.3.0 has not recorded it, so there only reading tells."""
+    return head is None or not backup.key_id or head.key_id in (b"", backup.key_id)
+
+
+def set_replaced_aside(states: list[State], backup: BackupManifest) -> None:
+    """The archiver of a cluster stores a few more points until it sees that another has taken over the destination."""
+    for position in reversed(range(len(states))):
+        state = states[position]
+        if not state.head or state.created_ms <= backup.created_ms:
+            return
+        if has_replaced(backup, state.head.cluster_id, state.head.base):
+            states[position] = state._replace(is_aside=True)
+
+
+class PointLine:
+    """All points in the order of their series and numbers, with the missing ones that a later series names."""
+
+    def __init__(self, listing: Listing) -> None:
+        self.series = {each.id: each for each in listing.series}
+        self._markers = dict(listing.markers)
+        self._continued_at: dict[str, PointId] = {}
+        for series_id in sorted(self.series, reverse=True):
+            series = self.series[series_id]
+            if series.head and series.head.previous:
+                previous = PointId.parse(series.head.previous)
+                self._markers[previous] = series.head.since
+                self._add_named(previous)
+                if series.points:
+                    self._continued_at.setdefault(previous.series, previous)
+        self._points: list[PointId] = []
+        self._spans: list[tuple[Series, SeriesHead, range]] = []
+        for _, series in sorted(self.series.items()):
+            start = len(self._points)
+            self._points += series.points
+            if series.head and series.points:
+                self._spans.append((series, series.head, range(start, len(self._points))))
+
+    def _add_named(self, point: PointId) -> None:
+        series = self.series.get(point.series) or Series(id=point.series, head=None)
+        if point not in series.points:
+            missing = {**series.missing, point.number: f"{point.name} is missing"} if series.is_listed else {}
+            self.series[series.id] = replace(series, points=sorted([*series.points, point]), missing=missing)
+
+    def place(self, backup: BackupManifest, earliest: int) -> tuple[int, list[tuple[PointId | None, Base]]]:
+        """The number of points before a backup, and those that continue it. The one before it is at `earliest`."""
+        witnesses = [(series, span) for series, head, span in self._spans if head.begins_with(backup)]
+        if witnesses:
+            return witnesses[0][1].start, [(first_of(each), Base(backup, each.id, True)) for each, _ in witnesses]
+        high = next((span.start for _, head, span in self._spans if head.base >= backup.id), len(self._points))
+        before = [each for each in self._spans if each[2].stop <= high]
+        stored = bisect_right(self._points, PointId.parse(backup.after)) if backup.after else 0
+        replaced = [span.stop for _, head, span in before if has_replaced(backup, head.cluster_id, head.base)]
+        low = min(high, max([earliest, stored, *replaced]))
+        # Only the journal that began last can have been running.
+        of_journal = [each for each in before if each[1].base == before[-1][1].base and each[2].stop >= stored]
+        found = next((each for each in reversed(of_journal) if each[1].may_contain(backup)), None)
+        if found is None or (backup.instant and found[1].witnessed is not None):
+            if backup.instant:
+                high = min(high, low + 1)  # one point may have been taken and not yet stored
+            return self._by_time(backup, low, high), []
+        series, _, span = found
+        known = [(at, self._markers[self._points[at]]) for at in span if self._points[at] in self._markers]
+        low = max([span.start, stored, *(at + 1 for at, marker in known if marker < backup.marker)])
+        high = min([span.stop, *(at for at, marker in known if marker > backup.marker)])
+        if high < low:  # its marker is below that of a point that was stored before it: another history
+            return low, []
+        position = self._by_time(backup, low, high)
+        return position, [(self._points[position] if position in span else None, Base(backup, series.id, False))]
+
+    def _by_time(self, backup: BackupManifest, low: int, high: int) -> int:
+        return next((at for at in range(low, high) if self._points[at].created_ms >= backup.created_ms), high)
+
+    def states(self, joined: Mapping[PointId, Sequence[Base]]) -> Iterator[State]:
+        """Each point inherits the bases of its predecessor, unless a file is missing."""
+        named: dict[str | None, State] = {}
+        for _, series in sorted(self.series.items()):
+            head = series.head
+            bases: tuple[Base, ...] = ()
+            problem = series.problem
+            if head is not None and head.previous in named:
+                bases, problem = named[head.previous].bases, named[head.previous].problem
+            elif head is not None:
+                problem = f"{series.id} continues backup {head.base} of cluster {head.cluster_id}, which is missing"
+            number = 0
+            for point in series.points:
+                hole = ""
+                if series.is_listed and point.number > number:
+                    bases = ()
+                    problem = hole = f"point {point.number - 1:06} of {series.id} is missing"
+                if point in joined:
+                    bases = (*joined[point], *bases)
+                if point.number in series.missing:
+                    bases, problem = (), series.missing[point.number]
+                number = point.number + 1
+                # An archiver that is being replaced may store a point that its successor does not continue.
+                is_aside = point > self._continued_at.get(series.id, point)
+                state = State(point.created_ms, None, point, head, bases, "" if bases else problem, hole, is_aside)
+                if point in self._markers:
+                    named[point.name] = state
+                yield state
+
+
+def first_of(series: Series) -> PointId | None:
+    """The point that stands for the beginning of a series. None if that is missing."""
+    return None if series.is_listed and series.points[0].number else series.points[0]

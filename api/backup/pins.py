@@ -1,0 +1,51 @@
+"""Keeps `prune` away from the backups that a restore reads (P23). See docs/internals/continuous-backup.md.
+
+A pin is an empty file in the folder of a backup. Its age is judged by the times of the destination alone.
+"""
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+
+from .destination import BackupFiles
+from .errors import BackupDamaged, DestinationFailed
+
+PIN_LEASE_S = 86_400.0
+"""For so long an interrupted restore can be resumed whatever `prune` is told, and its backups take room."""
+
+RENEWAL_S = 600.0
+
+
+class Pin:
+    """The pins of one `owner` on a chain of backups. `failure` says why it could not write them, if so."""
+
+    def __init__(self, backups: Sequence[BackupFiles], owner: str) -> None:
+        self.failure = ""
+        self._backups = backups
+        self._owner = owner
+        self._renew_at = 0.0
+
+    def keep(self) -> None:
+        """Write the pins at the first call, and then if it is due."""
+        if time.monotonic() < self._renew_at:
+            return
+        self._renew_at = time.monotonic() + RENEWAL_S
+        try:
+            for backup in self._backups:
+                backup.pin(self._owner)
+        except DestinationFailed as error:  # a restore needs neither room nor the right to write
+            self.failure = str(error)
+
+    def check_not_pruned(self) -> None:
+        """`prune` removes a manifest before it last looks for pins, so one side sees the other. Raises BackupError."""
+        for backup in self._backups:
+            if backup.manifest() is None:
+                raise BackupDamaged(
+                    f"backup {backup.id} was removed after the restore had chosen it, as by a `prune` of version "
+                    "0.3.0, which ignores pins: stop that, and restore another state"
+                )
+
+    def release(self) -> None:
+        with suppress(DestinationFailed):  # then the lease ends them
+            for backup in self._backups:
+                backup.unpin(self._owner)
