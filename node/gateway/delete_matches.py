@@ -24,12 +24,12 @@ from ..statemachine.query_spec import (
     selected_entries,
 )
 from ..statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
-from ..storage.keyspace import AFTER_END, END
+from ..storage.keyspace import AFTER_END, END, NOTHING
 from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
 from .queries.coverage import Coverage, Reading
 from .queries.index_query import index_page
 from .queries.key_walk import is_walk, position_in, token_of
-from .queries.plans import NOTHING, Plan, Planner
+from .queries.plans import Plan, Planner
 from .queries.sweep import Sweep, SweepPosition, common_prefixes
 
 

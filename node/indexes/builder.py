@@ -1,6 +1,7 @@
 """Builds and drops the indexes of the partitions that this node leads, in paced steps (P8, P15).
 
 A step is made from the leader's rows, which may be outdated: the replicas check its position and each record's version.
+A partition that has nothing to build takes the steps of its survey (survey.py).
 """
 
 from ...api._internal.indexes.index_derivation import NotIndexable, check_total, deriver_of
@@ -15,6 +16,7 @@ from ..gateway.submitter import Submitter
 from ..replication.pending import keys_locked
 from ..replication.replication import Replication
 from ..runtime.slices import with_pauses
+from ..statemachine.array_fields import DONE, NOT_BEGUN
 from ..statemachine.catalog import BUILDING, definition_of, encode_index_command, load_copy
 from ..statemachine.cost import ROW_WORK, SLICE_WORK_MAX, Cost, cost_to_append, decoding_work
 from ..statemachine.encoding import (
@@ -26,12 +28,14 @@ from ..statemachine.encoding import (
     encode_derived,
     with_derived,
 )
+from ..statemachine.levels import SURVEYS_LEVEL
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.stored_names import stored_name
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
 from .expired_records import is_expired, remove_expired
+from .survey import next_survey_step
 from .unique_steps import claim_entries
 
 STEP_RECORDS_MAX = 64
@@ -53,6 +57,7 @@ class IndexBuilder:
 
     def __init__(self, *, context: NodeContext, replication: Replication, submitter: Submitter) -> None:
         self.records = 0
+        self.may_survey = False
         self._context = context
         self._replication = replication
         self._groups = replication.groups
@@ -65,9 +70,15 @@ class IndexBuilder:
     def unfinished_partitions(self) -> int:
         return len(self._unfinished)
 
+    def set_feature_level(self, level: int) -> None:
+        if level >= SURVEYS_LEVEL and not self.may_survey:
+            self.may_survey = True
+            for group in self._groups.group_ids:
+                self.wake(group)
+
     def wake(self, group: int) -> None:
         """Look for work in a group whose leader or catalog has changed."""
-        if self._has_work(group):
+        if self._has_work(group) or self._needs_survey(group):
             if not self._unfinished:
                 self._context.supervisor.spawn("index_builder", self._run())
             self._unfinished[group] = None
@@ -75,13 +86,19 @@ class IndexBuilder:
     def _has_work(self, group: int) -> bool:
         return self._groups.is_leader(group) and self._groups.state_machine(group).state.has_unfinished_index
 
+    def _needs_survey(self, group: int) -> bool:
+        if not self.may_survey or not self._groups.is_leader(group):
+            return False
+        state = self._groups.state_machine(group).state
+        return bool(state.catalog_stamp) and state.survey != DONE
+
     async def _run(self) -> None:
         """One step at a time. Staying in one partition, each step tells the followers that the last is committed."""
         clock, admission = self._context.clock, self._replication.admission
         while self._unfinished:
             group, began = next(iter(self._unfinished)), clock.now()
             try:
-                if not await self._take_step(group):
+                if not (await self._take_step(group) or await self._take_survey_step(group)):
                     del self._unfinished[group]
                     continue
             except PEER_ERRORS:  # a full disk, overload, a transaction or another leader: the stored position stays
@@ -109,9 +126,8 @@ class IndexBuilder:
             unfit = [record.key for record in step.records if record.problem]
             expired = [key for key in unfit if is_expired(key, group, self._context, self._router)]
         except Damaged as error:
-            if self._replication.replica_set.rebuild_from_peers(group, f"a row is damaged: {error}"):
-                return False
-            raise RingholdError(Reason.NO_HEALTHY_REPLICA, str(error)) from error  # the only copy; the scrub reports it
+            self._repair(group, error)
+            return False
         if expired:  # a step ignores the problem of a record that is gone
             await remove_expired(expired, group, self._context, self._router)
         if index.entry.is_unique:
@@ -121,6 +137,33 @@ class IndexBuilder:
             return False
         await self._propose(group, index, step)
         return True
+
+    async def _take_survey_step(self, group: int) -> bool:
+        """False if there is nothing to do here."""
+        if not self._needs_survey(group):
+            return False
+        engine, machine = self._context.engine, self._groups.state_machine(group)
+        assert isinstance(machine, RecordStateMachine)
+        if machine.state.survey == NOT_BEGUN:  # a row that is read before that could change unnoted
+            command = IndexCommand(begins_survey=True)
+        else:
+            try:
+                steps = next_survey_step(engine, group, machine.indexes.outline(engine), machine.state.survey_position)
+                command = IndexCommand(survey_step=await with_pauses(steps))
+            except Damaged as error:
+                self._repair(group, error)
+                return False
+        # If the replica was replaced in a pause, the step may have passed rows that were missing just then.
+        if self._needs_survey(group) and self._groups.state_machine(group) is machine:
+            now_ms = self._groups.log_time_ms(group)
+            await self._replication.proposals.propose(group, encode_index_command(command), now_ms)
+        self._unfinished[group] = self._unfinished.pop(group)  # builds go first, because somebody waits for them
+        return True
+
+    def _repair(self, group: int, error: Damaged) -> None:
+        """Raises NO_HEALTHY_REPLICA for the only copy, which the scrub reports."""
+        if not self._replication.replica_set.rebuild_from_peers(group, f"a row is damaged: {error}"):
+            raise RingholdError(Reason.NO_HEALTHY_REPLICA, str(error)) from error
 
     async def _propose(self, group: int, index: LocalIndex, step: IndexStep) -> None:
         command, now_ms = encode_index_command(IndexCommand(step=step)), self._groups.log_time_ms(group)

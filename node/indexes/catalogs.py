@@ -185,4 +185,6 @@ class Catalogs:
             catalog = parse_catalog(request.catalog)
         except ValueError as error:
             raise RingholdError("UNKNOWN_REQUEST", f"the catalog is invalid: {error}") from error
-        return encode_index_command(IndexCommand(catalog=catalog, expected_version=request.expected_version))
+        command = IndexCommand(catalog=catalog, expected_version=request.expected_version)
+        command.begins_survey = self._builder.may_survey
+        return encode_index_command(command)

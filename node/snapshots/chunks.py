@@ -48,7 +48,12 @@ CHUNK_ROWS_MAX = 1024
 CHECKSUMMED_KINDS = tuple(kind for kind in SNAPSHOT_KINDS if kind not in (Kind.INDEX, Kind.EXPIRY))
 """The kinds of rows that have a checksum. Index entries and expiry entries are keys without a value."""
 
-STATE_NUMBERS = tuple(each.name for each in GroupState.DESCRIPTOR.fields if each.cpp_type == each.CPPTYPE_UINT64)
+STATE_NUMBERS = tuple(
+    each.name
+    for each in GroupState.DESCRIPTOR.fields
+    if each.cpp_type == each.CPPTYPE_UINT64 and each.default_value == 0
+)
+"""The counters of a state. The default of a repeated field is a list."""
 
 _LENGTH = Struct(">I").pack
 key_of, value_of = itemgetter(0), itemgetter(1)

@@ -169,6 +169,11 @@ class Outline:
         return {self.definitions[each].stored_name: each for each in self.positions_in((*MAINTAINED, DROPPING))}
 
     @cached_property
+    def declared_by_entry_name(self) -> Mapping[bytes, int]:
+        """As `declared`, by the names as entries begin with them."""
+        return {escape(name.encode()): position for name, position in self.declared.items()}
+
+    @cached_property
     def successors(self) -> Container[int]:
         """Their positions. A successor always has a suffix."""
         indexes = self.stored.indexes
@@ -311,6 +316,7 @@ def parse_index_command(encoded: bytes) -> IndexCommand:
         check_catalog(command.catalog)
     except (DecodeError, ValueError) as error:
         raise UnknownCommand(f"invalid command for indexes: {error}") from error
-    if not command.WhichOneof("kind") or not all(is_valid_derived(each.entries) for each in command.step.records):
+    has_effect = command.WhichOneof("kind") or command.begins_survey
+    if not has_effect or not all(is_valid_derived(each.entries) for each in command.step.records):
         raise UnknownCommand("invalid command for indexes")
     return command

@@ -3,6 +3,7 @@
 They need no stored outcome: a catalog applies only if it is not older, and a step only at its own position.
 """
 
+from collections.abc import Sequence
 from functools import lru_cache
 
 from ...api._internal.indexes.index_derivation import Deriver
@@ -19,6 +20,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import (
 from ..storage import keyspace
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
+from .array_fields import ArrayFields, array_fields_in
 from .catalog import (
     BUILDING,
     DERIVING,
@@ -64,6 +66,7 @@ class DeclaredIndexes:
     """The declared indexes of one partition."""
 
     def __init__(self, *, group: int, state: GroupState, parts: Parts) -> None:
+        self.array_fields = ArrayFields(state)
         self._group = group
         self._parts = parts
         self._state = state
@@ -90,6 +93,20 @@ class DeclaredIndexes:
 
     def apply(self, command: IndexCommand, staged: StagedBatch) -> None:
         """Raises Damaged."""
+        if command.begins_survey:
+            self.array_fields.begin_survey(self.outline(staged))
+        if command.HasField("survey_step"):
+            self.array_fields.advance_survey(command.survey_step)
+        elif command.WhichOneof("kind"):
+            self._change_catalog(command, staged)
+        self.array_fields.forget_dropped(self.outline(staged))
+
+    def note_entries(self, entries: Sequence[bytes], staged: StagedBatch) -> None:
+        """Whoever gives a record several entries calls this with them, or queries would miss it. Raises Damaged."""
+        if self._state.survey and len({entry.partition(keyspace.END)[0] for entry in entries}) < len(entries):
+            self.array_fields.add(array_fields_in(entries, self.outline(staged)))
+
+    def _change_catalog(self, command: IndexCommand, staged: StagedBatch) -> None:
         copy = load_copy(staged, self._group)
         if command.HasField("step"):
             self._step(copy, command.step, staged)
@@ -215,7 +232,9 @@ class DeclaredIndexes:
         self._state.bytes += len(content) - len(old_content)
         staged.changes[row_key] = add_checksum(row[:ROW_HEAD_BYTES] + content)
         staged.cost.add_rows(written=len(key) + len(content))
-        lost, gained = staged.cost.add_entries(key, old, split_valid_indexes(content))
+        entries = split_valid_indexes(content)
+        self.note_entries(entries, staged)
+        lost, gained = staged.cost.add_entries(key, old, entries)
         staged.changes.update((self._index_prefix + entry + key, None) for entry in lost)
         staged.changes.update((self._index_prefix + entry + key, b"") for entry in gained)
 

@@ -62,15 +62,32 @@ class Examination:
         self._rows_per_read = 1
         self._yield_at = WORK_PER_STEP
         self.examined = 0
+        self.rejected = 0
+        """The entries among `examined` whose records were not read."""
         self.work = 0
 
     def has_work_left(self) -> bool:
         return self.work < TESTED_BYTES_PER_PAGE_MAX
 
     def expected(self, found: int) -> int:
-        """How many more records the page will test, if those to come match as often as those so far."""
+        """How many more pairs the page will examine, if those to come match as often as those so far."""
         needed = (self._spec.limits.matches_max - found) * (self.examined + 1) // (found + 1)
         return max(1, min(needed, self._spec.limits.examined_max - self.examined))
+
+    def expected_reads(self, found: int) -> int:
+        """How many records to read next, so that few of them lie beyond the page."""
+        needed = (self._spec.limits.matches_max - found) * (self.examined - self.rejected + 1) // (found + 1)
+        return max(1, min(needed, per_slice(LOOKUP_WORK)))
+
+    def promising(self, pairs: list[GroupPair]) -> Sliced[list[GroupPair]]:
+        """Without those whose entry shows that their record does not match."""
+        if (may_match := self._spec.test.entries) is None:
+            return pairs
+        passed = [each for each in pairs if may_match(each[0])]
+        self.examined += len(pairs) - len(passed)
+        self.rejected += len(pairs) - len(passed)
+        yield len(pairs) * PAIR_WORK
+        return passed
 
     def read(self, pairs: Sequence[GroupPair]) -> Sliced[list[Candidate]]:
         """The first pairs with their rows. Large rows come one by one, because they stay in memory in a pause."""
@@ -150,7 +167,7 @@ class Examination:
     ) -> Sliced[tuple[list[bytes], list[bytes], int]]:
         """The `Matching` of a count."""
         skip, work_before = self._spec.source.pair_offset(), self.work
-        pairs = [(key[skip:], group) for key in keys]
+        pairs = yield from self.promising([(key[skip:], group) for key in keys])
         live: list[bytes] = []
         start = 0
         while start < len(pairs) and (not start or self.has_work_left()):
@@ -158,7 +175,8 @@ class Examination:
             tested, matches = yield from self.test(candidates)
             start += tested
             live += [keys[0][:skip] + pair for pair, _ in matches]
-        return keys[:start], live, self.work - work_before
+        passed = keys if start == len(pairs) else keys[: keys.index(keys[0][:skip] + pairs[start][0])]
+        return passed, live, self.work - work_before
 
 
 def filtered_count(
@@ -207,22 +225,23 @@ def _index_matches(
         examination.work += keys_read * KEY_WORK
         if spec.test.key_prefixes or spec.test.hash_tag:
             skipped += keys_read - len(pairs)
+        promising = yield from examination.promising(pairs)
         start = 0
-        while start < len(pairs):
-            some = pairs[start : start + min(per_slice(LOOKUP_WORK), examination.expected(len(found)))]
+        while start < len(promising):
+            some = promising[start : start + examination.expected_reads(len(found))]
             tested, matches = yield from examination.test((yield from examination.read(some)))
             start += tested
             found += matches
             size += response_bytes(matches)
-            has_untested = start < len(pairs) or not is_last
+            has_untested = start < len(promising) or not is_last
             if len(found) >= spec.limits.matches_max or size > spec.limits.bytes_max:
                 page = truncate_to_bytes(found[: spec.limits.matches_max], spec.limits.bytes_max)
                 return NodeMatches(page, has_more=has_untested or len(page) < len(found))
             if has_untested and not examination.has_work_left():
-                return NodeMatches(found, has_more=False, read_until=pairs[start - 1][0])
+                return NodeMatches(found, has_more=False, read_until=promising[start - 1][0])
         if is_last or until:
             return NodeMatches(found, has_more=False, read_until=until)
-        if examination.examined + skipped >= spec.limits.examined_max:
+        if examination.examined + skipped >= spec.limits.examined_max or not examination.has_work_left():
             return NodeMatches(found, has_more=False, read_until=pairs[-1][0])
         entries = entries.with_source(
             bounds=bounds_after(entries.source.bounds, pairs[-1][0], descending=spec.source.descending)

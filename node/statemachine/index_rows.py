@@ -19,6 +19,7 @@ from ..storage.checksums import Damaged, add_checksum, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import END, PREFIX_BYTES, Kind, kind_range, prefix, row_key
 from .cost import ENTRY_WORK, ROW_WORK, Cost
+from .declared_indexes import DeclaredIndexes
 from .encoding import NO_INDEXES, ROW_HEAD_BYTES, SIZE_BYTES, split_indexes, split_valid_indexes
 from .entry_progress import EntryProgress
 from .staged import StagedBatch
@@ -37,9 +38,10 @@ WARMED_ENTRY_BYTES_MAX = 16 * 1024
 class IndexRows:
     """The index rows of one partition. Its methods raise Damaged."""
 
-    def __init__(self, *, group: int, state: GroupState, unique: UniqueEntries) -> None:
+    def __init__(self, *, group: int, state: GroupState, indexes: DeclaredIndexes, unique: UniqueEntries) -> None:
         self._group = group
         self._state = state
+        self._indexes = indexes
         self._unique = unique
         self._index_prefix = prefix(Kind.INDEX, group)
 
@@ -48,6 +50,9 @@ class IndexRows:
         new = without_value(new_content)
         if old_content.startswith(new):
             return
+        entries = split_valid_indexes(new)
+        if len(entries) > 1:  # never later, because replicas do not postpone the same records
+            self._indexes.note_entries(entries, staged)
         old = without_value(old_content)
         count = (old.count(END) + new.count(END)) // 2
         work = len(old) + len(new) + count * (len(key) + ROW_WORK + ENTRY_WORK)
@@ -56,7 +61,7 @@ class IndexRows:
             staged.cost.work += work  # ends the slice as soon as the command allows that
             self._postpone(key, old, new, staged)
         else:
-            self._write(key, *staged.cost.add_entries(key, stored_entries(old), split_valid_indexes(new)), staged)
+            self._write(key, *staged.cost.add_entries(key, stored_entries(old), entries), staged)
 
     def _postpone(self, key: bytes, old: bytes, new: bytes, staged: StagedBatch) -> None:
         place = postponed_key(self._group, key)

@@ -55,6 +55,9 @@ DIVIDED_RANGES_LEVEL = 3
 POSTPONED_ROWS_LEVEL = 3
 """A replica may write index rows after their records. Earlier releases could not continue from its snapshot."""
 
+SURVEYS_LEVEL = 4
+"""Partitions note the fields of indexes in which a record has several values."""
+
 _LATER_ZONE = re.compile(rb'"\$zone"\s*+:\s*+"(?!UTC")[A-Z<][^",]*+"')
 """A name, or a rule without changes."""
 

@@ -66,6 +66,8 @@ class RecordTest(Struct, frozen=True):
     once_last: bool = False
     filter: Filter | None = None
     """On the value of the record (filtered_queries.py)."""
+    entries: Callable[[bytes], bool] | None = None
+    """False for a pair whose record can't meet the filter, and needs not be read. Only the leader sets it."""
 
 
 class AggregateSpec(NamedTuple):

@@ -120,7 +120,7 @@ class RecordStateMachine:
         self.journals = Journals(group, state)
         self.dedupe = DedupeTable(group=group, state=state, records_max=dedupe_records_max, bytes_max=dedupe_bytes_max)
         self._unique = UniqueEntries(group=group, state=state, indexes=self.indexes)
-        self._index_rows = IndexRows(group=group, state=state, unique=self._unique)
+        self._index_rows = IndexRows(group=group, state=state, indexes=self.indexes, unique=self._unique)
         self._branches = Branches(
             state=state, locks=self.parts.locks, unique=self._unique, row=self._row, evaluate=self._evaluate
         )
@@ -522,6 +522,7 @@ class RecordStateMachine:
             return b""
         changes: dict[bytes, bytes] = {}
         versions, size = [], 0
+        entry_lists = []
         cost = cost_to_append(
             0, [(key, rest[RESTORED_CONTENT_AT:]) for kind, key, rest in operations if kind == RESTORE]
         )
@@ -535,10 +536,14 @@ class RecordStateMachine:
             versions.append(rest[RESTORED_VERSION_AT : RESTORED_VERSION_AT + 8])
             content = rest[RESTORED_CONTENT_AT:]
             size += len(key) + len(content) - SIZE_BYTES
-            for entry in split_valid_indexes(content):
+            if len(entries := split_valid_indexes(content)) > 1:
+                entry_lists.append(entries)
+            for entry in entries:
                 changes[index_prefix + entry + key] = b""
         if not all(may_keep_version(state, int.from_bytes(each, "big"), 0) for each in (min(versions), max(versions))):
             return b""
+        for entries in entry_lists:
+            self.indexes.note_entries(entries, staged)
         staged.changes.update(changes)
         staged.cost.work += cost.work
         staged.cost.written += cost.written

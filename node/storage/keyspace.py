@@ -85,6 +85,10 @@ GROUP_SETS_CACHED_MAX = 64
 _ESCAPED_FIELD = re.compile(rb"\x00\xff\x00\xff|(?:[^\x00]++|\x00\xff\xff)*+\x00\xff\x01")
 """A field of a compound value (api/_internal/indexes/index_values.py) within a pair: null, or any other."""
 
+ESCAPED_FIELD_END = b"\x00\xff\x01"
+ESCAPED_NULL = b"\x00\xff\x00\xff"
+_ENDED_NULL = ESCAPED_NULL + ESCAPED_FIELD_END
+
 _NODE = bytes([Kind.NODE])
 _STATE, _VOTE, _LOG, _ROW, _INDEX, _DEDUPE, _EXPIRY, _REPLICA, _HISTORY, _CATALOG, _PRESERVED = (
     kind << 32 for kind in GROUP_KINDS if kind <= Kind.PRESERVED
@@ -100,6 +104,9 @@ class Bounds(NamedTuple):
     def includes(self, other: "Bounds") -> bool:
         """Whether everything within `other` is within these bounds, too. Both may have an open end."""
         return self.start <= other.start and (not self.end or b"" < other.end <= self.end)
+
+
+NOTHING = Bounds(b"\x00", b"\x00")
 
 
 def prefix(kind: Kind, group: int) -> bytes:
@@ -257,6 +264,15 @@ def leading_fields(pair: bytes, count: int) -> bytes:
         if field := _ESCAPED_FIELD.match(pair, end):
             end = field.end()
     return pair[:end]
+
+
+def escaped_fields(escaped: bytes) -> list[bytes]:
+    r"""The fields of a compound value as a pair has them, without their ends. One further item follows them.
+
+    >>> escaped_fields(escape(b"\xfdann\x00\x01\x00\x00\x00\x01"))[:-1] == [b"ann", ESCAPED_NULL, b""]
+    True
+    """
+    return escaped[1:].replace(ESCAPED_NULL, _ENDED_NULL).split(ESCAPED_FIELD_END)
 
 
 def equals_bounds(value: bytes) -> Bounds:

@@ -56,6 +56,10 @@ def holds(written: dict[str, Any], document: Any) -> bool:
     )
 
 
+class AtPosition(list[Any]):
+    """An array that a path names by its position in another. As in MongoDB, it does not stand for its elements."""
+
+
 def reached(found: Any, path: Sequence[str]) -> list[Any]:
     """The values at the end of a path. An array on the way stands for its objects, and has positions as names."""
     if not path:
@@ -67,7 +71,9 @@ def reached(found: Any, path: Sequence[str]) -> list[Any]:
     ends = [end for element in found if isinstance(element, dict) for end in reached(element, path)]
     for position, element in enumerate(found):
         if str(position) == path[0] and (len(path) == 1 or isinstance(element, dict | list)):
-            ends += reached(element, path[1:])
+            ends += (
+                [AtPosition(element)] if len(path) == 1 and isinstance(element, list) else reached(element, path[1:])
+            )
     return ends
 
 
@@ -82,7 +88,7 @@ def meets(ends: list[Any], condition: Any, *, unwinds: bool) -> bool:
 
 
 def meets_operator(ends: list[Any], name: str, operand: Any, *, unwinds: bool) -> bool:
-    values = ends + [element for end in ends if unwinds and isinstance(end, list) for element in end]
+    values = ends + [element for end in ends if unwinds and type(end) is list for element in end]
     if name in ORDERS:
         return any(pair is not None and ORDERS[name](*pair) for pair in (comparable(it, operand) for it in values))
     rules = {

@@ -155,6 +155,25 @@ async def test_a_record_with_several_values_stands_at_the_first_in_each_directio
 
 
 @virtual_time
+async def test_a_range_uses_both_bounds_until_the_first_array_and_after_a_rebuild():
+    async with client_of() as client:
+        await client.create_index("n", fields=["n"])
+        await store(client, {f"{n:02}": {"n": n} for n in range(40)})
+        query = partial(client.query, {"n": {"$gte": 10, "$lt": 14}})
+        assert (await query().explain()).examined == 4
+        first = query(limit=2)
+        assert await keys_of(first) == [b"10", b"11"]
+        await client.patch("13", {"n": [0, 99]})
+        assert await keys_of(query(page_token=first.next_page_token)) == [b"12", b"13"]
+        assert await query().count() == 4
+        await client.rebuild_index("n")
+        assert await query().count() == 4
+        await client.patch("13", {"n": 13})
+        await client.rebuild_index("n")
+        assert (await query().explain()).examined == 4
+
+
+@virtual_time
 async def test_the_rule_chooses_unique_then_equalities_and_sees_each_new_index():
     wanted = {"email": "3@x", "city": "Paris", "age": 3}
     async with client_of(3) as client:

@@ -3,7 +3,9 @@
 from collections import Counter
 from collections.abc import Iterable, Mapping
 
+from ringhold.api._internal.indexes.index_values import split_fields
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ringhold.node.statemachine.catalog import load_copy
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.statemachine.dedupe import SHARES_MINUTE, decode_share
 from ringhold.node.statemachine.encoding import (
@@ -106,6 +108,25 @@ def derived_entries(engine: Engine, group: int) -> dict[bytes, list[IndexEntry]]
     }
 
 
+def check_array_fields(engine: Engine, group: int) -> list[str]:
+    """The records with several values in a field for which a leader would use both bounds of a range."""
+    state = load_state(engine, group)
+    if state.survey != GroupState.SURVEY_DONE:
+        return []
+    outline = load_copy(engine, group).outline
+    problems = []
+    for key, entries in derived_entries(engine, group).items():
+        for name, position in outline.declared.items():
+            is_compound = len(outline.definitions[position].fields) > 1
+            rows = [split_fields(value) if is_compound else [value] for each, value in entries if each == name]
+            problems += [
+                f"group {group}: {key!r} has several values in field {place} of {name!r}, which is not noted"
+                for place, column in enumerate(zip(*rows, strict=True))
+                if len(set(column)) > 1 and 4 * outline.ids[position] + place not in state.array_fields
+            ]
+    return problems
+
+
 def check_group(engine: Engine, group: int) -> list[str]:
     """The contradictions within one replica."""
     derived = derived_entries(engine, group)
@@ -128,6 +149,7 @@ def check_group(engine: Engine, group: int) -> list[str]:
     }
     return [
         *check_outcomes(engine, group),
+        *check_array_fields(engine, group),
         *(f"group {group}: the index entry {entry!r} has no record" for entry in sorted(entries - expected)),
         *(f"group {group}: the index entry {entry!r} is missing" for entry in sorted(expected - entries)),
         *check_counters(group, state, counted),

@@ -106,15 +106,23 @@ def test_transactions_over_partitions_begin_with_the_level():
     assert not result.violations, result.describe()
 
 
+def has_surveyed(machine):
+    groups = machine.node.groups
+    states = [groups.state_machine(group).state for group in groups.group_ids]
+    return all(state.survey == state.SURVEY_DONE for state in states if state.catalog_stamp)
+
+
 async def upgrade_from_level_3(run):
     releases = PreviousLevel(run, level=3)
     await run.start()
     await run.work_before_faults()
     assert not any(map(knows_the_level, run.simulator.machines))
+    assert not any(map(has_surveyed, run.simulator.machines))
     await releases.upgrade()
     await run.work_under_faults()
     await run.work_after_faults()
     assert await holds_within(30, lambda: all(map(knows_the_level, run.simulator.machines)))
+    assert await holds_within(30, lambda: all(map(has_surveyed, run.simulator.machines)))
     await releases.stop()
     await run.finish()
 

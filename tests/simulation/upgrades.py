@@ -195,8 +195,9 @@ def needed_level(group: int, command: bytes) -> int:
     if group == SYSTEM_GROUP and command[:1] not in LEADER_KINDS:
         return decode_change(command).feature_level or OLD_LEVEL
     if command.startswith(INDEX_COMMAND):
-        entries = parse_index_command(command).catalog.entries
-        if any(entry.rules == 3 for entry in entries):
+        logged = parse_index_command(command)
+        entries = logged.catalog.entries
+        if logged.begins_survey or logged.HasField("survey_step") or any(entry.rules == 3 for entry in entries):
             return 4
         return 3 if any(entry.token_id or entry.has_failed for entry in entries) else 2
     parsed = parse_command(command)

@@ -144,6 +144,13 @@ class Cases:
         choices = (*[own] * 8, in_element, missing, by_earlier, {"$or": [own, by_earlier, missing]})
         return dice.choice((*choices, {"$or": [own, missing]}))
 
+    def filter_met_by(self, definition: IndexDefinition, value: bytes) -> dict[str, Any]:
+        """Several conditions on each field of an index, all of which a record meets."""
+        drawn = [self._on_field(field) for field in definition.fields for _ in range(self.dice.choice((0, 5, 9)))]
+        drawn += [{f"{path}.0": {"$exists": False}} for path in ("a", "o") if self.dice.random() < 0.3]
+        drawn.append(json.loads(definition.filter_text or "{}"))
+        return {"$and": [{}, *[each for each in drawn if parse_filter(json.dumps(each)).matches(value)][-8:]]}
+
     def filter_for(self, definition: IndexDefinition) -> str:
         """A filter that speaks of the fields of an index, and that may or may not let the index serve."""
         dice = self.dice

@@ -4,7 +4,7 @@ Concurrent queries share the view (passes.py). A query gets a timer only while i
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -34,6 +34,7 @@ from ...statemachine.query_spec import (
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
 from ...storage.engine import EngineView, ViewClosed
+from .narrowing import narrowed
 from .page_warming import PageWarming
 from .passes import Passes
 
@@ -100,13 +101,15 @@ WantedGroups: TypeAlias = tuple[SelectGroups, tuple[int, ...]]
 class ViewedGroups:
     """Selected groups as they were when a view was opened. `records` tell later whether a replica was replaced.
 
-    `outlines` has the distinct catalogs of the groups, each with one of its groups.
+    `outlines` has the distinct catalogs of the groups, each with one of its groups, and `array_fields` the distinct
+    results of `ArrayFields.known`.
     """
 
     selected: SelectedGroups
     records: Mapping[int, object]
     times: ReadTimes
     outlines: Mapping[Outline | None, int]
+    array_fields: Collection[frozenset[int] | None]
 
 
 class LocalQueries:
@@ -247,9 +250,14 @@ class LocalQueries:
         """There must be no await between the selection, this call, and the opening of the view."""
         groups = selected.groups
         records = self._replica_set.records
-        outlines = {self._outline(group): group for group in groups}
+        outlines: dict[Outline | None, int] = {}
+        array_fields = set()
+        for group in groups:
+            outline, known = self._indexes_of(group)
+            outlines[outline] = group
+            array_fields.add(known)
         times = self._groups.read_times(groups)
-        return ViewedGroups(selected, {group: records[group] for group in groups}, times, outlines)
+        return ViewedGroups(selected, {group: records[group] for group in groups}, times, outlines, array_fields)
 
     async def _confirm_leaders(self, unconfirmed: Sequence[int]) -> frozenset[int]:
         """Return the groups for which a majority has confirmed this leader. Views opened afterwards are up to date."""
@@ -294,16 +302,13 @@ class LocalQueries:
         groups, refused, behind_ms = viewed.selected
         found, counts = NO_MATCHES, NO_COUNTS
         try:
-            for outline, group in (
-                viewed.outlines.items()
-                if spec.source.index or spec.source.declared or spec.source.outdated_from
-                else ()
-            ):
-                if outline is None or not is_as_assumed(outline, spec):
-                    check_assumed(view, group, spec)  # raises, with the progress of builds or the damage
+            if spec.source.index or spec.source.declared or spec.source.outdated_from:
+                check_catalogs(view, viewed, spec)
             if groups:
                 pause: Callable[[], Awaitable[None]]
                 pause = next_slice if spec.test.filter is None and spec.result.aggregate is None else next_idle_slice
+                if spec.test.filter is not None or spec.test.once:
+                    spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
                 if self._groups.page_warming.needs_keys():
                     page = PageWarming(engine=self._replica_set.engine, warming=self._groups.page_warming, pause=pause)
                     spec, pause = replace(spec, announce=page.announce), page.pause
@@ -335,15 +340,22 @@ class LocalQueries:
         ):
             await wait_until(until, self._replica_set.engine.warm(cold_keys))
 
-    def _outline(self, group: int) -> Outline | None:
-        """None if it can't be read, which only a query of an index must report."""
+    def _indexes_of(self, group: int) -> tuple[Outline | None, frozenset[int] | None]:
+        """The outline and the array fields. None if it can't be read, which only a query of an index must report."""
         machine = self._groups.state_machine(group)
         if not isinstance(machine, RecordStateMachine):  # a faulty node may ask for the system group
-            return None
+            return None, None
         try:
-            return machine.indexes.outline(self._replica_set.engine)
+            return machine.indexes.outline(self._replica_set.engine), machine.indexes.array_fields.known
         except Damaged:
-            return None
+            return None, None
+
+
+def check_catalogs(view: EngineView, viewed: ViewedGroups, spec: QuerySpec) -> None:
+    """Raises CatalogDiffers, with the progress of builds, and RowsDamaged."""
+    for outline, group in viewed.outlines.items():
+        if outline is None or not is_as_assumed(outline, spec):
+            check_assumed(view, group, spec)
 
 
 async def wait_until(until: float, waiting: Awaitable[Result]) -> Result:

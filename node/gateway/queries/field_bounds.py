@@ -4,11 +4,11 @@ The result may be wider than the filter, because leaders test each record that t
 a condition that this module does not understand bounds nothing. docs/internals/pages.md has the reasons for each rule.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
-from functools import lru_cache
+from functools import lru_cache, partial, reduce
 from typing import TypeAlias
 
 import msgspec
@@ -117,14 +117,33 @@ def values_of(field: IndexField, scope: Scope, *, descending: bool = False) -> V
     Two conditions may be met by different elements of an array, so only one of them counts unless the field is known to
     have a single value. Of two bounds that is the one at which a query begins to read.
     """
+    found = _of_each_condition(field, scope, partial(values_of, descending=descending))
+    # The last of equals is taken, which for a single value is the intersection of all its conditions.
+    return min(reversed(found), key=lambda each: _width(each, descending=descending), default=None)
+
+
+def sole_values_of(field: IndexField, scope: Scope, *, is_first: bool) -> Values | None:
+    """As `values_of`, for a record whose entries all have the same value in the field. Then all conditions count.
+
+    A null in the first field has no entry, so [null, 1] is such a record, and a condition with null says nothing.
+    """
+    found = _of_each_condition(field, scope, partial(sole_values_of, is_first=is_first))
+    found = [each for each in found if not (is_first and each.has_null)]
+    return reduce(_intersection, found) if found else None
+
+
+def _of_each_condition(
+    field: IndexField, scope: Scope, of_inner: Callable[[IndexField, Scope], Values | None]
+) -> list[Values]:
+    """A record has a value among each of these."""
     found: list[Values] = []
     of_single_value: dict[Path, Values] = {}
     for part in scope.parts:
         values = None
         if isinstance(part, Or):
-            values = _of_any([values_of(field, scope.within(each), descending=descending) for each in part.parts])
+            values = _of_any([of_inner(field, scope.within(each)) for each in part.parts])
         elif isinstance(part, ElementMatch):
-            values = values_of(field, scope.within(part.condition, part.path), descending=descending)
+            values = of_inner(field, scope.within(part.condition, part.path))
         elif isinstance(part, Compare | OneOf | Prefix) and _reads(field, path := scope.base + part.path, scope):
             values = _of_comparison(field, part, scope)
             if values is not None and scope.is_single(path):
@@ -134,8 +153,7 @@ def values_of(field: IndexField, scope: Scope, *, descending: bool = False) -> V
             found.append(values)
     if (of_missing := _of_missing_field(field, scope)) is not None:
         found.append(of_missing)
-    # The last of equals is taken, which for a single value is the intersection of all its conditions.
-    return min(reversed(found), key=lambda each: _width(each, descending=descending), default=None)
+    return found
 
 
 def _width(values: Values, *, descending: bool) -> tuple[int, ...]:

@@ -176,4 +176,4 @@ def advice_on(access: Access, root: Scope) -> str:
     if access.selected[place].has_start and access.selected[place].has_end:
         return ""
     added = json.dumps({each: {"$exists": False} for each in arrays}, ensure_ascii=False)
-    return f"only one bound of {field.path} is used, because an array could meet each with another element: add {added}"
+    return f"if a record has ever had several values in {field.path}, only one bound is used. For both, add {added}"

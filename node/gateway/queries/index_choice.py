@@ -20,7 +20,7 @@ from ....api.errors import InvalidRequest
 from ...statemachine.queries import RANGES_MAX
 from ...storage import keyspace
 from ...storage.keyspace import Bounds
-from .field_bounds import ANY_VALUE, Scope, Values, values_of
+from .field_bounds import ANY_VALUE, Scope, Values, sole_values_of, values_of
 from .selections import compound_bounds, invalid
 
 ELEMENT_SCOPES_MAX = 4
@@ -130,14 +130,45 @@ class Access(NamedTuple):
     def ranges(self) -> list[Bounds]:
         """The selected pairs, in ascending order."""
         *leading, last = self.selected
-        if len(self.definition.fields) == 1 and last.are_points:
-            return [keyspace.equals_bounds(value) for value, _ in last.spans]
-        if len(self.definition.fields) == 1:
-            return [keyspace.range_bounds(*span) for span in last.spans]
+        if not leading:
+            return bounds_of_field(last, is_compound=len(self.definition.fields) > 1)
         if last.are_points:
             return [compound_bounds(values, None, None) for values in product(*(e.points for e in self.selected))]
         combinations = product(*(each.points for each in leading))
         return [compound_bounds(values, *span) for values in combinations for span in last.spans]
+
+
+def bounds_of_field(values: Values, *, is_compound: bool) -> list[Bounds]:
+    """The pairs that have these values in their first field, in ascending order."""
+    if not is_compound and values.are_points:
+        return [keyspace.equals_bounds(value) for value, _ in values.spans]
+    if not is_compound:
+        return [keyspace.range_bounds(*span) for span in values.spans]
+    if values.are_points:
+        return [compound_bounds([value], None, None) for value in values.points]
+    null = [compound_bounds([None], None, None)] if values.has_null else []
+    return null + [compound_bounds((), *span) for span in values.spans]
+
+
+def sole_values_at(definition: IndexDefinition, place: int, root: Scope) -> Sliced[Values | None]:
+    """What the filter allows in a field if that is no array field. None if it allows anything."""
+    field = definition.fields[place]
+    root = _as_read_by(definition, root)
+    # In an array that two fields share, an element can meet a condition and have no entry, for lack of the other field.
+    others = [each for each in range(len(definition.fields)) if each != place]
+    if place and not all(_are_combined(definition, field, each, root) for each in others):
+        return None
+    values = sole_values_of(field, root, is_first=not place)
+    yield _work_of(root, values)
+    return values
+
+
+def _as_read_by(definition: IndexDefinition, root: Scope) -> Scope:
+    return replace(root, reads_positions=definition.rules >= POSITION_RULES) if definition.has_positions else root
+
+
+def _work_of(scope: Scope, values: Values | None) -> int:
+    return CONDITION_WORK_BYTES * len(scope.parts) + VALUE_WORK_BYTES * (values.count if values else 0)
 
 
 def access_to(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[Access | None]:
@@ -148,8 +179,7 @@ def access_to(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[
     place = order.place_in(definition)
     if place is None or not has_own_filter(definition, root):
         return None
-    if definition.has_positions:
-        root = replace(root, reads_positions=definition.rules >= POSITION_RULES)
+    root = _as_read_by(definition, root)
     scopes = [root]
     if any(shared_path(definition, field) for field in definition.fields):
         elements = [root.within(each.condition, each.path) for each in root.parts if isinstance(each, ElementMatch)]
@@ -182,7 +212,7 @@ def _selected(definition: IndexDefinition, root: Scope, element: Scope, order: O
     for place, field in enumerate(definition.fields):
         scope = element if shared_path(definition, field) else root
         values = values_of(field, scope, descending=order.descending)
-        yield CONDITION_WORK_BYTES * len(scope.parts) + VALUE_WORK_BYTES * (values.count if values else 0)
+        yield _work_of(scope, values)
         if values is None or not all(_are_combined(definition, field, each, scope) for each in range(place)):
             break
         if values.has_null and not (place and values.are_points):  # without a first value a record has no entry

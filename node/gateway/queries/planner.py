@@ -36,13 +36,13 @@ from ...statemachine.query_spec import (
     Source,
     selected_entries,
 )
-from ...storage.keyspace import Bounds, equals_bounds, keys_with_prefix
+from ...storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
 from .coverage import Coverage, Reading
 from .field_bounds import Scope
 from .index_advice import needs_index
 from .index_choice import NO_ORDER, Access, Order, access_to
 from .index_query import groups_of
-from .plans import EDGE_BYTES_MAX, NOTHING, KnownIndex, Plan, assumed_ids, known_index, not_ready
+from .plans import EDGE_BYTES_MAX, KnownIndex, Plan, assumed_ids, known_index, not_ready
 from .selections import invalid
 from .visible_matches import bounds_of_keys
 

@@ -29,7 +29,7 @@ from ...statemachine.query_spec import (
     Source,
 )
 from ...statemachine.stored_names import with_rebuilt_id
-from ...storage.keyspace import Bounds, entry_range
+from ...storage.keyspace import NOTHING, Bounds, entry_range
 from ..records import is_stale
 from .coverage import Coverage, reading_of
 from .filters import filter_identity, filter_of
@@ -47,7 +47,6 @@ SHAPES_MAX = 512
 SHAPE_BYTES_MAX = 512
 """A program has few shapes of queries. With more, the oldest is forgotten. Larger ones are planned each time."""
 
-NOTHING = Bounds(b"\x00", b"\x00")
 NO_RIGHTS = Permissions("", {Right.READ: ()})
 
 

@@ -186,7 +186,7 @@ class NodeCollector:
         led = sum(1 for group in described.led_groups if group.group)
         passed = "Records that builds and drops of declared indexes have passed on this node."
         yield counter("ringhold_index_build_records", passed, self._node.indexes.builder.records)
-        building = "Partitions led in which a declared index is being built or dropped."
+        building = "Partitions led in which a declared index is being built, dropped or surveyed."
         yield gauge("ringhold_index_build_partitions", building, self._node.indexes.builder.unfinished_partitions)
         yield gauge("ringhold_ready", "1 if the node serves requests, else 0.", int(self._node.is_ready))
         if described.HasField("certificate_expires_in_s"):

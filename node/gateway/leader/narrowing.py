@@ -1,0 +1,132 @@
+"""Narrows an index query by what only its leader knows: the fields in which no record has had several values (P19).
+
+The gateway's ranges allow for arrays. Only entries whose records can't match are left out here, so the answer and its
+page token stay the same, and the first array may arrive between any two pages. See docs/internals/pages.md.
+"""
+
+from bisect import bisect_right
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from ....api._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
+from ....api._internal.indexes.index_values import COMPOUND, join_fields
+from ....api._internal.keys import prefix_end
+from ....api._internal.slicing import Sliced
+from ...statemachine.array_fields import field_number
+from ...statemachine.catalog import Outline
+from ...statemachine.queries import RANGES_MAX
+from ...statemachine.query_spec import QuerySpec, Source
+from ...storage.keyspace import AFTER_END, END, ESCAPED_NULL, NOTHING, Bounds, escape, escaped_fields, leading_fields
+from ..queries.field_bounds import ANY_VALUE, Scope, Values
+from ..queries.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_values_at
+
+
+class FieldTest(NamedTuple):
+    """`Values` as pairs have them, for the field at `place` of a pair. `edges` are the starts and ends of the spans."""
+
+    place: int
+    edges: Sequence[bytes]
+    has_null: bool
+
+
+def narrowed(
+    spec: QuerySpec, outline: Outline | None, array_fields: Collection[frozenset[int] | None]
+) -> Sliced[QuerySpec]:
+    """`array_fields` are those of all groups, each of which has the query's index as the `outline` has it."""
+    source = spec.source
+    if outline is None or (position := outline.declared.get(source.index)) is None:
+        return spec
+    definition = outline.definitions[position]
+    places = _single_places(definition, outline.ids[position], array_fields)
+    if spec.test.once and len(places) == len(definition.fields):  # each entry is the first of its record
+        spec = spec.with_test(where=spec.test.where[:-1], once=False)
+    if spec.test.filter is None or definition.rules == FIRST_RULES or not places:
+        return spec
+    ranges = source.ranges or [source.bounds]
+    fixed = min([_fixed_fields(each, len(definition.fields)) for each in ranges])
+    if not source.merged_fields <= fixed <= places[-1]:
+        return spec
+    root = Scope().within(spec.test.filter.root)
+    allowed: dict[int, Values] = {}
+    for place in places:
+        if place >= fixed and (values := (yield from sole_values_at(definition, place, root))) is not None:
+            allowed[place] = values
+    if fixed in allowed and len(ranges) * allowed[fixed].count <= RANGES_MAX:
+        cut = _cut(ranges, definition, fixed, allowed.pop(fixed))
+        yield VALUE_WORK_BYTES * len(cut)
+        spec = _with_ranges(spec, cut)
+    if len(definition.fields) > 1 and (tests := _field_tests(allowed, source)):
+        spec = spec.with_test(entries=partial(_may_match, tests, COMPOUND if source.merged_fields else b""))
+    return spec
+
+
+def _single_places(
+    definition: IndexDefinition, index_id: int, array_fields: Iterable[frozenset[int] | None]
+) -> Sequence[int]:
+    """The fields that are known to be no array fields."""
+    places: Sequence[int] = range(len(definition.fields))
+    for known in array_fields:
+        if known is None:
+            return ()
+        if known:
+            places = [place for place in places if field_number(index_id, place) not in known]
+    return places
+
+
+def _fixed_fields(bounds: Bounds, fields: int) -> int:
+    """The number of leading fields that all pairs within the bounds have in common."""
+    start, end = bounds
+    value, has_end, _ = start.partition(END)
+    if has_end and b"" < end <= value + AFTER_END:
+        return fields
+    if fields == 1 or not end or not start.startswith(COMPOUND):
+        return 0
+    leading = COMPOUND
+    for count in range(fields):
+        longer = leading_fields(start, count + 1)
+        if longer == leading or end > prefix_end(longer):
+            return count
+        leading = longer
+    return fields
+
+
+def _cut(ranges: Sequence[Bounds], definition: IndexDefinition, place: int, values: Values) -> list[Bounds]:
+    """The parts of the ranges that have these values at `place`. In each range, the fields before it are fixed."""
+    as_first_field = bounds_of_field(values, is_compound=len(definition.fields) > 1)
+    cut = []
+    for start, end in ranges:
+        parts = as_first_field
+        if place:
+            leading = leading_fields(start, place)
+            parts = [Bounds(leading + low[len(COMPOUND) :], leading + high[len(COMPOUND) :]) for low, high in parts]
+        cut += [Bounds(max(start, low), min(end or high, high)) for low, high in parts]
+    return [each for each in cut if each.start < each.end]
+
+
+def _with_ranges(spec: QuerySpec, ranges: Sequence[Bounds]) -> QuerySpec:
+    if not ranges:
+        return spec.with_source(bounds=NOTHING, ranges=(), merged_fields=0)
+    if spec.source.ranges or len(ranges) > 1:
+        return spec.with_source(ranges=ranges)
+    return spec.with_source(bounds=ranges[0])
+
+
+def _field_tests(allowed: Mapping[int, Values], source: Source) -> list[FieldTest]:
+    tests = []
+    for place, values in allowed.items():
+        if values != ANY_VALUE:
+            edges = escaped_fields(escape(join_fields([edge for span in values.spans for edge in span])))[:-1]
+            tests.append(FieldTest(place - source.merged_fields, edges, values.has_null))
+    return tests
+
+
+def _may_match(tests: Sequence[FieldTest], missing_tag: bytes, pair: bytes) -> bool:
+    """A pair that lacks a field passes, so that the damage is met with its record."""
+    fields = escaped_fields(missing_tag + pair)
+    for place, edges, has_null in tests:
+        if place >= len(fields) - 1:
+            break
+        if not (has_null if fields[place] == ESCAPED_NULL else bisect_right(edges, fields[place]) % 2):
+            return False
+    return True

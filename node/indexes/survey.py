@@ -1,0 +1,44 @@
+"""Finds the array fields in records that were indexed below feature level 4 (statemachine/array_fields.py).
+
+A step may be made of outdated rows: whatever has been written since the survey began was noted by its write.
+"""
+
+from ...api._internal.slicing import WORK_PER_SLICE, Sliced, per_slice
+from ...api.limits import KIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import SurveyStep
+from ..statemachine.array_fields import array_fields_in
+from ..statemachine.catalog import Outline
+from ..statemachine.cost import ENTRY_WORK, ROW_WORK
+from ..statemachine.encoding import ROW_HEAD_BYTES
+from ..statemachine.index_rows import stored_entries
+from ..storage import keyspace
+from ..storage.checksums import verify_checksum
+from ..storage.engine import Reader
+
+SURVEY_STEP_WORK_MAX = 1_024 * KIB
+"""Raising it makes fewer commands, and lets the builds of other partitions wait for longer."""
+
+
+def next_survey_step(reader: Reader, group: int, outline: Outline, position: bytes) -> Sliced[SurveyStep]:
+    """It reads only the keys that some index is on. Raises Damaged."""
+    found: set[int] = set()
+    following = position
+    work = 0
+    for prefix in sorted({each.prefix for each in outline.definitions}):
+        following = max(following, prefix)
+        end = keyspace.keys_with_prefix(prefix).end
+        while not end or following < end:
+            if work >= SURVEY_STEP_WORK_MAX:
+                return SurveyStep(start=position, next=following, array_fields=sorted(found))
+            (rest,) = keyspace.row_ranges([group], keyspace.Bounds(following, end))
+            rows = reader.scan(*rest, limit=per_slice(ROW_WORK), bytes_max=WORK_PER_SLICE)
+            yield ROW_WORK
+            if not rows:
+                break
+            for _, stored in rows:
+                entries = stored_entries(verify_checksum(stored)[ROW_HEAD_BYTES:])
+                found.update(array_fields_in(entries, outline))
+                work += (row_work := ROW_WORK + len(stored) + ENTRY_WORK * len(entries))
+                yield row_work
+            following = rows[-1][0][keyspace.PREFIX_BYTES :] + b"\x00"
+    return SurveyStep(start=position, array_fields=sorted(found))

@@ -1,0 +1,82 @@
+"""Notes the *array fields* of a partition: the fields of an index in which one record has ever had several values.
+
+In all other fields, each condition of a filter speaks of the same value, so a leader may use them all (P19). Replicas
+parse no JSON, so they compare the entries of a record. The result is a part of `GroupState`: it is undone with a branch
+that is only tried, and is copied with the rows. See docs/internals/pages.md.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterable, Sequence
+
+from ...api._internal.indexes.index_definitions import FIELDS_MAX
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState, SurveyStep
+from ..storage.keyspace import END, escaped_fields
+from .catalog import Outline
+
+NOT_BEGUN = GroupState.SURVEY_UNSPECIFIED
+UNDER_WAY = GroupState.SURVEY_UNDER_WAY
+DONE = GroupState.SURVEY_DONE
+
+
+def field_number(index_id: int, place: int) -> int:
+    """Names a field among those of all indexes. Such numbers are stored."""
+    return index_id * FIELDS_MAX + place
+
+
+def array_fields_in(entries: Sequence[bytes], outline: Outline) -> list[int]:
+    """The numbers of the fields in which the entries of one record differ."""
+    values_by_name: dict[bytes, list[bytes]] = {}
+    for entry in entries:
+        name, value, _ = entry.split(END)
+        values_by_name.setdefault(name, []).append(value)
+    found = []
+    for name, values in values_by_name.items():
+        if len(values) == 1 or (position := outline.declared_by_entry_name.get(name + END)) is None:
+            continue
+        count = len(outline.definitions[position].fields)
+        columns = zip(*map(escaped_fields, values), strict=False) if count > 1 else [values]
+        places = [place for place, column in zip(range(count), columns, strict=False) if len(set(column)) > 1]
+        found += [field_number(outline.ids[position], place) for place in places]
+    return found
+
+
+class ArrayFields:
+    """Those of one partition. Writes are noted from the beginning of its *survey*, which reads the earlier records."""
+
+    def __init__(self, state: GroupState) -> None:
+        self._state = state
+        self.known: frozenset[int] | None = None
+        """Their numbers; None until the survey is done. It may also have some of a branch that was undone."""
+        self._publish()
+
+    def _publish(self) -> None:
+        self.known = frozenset(self._state.array_fields) if self._state.survey == DONE else None
+
+    def add(self, numbers: Iterable[int]) -> None:
+        stored = self._state.array_fields
+        for number in numbers:
+            place = bisect_left(stored, number)
+            if place == len(stored) or stored[place] != number:
+                stored.insert(place, number)
+                self._publish()
+
+    def begin_survey(self, outline: Outline) -> None:
+        """Without a declared index there is nothing to read, because a build notes its entries like any write."""
+        if self._state.survey == NOT_BEGUN:
+            self._state.survey = UNDER_WAY if outline.ids else DONE
+            self._publish()
+
+    def advance_survey(self, step: SurveyStep) -> None:
+        state = self._state
+        if state.survey == UNDER_WAY and step.start == state.survey_position:
+            self.add(step.array_fields)
+            state.survey_position = step.next
+            state.survey = UNDER_WAY if step.next else DONE
+            self._publish()
+
+    def forget_dropped(self, outline: Outline) -> None:
+        stored = self._state.array_fields
+        kept = [number for number in stored if number // FIELDS_MAX in outline.positions_by_id]
+        if len(kept) < len(stored):
+            stored[:] = kept
+            self._publish()
