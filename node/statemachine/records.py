@@ -136,10 +136,9 @@ class RecordStateMachine:
         """By their bytes. Only a leader has some."""
         self._progress = EntryProgress(0, [])
 
-    @property
-    def claims_stored(self) -> int:
+    def claims_stored(self, entry: bytes) -> int:
         """See `UniqueEntries.claims_stored`."""
-        return self._unique.claims_stored
+        return self._unique.claims_stored(entry)
 
     def apply(self, index: int, entry: LogEntry, staged: StagedBatch) -> list[bytes] | None:
         """Return an encoded outcome (encoding.py) for each command; None after a pause. See `StateMachine`."""

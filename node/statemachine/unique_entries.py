@@ -43,6 +43,9 @@ Grants: TypeAlias = Mapping[bytes, Grant]
 
 SINGLE_LOOKUPS_MAX = 8
 
+CLAIM_COUNTERS = 512
+"""With fewer, a lookup of a void claim more often begins again because another claim has changed."""
+
 TOO_MANY_CLAIMS = encode_refusal(
     NOT_INDEXABLE,
     b"the records before it have %d new values in unique indexes, or %d want the same one: write fewer at a time"
@@ -68,8 +71,11 @@ class UniqueEntries:
         self._state = state
         self._index_prefix = prefix(Kind.INDEX, group)
         self._claim_prefix = prefix(Kind.CLAIM, group)
-        self.claims_stored = 0
-        """Grows with each change of a claim, so that a reader can tell that there was none. It is not stored."""
+        self._claims_stored = [0] * CLAIM_COUNTERS
+
+    def claims_stored(self, entry: bytes) -> int:
+        """Grows with each change of this claim, so that a reader can tell that there was none. It is not stored."""
+        return self._claims_stored[xxh3_64_intdigest(entry) % CLAIM_COUNTERS]
 
     def names(self, staged: StagedBatch) -> frozenset[bytes]:
         """The escaped names of the unique indexes that writes maintain."""
@@ -145,7 +151,7 @@ class UniqueEntries:
         if count < 0:
             raise Damaged("the group has more claims than its state says")
         self._state.claims = count
-        self.claims_stored += 1
+        self._claims_stored[xxh3_64_intdigest(claim.entry) % CLAIM_COUNTERS] += 1
         staged.changes[place] = add_checksum(Claim(keys=keys).SerializeToString()) if keys else None
 
 

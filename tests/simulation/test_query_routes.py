@@ -312,7 +312,7 @@ async def test_a_lookup_finds_a_record_whose_partition_has_switched_to_a_success
             await node.indexes.rebuild(indexes_pb2.RebuildIndexRequest(name="i"), soon(node))
             await pass_time(4)
             await store(node, {(key := key_outside(behind)): "x"})
-            assert (await look_up(node, "x"))[1] == [key]
+            assert await look_up(node, "x") == ("CLAIM", [key])
         await pass_time(10)
         assert await look_up(node, "x") == ("CLAIM", [key])
 
@@ -346,7 +346,7 @@ async def test_an_index_that_may_lack_claims_is_asked_in_all_partitions_until_it
 @pytest.mark.long
 @virtual_time
 async def test_a_lookup_outlasts_the_leader_of_its_claim():
-    """Whichever route then answers."""
+    """It waits for the next one."""
     async with cluster() as made:
         await built(made.node(0))
         await store(made.node(0), {b"k": "x"})
@@ -355,7 +355,6 @@ async def test_a_lookup_outlasts_the_leader_of_its_claim():
         await pass_time(0.1)
         assert await look_up(node, "x") == ("CLAIM", [b"k"])
         made.machines[leader].crash(0.0, silently=True)
-        assert (await look_up(node, "x"))[1] == [b"k"]
         assert await look_up(node, "x") == ("CLAIM", [b"k"])
 
 

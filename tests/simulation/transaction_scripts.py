@@ -213,6 +213,8 @@ async def address_moves_during_a_lookup(cluster: StoppedCluster) -> None:
 
     await registrar.sign_up(first, ADDRESSES[0])
     await cluster.wait_until_none_left("prepared_parts")
+    for _ in range(2):  # the client learns the route, and that gateway that the index is complete
+        await registrar.look_up(ADDRESSES[0], first)
     with patched(seams.LOCAL_CLAIMS_READ_RECORDS, read_later):
         await asyncio.gather(registrar.look_up(ADDRESSES[0], second), hand_over())
 
@@ -221,8 +223,8 @@ async def lookup_comes_before_the_finish(cluster: StoppedCluster) -> None:
     """The record has its address, and the claim in another partition does not name it yet (P19)."""
     entry = escape(b"email") + escape(ADDRESSES[0].encode())
     user = next(key for key in USERS if group_of(key) != group_of(key_of_claim(entry)))
-    async with cluster.stopped(cluster.registrar.sign_up(user, ADDRESSES[0]), "finish"):
-        await cluster.registrar.look_up(ADDRESSES[0], user)
+    async with cluster.stopped(cluster.registrar.sign_up(user, ADDRESSES[0]), "finish") as meanwhile:
+        await meanwhile(cluster.registrar.look_up(ADDRESSES[0], user))
 
 
 async def index_is_created_before_the_finish(cluster: StoppedCluster) -> None:

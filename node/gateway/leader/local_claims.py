@@ -1,8 +1,7 @@
 """Finds the record that has a value in a unique index, as the leader of the value's claim (P19).
 
 The gateway has made sure that the index was ready in all partitions. From then on a record has an entry only if its
-claim names it (P16). Whatever is in doubt gets no answer here, and the gateway asks all partitions. See
-docs/internals/pages.md.
+claim names it (P16). Whatever is in doubt gets no answer here. See docs/internals/pages.md.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -12,13 +11,13 @@ from ....api.errors import RingholdError
 from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupReply, Reply, Request
 from ....api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ....ring.topology import Topology
-from ...replication.pending import WAIT_SHARE, KeysLocked
+from ...replication.pending import WAIT_SHARE, keys_locked
 from ...replication.replicas import ReplicaSet
 from ...statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ...statemachine.locks import ClaimName
 from ...statemachine.queries import FILTERS_MAX
 from ...statemachine.records import RecordStateMachine
-from ...statemachine.steps import CANDIDATES_MAX
+from ...statemachine.steps import ATTEMPT_BYTES, CANDIDATES_MAX
 from ...storage.checksums import Damaged, decode_message
 from ...storage.engine import Engine
 from ...storage.keyspace import Kind, prefix
@@ -44,6 +43,11 @@ class Lookup(NamedTuple):
     entry: bytes
     index_ids: Mapping[str, int]
     key_prefixes: tuple[bytes, ...] = ()
+
+    def for_any_catalog(self) -> "Lookup":
+        """For a gateway that checks the declared indexes itself. A request needs a name; no index has the empty one."""
+        undeclared = {name: each for name, each in self.index_ids.items() if each == NOT_DECLARED}
+        return self._replace(index_ids=undeclared or {"": NOT_DECLARED})
 
 
 class Holder(NamedTuple):
@@ -101,7 +105,10 @@ class LocalClaims:
         return Reply(lookup=LookupReply(key=key, row=row, partitions=partitions, catalog_version=version))
 
     async def find(self, group: int, lookup: Lookup, deadline: float) -> Holder | None:
-        """The holder at one moment within the call; None if in doubt. Raises NotLeader, and as `Router.read`."""
+        """The holder at one moment within the call; None as in `_read_claim`.
+
+        Raises NotLeader, KeysLocked if the claim stays locked or keeps changing, and as `Router.read`.
+        """
         before = await self._read_claim(group, lookup, deadline)
         for _ in range(ROUNDS_MAX):
             if before is None:
@@ -117,7 +124,7 @@ class LocalClaims:
             if after == before:
                 return Holder(b"", b"", partitions, before.catalog_version)
             before = after
-        return None
+        raise keys_locked()
 
     async def _agreeing_version(self, group: int, lookup: Lookup) -> int | None:
         """The version of the catalog, if the indexes are as assumed. Then rows may be read until the next await.
@@ -138,7 +145,8 @@ class LocalClaims:
         return outline.stored.catalog.version if agrees else None
 
     async def _read_claim(self, group: int, lookup: Lookup, deadline: float) -> ClaimReading | None:
-        """None if the claim stays locked or is damaged, or an index is not as assumed. Raises NotLeader."""
+        """None if the claim is damaged, or an index is not as assumed. Raises NotLeader and KeysLocked."""
+        awaited = b""
         while True:
             if (version := await self._agreeing_version(group, lookup)) is None:
                 return None
@@ -147,12 +155,12 @@ class LocalClaims:
             parts = machine.parts.locks.holders.get(ClaimName(lookup.entry)) if machine.state.prepared_parts else None
             if not parts:
                 break
+            attempt = next(iter(parts))[:ATTEMPT_BYTES]
+            if awaited and attempt != awaited:  # the claim was as it is now, and unlocked, before this attempt came
+                break
             # The attempt that holds the lock may be decided, and a record that is not named yet may have the entry.
-            # All partitions, asked now, could show the entry in both records or in neither. So it is better to wait.
-            try:
-                await self._groups.wait_for_parts(group, list(parts), deadline - self._router.clock.now())
-            except KeysLocked:
-                return None
+            awaited = attempt
+            await self._groups.wait_for_parts(group, list(parts), deadline - self._router.clock.now())
         stored = self._engine.get(prefix(Kind.CLAIM, group) + lookup.entry)
         try:
             keys = [] if stored is None else decode_message(Claim, stored).keys[:]
@@ -163,7 +171,7 @@ class LocalClaims:
             return None
         if lookup.key_prefixes:
             keys = [key for key in keys if key.startswith(lookup.key_prefixes)]
-        return ClaimReading(keys, self._groups.term(group), machine.claims_stored, version)
+        return ClaimReading(keys, self._groups.term(group), machine.claims_stored(lookup.entry), version)
 
     async def _read_records(self, claim_group: int, keys: Sequence[bytes], entry: bytes, deadline: float) -> Holder:
         """Each read waits for the lock of its record, whose part may be finished later than that of the claim."""

@@ -5,21 +5,22 @@ makes of the record the page that all partitions would have given. See docs/inte
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import nullcontext
 from functools import partial
+from typing import TypeAlias
 
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.documents.json_texts import has_many_values
 from ....api._internal.indexes.index_definitions import DEFINITIONS_MAX
 from ....api._internal.wire.claims import whole_values
 from ....api._internal.wire.merge import Match, Page
-from ....api.errors import RingholdError
+from ....api.errors import Overloaded, Reason, RingholdError, Unavailable, error_for
 from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupRequest, Request
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...peers.exchange import RequestLost
-from ...replication.pending import NotLeader
+from ...replication.pending import NotLeader, keys_locked
 from ...runtime.slices import with_pauses
 from ...statemachine.queries import RowsDamaged, meets, projected
 from ...storage.keyspace import END, escape
@@ -34,6 +35,12 @@ from .shares import fill_stored
 
 COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
 """With more, most are those of dropped indexes, and all are forgotten."""
+
+UNANSWERED_MAX = 3
+"""Then the only copy of the claim is damaged, or its leader is of version 0.3.0, which gives no reason."""
+
+Found: TypeAlias = Holder | RingholdError | None
+"""What the leader of a claim says: the holder, an error that may pass, or nothing."""
 
 
 class UniqueLookups:
@@ -99,10 +106,7 @@ class UniqueLookups:
         lookup = Lookup(escape(spec.source.index.encode()) + value, assumed_ids(request, plan), prefixes)
         group = group_of_claim(lookup.entry, topology.partitions)
         began_at = self._router.clock.now()
-        if self._complete_ids.issuperset([each.id for each in plan.declared.values()]):
-            holder = await self._find(group, lookup, began_at, deadline)
-        else:
-            holder = await self._find_first(group, lookup, request, plan, deadline)
+        holder = await self._holder(group, lookup, request, plan, deadline)
         if holder is None:
             return None
         try:
@@ -140,10 +144,48 @@ class UniqueLookups:
             elapsed_ms=explained.gather_ms,
         )
 
-    async def _find_first(
+    async def _holder(
         self, group: int, lookup: Lookup, request: kv_pb2.GetByIndexRequest, plan: Plan, deadline: float
     ) -> Holder | None:
-        """As `_find`, but raises as `Coverage.gather` unless each partition has the indexes of the query ready.
+        """None if the claim can't be read. Raises as `Coverage.gather`, and KeysLocked.
+
+        All partitions can miss a value that moves. So a lookup outlasts locks, elections and rebuilds, or it fails.
+        """
+        ids = [each.id for each in plan.declared.values()]
+
+        async def confirm() -> None:
+            """Raises unless each partition has the indexes of the query ready."""
+            names = [request.index, *(each.index for each in request.where)]
+            await self._coverage.gather(plan.groups, probe_of(names, plan.declared), reading_of(request), deadline)
+
+        failures = unanswered = 0
+        while True:
+            if self._complete_ids.issuperset(ids):
+                found = await self._find(group, lookup, deadline)
+                if isinstance(found, Holder):
+                    return found
+                if found is None:
+                    # During a rebuild the leader can't tell whether all partitions still claim values for the index.
+                    # They have done so until now if they all have it afterwards.
+                    found = await self._find(group, lookup.for_any_catalog(), deadline)
+                await confirm()
+                if isinstance(found, Holder):
+                    return found
+            else:
+                found = await self._learn_complete(group, lookup.for_any_catalog(), ids, confirm, deadline)
+                if self._complete_ids.issuperset(ids):
+                    continue
+            unanswered += found is None
+            if unanswered == UNANSWERED_MAX:
+                return None
+            if not await self._router.retry_policy.pause(failures, deadline):
+                raise found if isinstance(found, RingholdError) else keys_locked()
+            failures += 1
+
+    async def _learn_complete(
+        self, group: int, lookup: Lookup, ids: Sequence[int], confirm: Callable[[], Awaitable[None]], deadline: float
+    ) -> Found:
+        """Note the indexes as complete if they are. Returns the last answer of the leader, and raises as `confirm`.
 
         The partition of a claim may have finished its build while another has not yet claimed the value.
 
@@ -151,29 +193,32 @@ class UniqueLookups:
         ready. It begins again only when all partitions have the catalog that tells of the failure. So their answers
         hold together if the partition of the claim has kept its catalog from before the first until after the last.
         """
-        now = self._router.clock.now
-        if (before := await self._find(group, lookup, now(), deadline)) is None:
-            return None
-        names = [request.index, *(each.index for each in request.where)]
-        await self._coverage.gather(plan.groups, probe_of(names, plan.declared), reading_of(request), deadline)
-        holder = await self._find(group, lookup, now(), deadline)
-        if holder is None or holder.catalog_version != before.catalog_version:
-            return None
-        if len(self._complete_ids) > COMPLETE_IDS_MAX:
-            self._complete_ids.clear()
-        self._complete_ids.update(each.id for each in plan.declared.values())
-        return holder
+        before = await self._find(group, lookup, deadline)
+        await confirm()
+        if not isinstance(before, Holder):
+            return before
+        after = await self._find(group, lookup, deadline)
+        if isinstance(after, Holder) and after.catalog_version == before.catalog_version:
+            if len(self._complete_ids) > COMPLETE_IDS_MAX:
+                self._complete_ids.clear()
+            self._complete_ids.update(ids)
+        return after
 
-    async def _find(self, group: int, lookup: Lookup, now: float, deadline: float) -> Holder | None:
-        """None if in doubt, and after any error. It gets the time of one attempt, and leaves at least half the time."""
+    async def _find(self, group: int, lookup: Lookup, deadline: float) -> Found:
+        """It gets the time of one attempt, and leaves at least half the time."""
         router = self._router
+        now = router.clock.now()
         until = now + min(router.retry_policy.timeout_s(deadline), (deadline - now) / 2)
         try:
             if router.groups.has_read_lease(group):
                 return await self._local_claims.find(group, lookup, until)
             local = partial(self._local_claims.find, group, lookup, until)
             return await router.call_leader(group, until, local, partial(self._find_at, group, lookup))
-        except (NotLeader, RingholdError):
+        except NotLeader:
+            return error_for(Reason.NO_QUORUM, "the partition that knows who has the value has lost its leader")
+        except (Unavailable, Overloaded) as error:
+            return error
+        except RingholdError:  # damage, which the partitions report if it concerns the answer
             return None
 
     async def _find_at(self, group: int, lookup: Lookup, leader: str, timeout_s: float) -> Holder | None:
