@@ -33,9 +33,18 @@ class Submitter:
     ) -> list[Applied | RingholdError]:
         """See `Router.propose_many`. A command takes its claims while others are still retried."""
         firsts = await self.router.attempt_many(commands, deadline)
-        failed = [each for each in firsts if isinstance(each, FailedAttempt)]
-        completed = iter(await asyncio.gather(*map(self._complete, failed)))
-        return [next(completed) if isinstance(each, FailedAttempt) else each for each in firsts]
+        failed = {at: each for at, each in enumerate(firsts) if isinstance(each, FailedAttempt)}
+        outcomes: dict[int, Applied | RingholdError] = {}
+        if failed:
+            # These verdicts are of first attempts, so no earlier one is in doubt.
+            needed = {at: each.failure for at, each in failed.items() if isinstance(each.failure, ClaimsNeeded)}
+            others = {at: each for at, each in failed.items() if at not in needed}
+            claimed, retried = await asyncio.gather(
+                self._coordinator.run_many_with_claims([*needed.values()], deadline),
+                asyncio.gather(*map(self._complete, others.values())),
+            )
+            outcomes.update(zip([*needed, *others], [*claimed, *retried], strict=True))
+        return [outcomes[at] if isinstance(each, FailedAttempt) else each for at, each in enumerate(firsts)]
 
     async def _complete(self, failed: FailedAttempt) -> Applied | RingholdError:
         outcome = await self.router.retry(failed)
@@ -47,11 +56,8 @@ class Submitter:
             return error
 
     async def _run_with_claims(self, needed: ClaimsNeeded) -> Applied:
-        proposal = needed.proposal
         try:
-            return await self._coordinator.run_with_claims(
-                proposal.group, proposal.command, needed.verdict, proposal.deadline
-            )
+            return await self._coordinator.run_with_claims(needed)
         except InDoubt:
             raise
         except RingholdError as error:

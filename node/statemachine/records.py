@@ -77,7 +77,7 @@ from .patches import OtherBase
 from .skipped_versions import may_keep_version, note_deleted, raise_revision
 from .staged import StagedBatch
 from .transactions import Transactions
-from .unique_entries import Grants, UniqueEntries
+from .unique_entries import Grants, UniqueEntries, are_uncontested
 
 RESTORED_EFFECT = bytes([RESTORED])
 NO_TTL = bytes(8)
@@ -347,8 +347,10 @@ class RecordStateMachine:
             if self.state.expiring_keys and not self._remove_all_expired([*map(KEY_OF, operations)], progress, staged):
                 return False
             progress.version, progress.operations = self.state.revision + 1, 0
-        may_be_plain = not self.state.expiring_keys and command.step is None
-        if not operations or (may_be_plain and PLAIN_KINDS.issuperset(map(KIND_OF, operations))):
+        is_plain = not self.state.expiring_keys and PLAIN_KINDS.issuperset(map(KIND_OF, operations))
+        if is_plain and command.step is not None:  # after a pause, its many entries are not all parsed again
+            is_plain = not progress.operations and are_uncontested(operations, grants_of(command))
+        if not operations or is_plain:
             # Nothing that is stored matters to these operations, so they skip `_evaluate`.
             progress.effects += self._change_records(operations[progress.operations :], staged)
             progress.operations = len(progress.effects)

@@ -125,9 +125,12 @@ class UniqueEntries:
             for entry in split_valid_indexes(written_content(kind, rest) or NO_INDEXES)
             if name_of(entry) in names
         }
+        unsettled = {(entry, key) for entry, key in written if not (entry in grants and is_settled(grants[entry], key))}
+        if not unsettled:
+            return
         prepare_lookups([self._index_prefix + entry + key for entry, key in written], staged)
         new = [(entry, key) for entry, key in written if not self.has(key, entry, staged)]
-        if all(entry in grants and is_settled(grants[entry], key) for entry, key in new):
+        if unsettled.isdisjoint(new):
             return
         contested = {entry for entry, _ in new}
         gained = [UniqueEntry(entry=entry, key=key) for entry, key in written if entry in contested]
@@ -180,6 +183,15 @@ def refusal_by_grants(
         if key not in keys:
             return TOO_MANY_CLAIMS
     return b""
+
+
+def are_uncontested(operations: Sequence[Operation], grants: Grants) -> bool:
+    """Whether `refusal_by_grants` refuses none of these plain Sets and Deletes, whatever is stored."""
+    for _, key, content in operations:
+        for entry in split_valid_indexes(content or NO_INDEXES):
+            if (grant := grants.get(entry)) is not None and (grant.holder or grant.keys[:] != [key]):
+                return False
+    return True
 
 
 def gain_digest(entry: bytes, key: bytes) -> int:

@@ -400,7 +400,11 @@ class DocumentClient(WorkloadClient):
         await self._send_request(Request(call, self._now, then, otherwise, when))
 
     async def _write_batch(self) -> None:
-        """Most have a key several times."""
+        """Most have a key several times. Others span the partitions, which then share their claims."""
+        if self._draw.has("unique_indexes") and self._rng.random() < 0.25:
+            keys = self._rng.sample(self._keys, min(BATCH_MAX, len(self._keys)))
+            await self._send_batch([self._random_write(key) for key in keys])
+            return
         keys = self._rng.sample(self._near_keys(1, 1, 2, 4), self._rng.randint(2, 5))
         await self._send_batch(
             [self._random_write(key) for key in self._rng.choices(keys, k=self._rng.randint(2, BATCH_MAX))]

@@ -60,6 +60,8 @@ TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, s
     ),
     "claim_not_read_again": (transaction_scripts.address_moves_during_a_lookup, "a lookup finds"),
     "lookup_passes_a_locked_claim": (transaction_scripts.lookup_comes_before_the_finish, "a lookup finds"),
+    "shared_claims_unlocked_too_early": (transaction_scripts.batch_is_slow_to_lock, "both have the email"),
+    "shared_claims_without_record_locks": (transaction_scripts.batch_stops_after_its_claims, "both have the email"),
     "claim_not_locked": (transaction_scripts.two_users_want_one_address, "both have the email"),
     "void_claim_taken_without_a_check": (transaction_scripts.two_users_want_one_address, "both have the email"),
     "build_ignores_older_parts": (transaction_scripts.index_is_created_before_the_finish, "has no entry in the index"),

@@ -33,6 +33,7 @@ from ringhold.node.gateway.routing.router import Router
 from ringhold.node.gateway.transactions import attempts
 from ringhold.node.gateway.transactions.claims import Claiming
 from ringhold.node.gateway.transactions.coordinator import Coordinator
+from ringhold.node.gateway.transactions.shared_claims import SharedClaims
 from ringhold.node.gateway.watch.core import positions
 from ringhold.node.gateway.watch.core.positions import Positions
 from ringhold.node.gateway.watch.core.turns import Turns
@@ -298,6 +299,7 @@ ROUTING_SETTLED_PARTITION = method(Routing.settled_partition)
 SCRUBBER_FIRST_PASS_DELAY_S = constant(scrubber, "FIRST_PASS_DELAY_S")
 SCRUBBER_PASS_INTERVAL_S = constant(scrubber, "PASS_INTERVAL_S")
 SEQUENCED_ENGINE_SYNC = method(SequencedEngine.sync)
+SHARED_CLAIMS_LOCK_RECORDS = method(SharedClaims._lock_records)
 SLICE_INIT = method(Slice.__init__)
 SNAPSHOT_INSTALLER_FINISH = method(SnapshotInstaller._finish)
 SNAPSHOT_INSTALLER_RECEIVE_STREAM = method(SnapshotInstaller._receive_stream)

@@ -36,6 +36,17 @@ class Registrar(TransactionClient):
         fields = {"email": address, "phone": key.decode()}
         await self._write(self._mutate_key(Set(key, json.dumps(fields)), Reason.DUPLICATE_VALUE), [(key, fields)])
 
+    async def sign_up_together(self, addresses: Mapping[bytes, str]) -> None:
+        """In one batch. Only duplicates may fail."""
+        invoked = self._now
+        sets = [Set(key, json.dumps({"email": address})) for key, address in addresses.items()]
+        (call,) = self._core.batch(sets, None, self._settings.timeout_s).calls
+        for (key, address), result in zip(addresses.items(), await self._call(call), strict=True):
+            if isinstance(result, DuplicateValue):
+                self._check_refusal(result, [(key, {"email": address})], invoked)
+            else:
+                self.require(isinstance(result, int), f"the sign-up of {key!r} ends with {result!r}")
+
     async def look_up(self, address: str, holder: bytes) -> None:
         pages = Pages(query=query_request("email", address, None, None, None), page_size=10)
         found = [match.key for match in await self._call(self._core.page(pages, self._settings.timeout_s))]

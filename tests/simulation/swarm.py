@@ -18,7 +18,7 @@ from ringhold.node.backups import restoring
 from ringhold.node.gateway import batches, gateway, key_pages
 from ringhold.node.gateway.leader import local_query, service
 from ringhold.node.gateway.routing import ordered_commands, router
-from ringhold.node.gateway.transactions import claims, coordinator, resolver
+from ringhold.node.gateway.transactions import claims, coordinator, resolver, shared_claims
 from ringhold.node.peers import links
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
@@ -163,6 +163,7 @@ LIMITS: Mapping[str, Limit] = {
             *constants("CLAIMS_PER_PART_MAX", 2, claims),
             *constants("PROBES_PER_PART_MAX", 1, claims),
             *constants("SMALL_COMMAND_CLAIMS_MAX", 1, coordinator),
+            *constants("SAVED_STEPS_MIN", -1_000, shared_claims),
             *constants("LARGE_COMMANDS_MAX", 1, coordinator),
             *constants("WAITING_KEYS_MAX", 6, lock_queues),
         ],

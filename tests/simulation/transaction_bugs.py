@@ -248,7 +248,35 @@ def lookup_passes_a_locked_claim() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def shared_claims_unlocked_too_early() -> Iterator[None]:
+    """A batch commits its claims before its records are locked."""
+
+    def make(original: Any) -> Any:
+        async def lock_records(shared: Any, plan: Any, parts: Any) -> None:
+            shared.stop_waiting_for(plan)
+            await original(shared, plan, parts)
+
+        return lock_records
+
+    with patched(seams.SHARED_CLAIMS_LOCK_RECORDS, make):
+        yield
+
+
+@contextmanager
+def shared_claims_without_record_locks() -> Iterator[None]:
+    """The commands of a batch rely on claims that a rival can take for void."""
+
+    async def lock_nothing(*_: Any) -> None:
+        pass
+
+    with patched(seams.SHARED_CLAIMS_LOCK_RECORDS, lambda _: lock_nothing):
+        yield
+
+
 TRANSACTION_BUGS = (
+    shared_claims_unlocked_too_early,
+    shared_claims_without_record_locks,
     claim_not_read_again,
     lookup_passes_a_locked_claim,
     decision_forgotten_too_early,

@@ -26,15 +26,16 @@ from .rpc import ClientNetwork
 from .simulator import RunResult, Simulator
 from .transaction_ledger import USERS, TransactionLedger
 from .transaction_scenario import TransactionCluster, run_with_ledger
-from .transaction_scripts import lists_in
+from .transaction_scripts import lists_in, sharing_batch
 
 SEED = 7
 LOCKED_S_MAX = 3.0
 """The other two nodes have a quorum of each partition, and the crashed one stays away until all keys are free."""
 
 CLIENT = "client"
-SHAPES = ("through the home", "through the participant", "through a third node", "sign-up")
-"""The first three append to a list in each of two partitions. The last takes a claim that names another record."""
+SHAPES = ("through the home", "through the participant", "through a third node", "sign-up", "batch")
+"""The first three append to a list in each of two partitions. A sign-up takes a claim that names another record, and
+the commands of the batch share their claims."""
 
 
 class Crash(NamedTuple):
@@ -82,7 +83,7 @@ class CrashRun:
         cluster = TransactionCluster(simulator, ledger)
         await cluster.start()
         leaders = {group: next(m for m in simulator.machines if m.node.groups.is_leader(group)) for group in GROUPS}
-        begin = self._sign_up if self.shape == "sign-up" else self._append
+        begin = {"sign-up": self._sign_up, "batch": self._batch}.get(self.shape, self._append)
         request, others = await begin(cluster, leaders)
         await cluster.wait_until_none_left("prepared_parts")
         with self._observing(simulator):
@@ -139,6 +140,14 @@ class CrashRun:
 
         return registrar.sign_up(user, address), compete
 
+    async def _batch(self, cluster: TransactionCluster, leaders: dict[int, Machine]) -> tuple[Any, Any]:
+        """Afterwards other users want the same addresses."""
+        homes = set(map(group_of, sharing_batch(GROUPS[0])))
+        batch = sharing_batch(next(group for group in GROUPS if group not in homes))
+        rivals = dict(zip((key for key in USERS if key not in batch), batch.values(), strict=False))
+        self.parties = {machine.name: machine for machine in leaders.values()}
+        return cluster.registrar.sign_up_together(batch), lambda: cluster.registrar.sign_up_together(rivals)
+
     @contextmanager
     def _observing(self, simulator: Simulator) -> Iterator[None]:
         """Each command is proposed by its leader, sent to a follower, applied, and answered."""
@@ -179,7 +188,7 @@ class CrashRun:
         network.on_raft_frame = check_frame
 
     def _step_taken(self, event: str, command: Any) -> None:
-        """Only the first attempt counts, and only the first of its replicas."""
+        """Only the first attempt counts, and only the first of its replicas. A batch begins with that of its claims."""
         if command.step is None:
             return
         kind, self._attempt = command.step.WhichOneof("kind"), self._attempt or command.step.attempt

@@ -46,6 +46,14 @@ def apart(keys: Sequence[bytes]) -> tuple[bytes, bytes]:
     return keys[0], next(key for key in keys if group_of(key) != group_of(keys[0]))
 
 
+def sharing_batch(claim_group: int) -> dict[bytes, str]:
+    """Addresses for users of four partitions. Their claims are in one, so their commands share an attempt."""
+    users = [*{group_of(key): key for key in reversed(USERS)}.values()][-4:]
+    entries = ((each, escape(b"email") + escape(each.encode())) for each in map(str, count()))
+    addresses = (each for each, entry in entries if group_of(key_of_claim(entry)) == claim_group)
+    return dict(zip(users, addresses, strict=False))
+
+
 HOME, SECOND_HOME = lists_in(1, 2)
 OTHER, SECOND_OTHER = lists_in(2, 2)
 
@@ -190,6 +198,38 @@ async def two_users_want_one_address(cluster: StoppedCluster) -> None:
     first, second = apart(USERS)
     async with cluster.stopped(sign_up(first), "decide") as meanwhile:
         await meanwhile(sign_up(second))
+
+
+async def rival_overtakes_a_batch(cluster: StoppedCluster, is_late: Callable[[Command, bytes], bool]) -> None:
+    """It wants the address of a key, whose late step goes on only when the rival has its answer."""
+    registrar, batch = cluster.registrar, sharing_batch(1)
+    key, address = next(iter(batch.items()))
+    rival = next(each for each in USERS if each not in batch and group_of(each) != group_of(key))
+    is_stopped, is_overtaken = asyncio.Event(), asyncio.Event()
+
+    async def stop(steps: Sequence[tuple[int, Command]]) -> None:
+        if is_late(steps[0][1], key):
+            is_stopped.set()
+            await is_overtaken.wait()
+
+    async def overtake() -> None:
+        await is_stopped.wait()
+        await asyncio.sleep(MOMENT_S)
+        await registrar.sign_up(rival, address)
+        is_overtaken.set()
+
+    with before_steps(stop):
+        await asyncio.gather(registrar.sign_up_together(batch), overtake())
+
+
+async def batch_is_slow_to_lock(cluster: StoppedCluster) -> None:
+    """Its claims are prepared, and one of its records is not locked."""
+    await rival_overtakes_a_batch(cluster, lambda command, key: key in command.step.prepare.written_keys)
+
+
+async def batch_stops_after_its_claims(cluster: StoppedCluster) -> None:
+    """They are committed, and one command decides when it has lost its locks."""
+    await rival_overtakes_a_batch(cluster, lambda command, key: key in command.operations)
 
 
 async def address_moves_during_a_lookup(cluster: StoppedCluster) -> None:

@@ -67,10 +67,15 @@ class Claiming:
         claimed: dict[bytes, Sequence[bytes]] = {}
         for entry, keys in wanted.items():
             self._plan.probed_claims[entry] = ProbedClaim(self._stored[entry], holders.get(entry, []))
+            if entry not in holders:
+                claimed[entry] = keys
+                grants.append(Grant(entry=entry, keys=keys))
+                continue
             # Only suspects can exceed the size of a claim. One holder in it is enough to refuse any other record.
-            found = sorted(holders.get(entry, []), key=lambda key: key not in self._stored[entry])[:CANDIDATES_MAX]
+            found = sorted(holders[entry], key=lambda key: key not in self._stored[entry])[:CANDIDATES_MAX]
             # A holder in the home may lose the entry within the command, so only the home can tell.
-            elsewhere = [key for key in found if group_of_key(key, self._partitions) != self._plan.home]
+            home = group_of_key(keys[0], self._partitions) if keys else self._plan.home
+            elsewhere = [key for key in found if group_of_key(key, self._partitions) != home]
             if elsewhere:
                 claimed[entry] = found
                 grants.append(Grant(entry=entry, holder=elsewhere[0]))

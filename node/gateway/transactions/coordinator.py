@@ -7,8 +7,10 @@ See docs/internals/transactions.md.
 import asyncio
 import random
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterable, Sequence
-from typing import Any
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from contextlib import ExitStack
+from itertools import chain
+from typing import Any, TypeAlias
 
 import msgspec
 from google.protobuf.message import DecodeError
@@ -25,10 +27,11 @@ from ...statemachine.operations import Command
 from ...statemachine.steps import COMMITTING, FORGOTTEN_MAX, is_valid_decision
 from ..outcomes import raise_verdict, read_outcome
 from ..records import unreadable
-from ..routing.router import Router
+from ..routing.router import ClaimsNeeded, Router
 from .attempts import prepare_attempt
 from .parts import AttemptParts, TryAgain, finish_commands, given_up, inquire, report_in, run_all
 from .plans import CommitPlan, ProbedClaim, group_of_key, plan_command, plan_loss
+from .shared_claims import SharedClaims, sharing_sets
 
 STEP_S_MAX = 2.0
 """An attempt whose step takes longer counts as dead, and may lose its locks. It exceeds the time of a failover."""
@@ -40,6 +43,8 @@ SMALL_COMMAND_CLAIMS_MAX = 4
 LARGE_COMMANDS_MAX = 4
 """Commands with more claims that a node runs at a time (P13). Each has a part in many partitions, so with more of
 them a step can take long enough to lose its locks."""
+
+PrepareAttempt: TypeAlias = Callable[[CommitPlan, AttemptParts, Topology], Awaitable[Command]]
 
 
 class Decided(msgspec.Struct, frozen=True):
@@ -108,18 +113,79 @@ class Coordinator:
             raise in_doubt(message, command.request_id, command.anchor_ms, plan.keys[0])
         return outcome, applied.log_time_ms
 
-    async def run_with_claims(self, group: int, command: Command, verdict: Applied, deadline: float) -> Applied:
-        """Run a command of one partition whose `verdict` was NEEDS_CLAIMS. Raises as `Router.propose`."""
-        assert command.step is None, "a step of an attempt can't begin another attempt"
-        plan = plan_command(group, command)
-        plan.learn_claims(report_in(verdict, Verdict.NEEDS_CLAIMS))
-        return await self._run_in_home(plan, deadline)
+    async def run_with_claims(self, needed: ClaimsNeeded) -> Applied:
+        """Run a command of one partition whose verdict was NEEDS_CLAIMS. Raises as `Router.propose`."""
+        return await self._run_in_home(plan_claims(needed), needed.proposal.deadline)
+
+    async def run_many_with_claims(
+        self, needed: Sequence[ClaimsNeeded], deadline: float
+    ) -> list[Applied | RingholdError]:
+        """What `run_with_claims` would return or raise for each command of one request. They share their attempts."""
+        try:
+            plans = [plan_claims(each) for each in needed]
+        except RingholdError as error:
+            return [error] * len(needed)
+        sets = sharing_sets(plans, self._topology().partitions)
+        results = await asyncio.gather(*(self._run_set([plans[at] for at in each], deadline) for each in sets))
+        placed = dict(zip(chain(*sets), chain(*results), strict=True))
+        return [placed[position] for position in range(len(plans))]
+
+    async def _run_set(self, plans: Sequence[CommitPlan], deadline: float) -> list[Applied | RingholdError]:
+        """Commands that share an attempt take one turn."""
+        owner, clock = plans[0].command.owner, self._router.clock
+        try:
+            if len(plans) == 1:
+                return [await self._run_in_home(plans[0], deadline)]
+            await self._take_turn(owner, deadline)
+        except RingholdError as error:
+            return [error] * len(plans)
+        # If one partition does not answer, the commands that don't need it must have time left to run alone.
+        until = clock.now() + min(STEP_S_MAX * self._timeout_factor, (deadline - clock.now()) / 2)
+        shared = SharedClaims(plans=plans, request_id=self._id_for_claims(), clock=clock, until=until)
+
+        async def claim() -> None:
+            await self._commit_shared(shared, deadline)
+            turn.close()  # a command that goes on alone may need a turn of its own
+
+        async def run_commands() -> list[Applied | RingholdError]:
+            return await asyncio.gather(*(self._run_sharing(plan, shared, deadline) for plan in plans))
+
+        with ExitStack() as turn:
+            turn.callback(self._large_commands.release, owner)
+            _, outcomes = await asyncio.gather(claim(), run_commands())
+        return outcomes
+
+    async def _commit_shared(self, shared: SharedClaims, deadline: float) -> None:
+        """Make the one attempt of the claims. Their finishes run beside the decisions of the commands."""
+        try:
+            decided = await self._attempt(shared.plan, shared.until, shared.prepare_claims)
+        except (TryAgain, RingholdError):  # each command now runs alone, and gets the error if it concerns it
+            shared.end(is_committed=False)
+            return
+        shared.end(is_committed=decided.outcome.verdict is Verdict.APPLIED)
+        await self._finish_for_caller(shared.plan.home, decided.decision, min(deadline, self._finish_by()))
+
+    async def _run_sharing(self, plan: CommitPlan, shared: SharedClaims, deadline: float) -> Applied | RingholdError:
+        """One attempt with the shared claims, and if that fails, further ones with claims of its own."""
+        try:
+            return (await self._attempt(plan, deadline, shared.prepare_command)).applied
+        except TryAgain:
+            self.repeated += 1
+        except RingholdError as error:
+            return error
+        finally:
+            shared.stop_waiting_for(plan)
+        await shared.ended.wait()
+        return (await self._run_set([plan], deadline))[0]
+
+    def _id_for_claims(self) -> bytes:
+        return b"claims/" + self._rng.randbytes(16)
 
     async def collect_claims(
         self, home: int, entries: Iterable[bytes], deadline: float, *, suspects: Sequence[tuple[bytes, bytes]] = ()
     ) -> dict[bytes, ProbedClaim]:
         """Let each claim name just those of its keys and `suspects` that have the value. Raises RingholdError."""
-        command = Command(b"claims/" + self._rng.randbytes(16), owner=b"")
+        command = Command(self._id_for_claims(), owner=b"")
         wanted: dict[bytes, list[bytes]] = {each: [] for each in entries}
         plan = CommitPlan(home=home, command=command, keys=(), wanted=wanted, suspects=suspects)
         await self._run_in_home(plan, deadline)
@@ -131,14 +197,7 @@ class Coordinator:
             decided = await self._decide(plan, deadline)
             await self._with_results(plan.home, decided.outcome, decided.decision, deadline)
             return decided.applied
-        clock = self._router.clock
-        try:
-            # An attempt that begins too late would take its locks in vain, and leave its outcome in doubt.
-            async with asyncio.timeout((deadline - clock.now()) / 2):
-                await self._large_commands.acquire(plan.command.owner)
-        except TimeoutError:
-            message = "too many batches wait to claim the values of unique indexes; nothing was applied"
-            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
+        await self._take_turn(plan.command.owner, deadline)
         try:
             decided = await self._decide(plan, deadline)
             # The finishes are half of the work, so they belong to the turn.
@@ -146,6 +205,16 @@ class Coordinator:
         finally:
             self._large_commands.release(plan.command.owner)
         return decided.applied
+
+    async def _take_turn(self, owner: bytes | None, deadline: float) -> None:
+        """Acquire one of `_large_commands`. Raises Overloaded."""
+        try:
+            # An attempt that begins too late would take its locks in vain, and leave its outcome in doubt.
+            async with asyncio.timeout((deadline - self._router.clock.now()) / 2):
+                await self._large_commands.acquire(owner)
+        except TimeoutError:
+            message = "too many batches wait to claim the values of unique indexes; nothing was applied"
+            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
 
     async def _decide(self, plan: CommitPlan, deadline: float) -> Decided:
         """Make attempts until the request has a final verdict."""
@@ -159,7 +228,7 @@ class Coordinator:
                 if plan.conflicts and await self._has_lost(plan, deadline):
                     plan = plan_loss(plan)
                 try:
-                    return await self._attempt(plan, deadline)
+                    return await self._attempt(plan, deadline, prepare_attempt)
                 except TryAgain as failure:
                     self.repeated += 1
                     if not await self._router.retry_policy.pause(failures, deadline):
@@ -184,7 +253,7 @@ class Coordinator:
                 raise unreadable("the record", error) from error
         return False
 
-    async def _attempt(self, plan: CommitPlan, deadline: float) -> Decided:
+    async def _attempt(self, plan: CommitPlan, deadline: float, prepare: PrepareAttempt) -> Decided:
         """Raises TryAgain and RingholdError. However it ends, only parts that the returned outcome lists are left."""
         router, home = self._router, plan.home
         anchor_ms = router.estimated_log_time_ms(home) or max(1, (await router.read(home, (), deadline)).log_time_ms)
@@ -199,7 +268,7 @@ class Coordinator:
         )
         self._running[parts.attempt], command = parts, None
         try:
-            command = await prepare_attempt(plan, parts, topology)
+            command = await prepare(plan, parts, topology)
             assert command.step is not None
             listed = (*command.step.decide.then.parts[:], *command.step.decide.otherwise.parts[:])
             assert parts.has_all(listed), "a decision would commit a part that is not prepared"
@@ -328,6 +397,15 @@ class Coordinator:
 
 class PartUnfinished(Unavailable):
     """A transaction is committed, and one of its partitions has not answered."""
+
+
+def plan_claims(needed: ClaimsNeeded) -> CommitPlan:
+    """Raises InDoubt if the verdict can't be read."""
+    proposal = needed.proposal
+    assert proposal.command.step is None, "a step of an attempt can't begin another attempt"
+    plan = plan_command(proposal.group, proposal.command)
+    plan.learn_claims(report_in(needed.verdict, Verdict.NEEDS_CLAIMS))
+    return plan
 
 
 def are_applied(outcomes: Iterable[Applied | RingholdError]) -> bool:

@@ -80,6 +80,8 @@ class CommitPlan:
     """Whether the home must report like the others, because a transaction gains unique entries there."""
     wanted: dict[bytes, list[bytes]] = field(default_factory=dict)
     """Unless it is a transaction: the entries to claim, each with the keys that may gain it."""
+    is_shared: bool = False
+    """Whether it takes the claims of other attempts, which hold locks and wait for it (shared_claims.py)."""
     probed_keys: dict[bytes, None] = field(default_factory=dict)
     """Records whose probes have met a lock. They are locked with the others."""
     suspects: Sequence[tuple[bytes, bytes]] = ()
@@ -90,7 +92,7 @@ class CommitPlan:
     @property
     def may_wait(self) -> bool:
         """Whether a step may wait for a lock, if the order of locks allows that."""
-        return self.is_ordered or not self.conditions
+        return not self.is_shared and (self.is_ordered or not self.conditions)
 
     def learn_conflict(self) -> None:
         """Take note that another transaction has one of the keys, or wants it."""
