@@ -9,6 +9,7 @@ import random
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Protocol, TypeAlias
 
 from ..api._internal.access_rules import AccessRules
@@ -35,7 +36,7 @@ from .indexes.service import IndexService
 from .membership.cluster_membership import ClusterMembership
 from .membership.feature_levels import PinLevel
 from .membership.topology_contact import TopologyContact
-from .own_records.saved_tallies import save_tallies, take_tallies
+from .own_records.saved_tallies import load_tallies
 from .own_records.topology_store import SaveCluster, TopologyReplaced, TopologyStore
 from .peers.dial_log import DialLog
 from .peers.exchange import RequestServer
@@ -63,7 +64,6 @@ from .runtime.supervisor import ErrorHandler, Supervisor
 from .scrub.scrubber import Scrubber
 from .snapshots.snapshots import Snapshots
 from .statemachine.topology import TopologyWritten
-from .storage.checksums import Damaged
 from .storage.engine import Engine, EngineFailed
 from .storage.replica_records import RECOVERY_REASON, load_replica_records
 from .storage.sequenced import EngineProgress
@@ -325,20 +325,6 @@ class RunningNode:
                 self.membership.reported_positions.save()
                 if self._are_groups_open:
                     self.scrubber.save()
-                    self._save_tallies()
-
-    def _save_tallies(self) -> None:
-        """Any later write voids them. After a failure they may count a batch that was not written."""
-        if not self.supervisor.has_failed:
-            with suppress(Damaged):  # the position of the engine, which the next start reports
-                save_tallies(self._parts.engine, self.replication.tallies.saved())
-
-    def _resume_tallies(self) -> None:
-        """Called before the replicas apply or install anything."""
-        try:
-            self.replication.tallies.resume(take_tallies(self._parts.engine, self._parts.progress.opened))
-        except Damaged as error:
-            self.scrubber.report_discarded("tallies", error)
 
     @property
     def is_ready(self) -> bool:
@@ -410,7 +396,7 @@ class RunningNode:
             if record.reason == RECOVERY_REASON or topology.may_have_only_copy(replication.groups.node_id, group):
                 replication.replica_set.keep_if_lost(group)
         self._are_groups_open = True
-        self._resume_tallies()
+        replication.tallies.resume(load_tallies(self._parts.engine, partial(self.scrubber.report_discarded, "tally")))
         self.scrubber.start()
         spawn("write_loop", replication.write_loop.run())
         spawn("raft_ticks", replication.run_ticks())

@@ -1,58 +1,53 @@
-"""The tallies of quotas that a node saves when it stops, so that its next start need not read their records.
+"""The stored tallies of quotas, with which a start need not read their records. See docs/internals/usage.md.
 
-They count only if theirs is the last batch of the engine. So whatever writes to the folder without knowing them, such
-as an earlier release, `ringhold recover` or a process that crashes, also voids them. See docs/internals/usage.md.
+Those of a group count only if the newest of them names the group's present state. So whatever changes the rows without
+knowing them, such as an earlier release, a snapshot or `ringhold recover`, also voids them.
 """
 
-from contextlib import closing
-from dataclasses import dataclass
-from typing import NamedTuple
+from collections.abc import Callable
 
 import msgspec
 
+from ...api._internal.keys import prefix_end
 from ..storage.checksums import Damaged, add_checksum, verify_checksum
-from ..storage.engine import Engine, WriteBatch
+from ..storage.engine import Reader
 from ..storage.keyspace import node_key
-from ..storage.sequenced import load_position
-from ..storage.synced_position import EnginePosition
+from ..storage.scanning import scan_all
 
-TALLIES_KEY = node_key("tallies")
+TALLY_PREFIX = node_key("tally/")
+"""The stored key with which the rows of the tally begin follows it."""
 
 
-class SavedTally(NamedTuple):
-    """The records from the stored key `start` up to `position` have `used_bytes`."""
+class SavedTally(msgspec.Struct, array_like=True):
+    """The rows before the stored key `position` have `used_bytes`.
 
-    start: bytes
+    `serial` is higher in a later batch. `state` is the header of the group's stored state, with its checksum.
+    """
+
+    serial: int
+    state: bytes
     position: bytes
     used_bytes: int
 
-
-@dataclass(frozen=True, slots=True)
-class TalliesRecord:
-    """`batch` is the one that has stored this record."""
-
-    batch: EnginePosition
-    tallies: list[SavedTally]
+    def encode(self) -> bytes:
+        return add_checksum(msgspec.msgpack.encode(self))
 
 
-def save_tallies(engine: Engine, tallies: list[SavedTally]) -> None:
-    """Store them as the last write of the process. Raises Damaged, EngineFailed."""
-    if not tallies:
-        return
-    with closing(engine.snapshot()) as view:  # the cache does not follow the position
-        last = load_position(view)
-    if last is not None:
-        record = TalliesRecord(EnginePosition(last.engine_id, last.sequence + 1), tallies)
-        engine.write(WriteBatch({TALLIES_KEY: add_checksum(msgspec.json.encode(record))}))
+def load_tallies(engine: Reader, report: Callable[[Damaged], None]) -> dict[bytes, SavedTally | None]:
+    """By the stored key with which their rows begin. A damaged one is reported, and is None."""
+    found: dict[bytes, SavedTally | None] = {}
+    for key, stored in scan_all(engine, TALLY_PREFIX, prefix_end(TALLY_PREFIX)):
+        start = key.removeprefix(TALLY_PREFIX)
+        try:
+            found[start] = _decode(stored)
+        except Damaged as error:
+            found[start] = None
+            report(error)
+    return found
 
 
-def take_tallies(engine: Engine, opened: EnginePosition) -> list[SavedTally]:
-    """Delete the record, and return its tallies if they are those of the rows at `opened`. Raises Damaged."""
-    if (stored := engine.get(TALLIES_KEY)) is None:
-        return []
-    engine.write(WriteBatch({TALLIES_KEY: None}))
+def _decode(stored: bytes) -> SavedTally:
     try:
-        record = msgspec.json.decode(verify_checksum(stored), type=TalliesRecord)
+        return msgspec.msgpack.decode(verify_checksum(stored), type=SavedTally)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Damaged(f"its content can't be read: {error}") from error
-    return record.tallies if record.batch == opened else []

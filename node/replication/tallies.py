@@ -1,32 +1,35 @@
 """Keeps, for each replica and each prefix with a quota, the bytes of its records. See docs/internals/usage.md.
 
 A replica reads the rows of a prefix once, and from then on adds what each batch changes. Followers do so too, so a new
-leader has its figures at once. Tallies are not replicated: no row of a group and no outcome depends on them.
+leader has its figures at once. Tallies are not replicated: no row of a group and no outcome depends on them. Each batch
+stores the tallies that it changes, so they survive a crash.
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import KIB
 from ...ring.topology import SYSTEM_GROUP
-from ..own_records.saved_tallies import SavedTally
+from ..own_records.saved_tallies import TALLY_PREFIX, SavedTally
 from ..runtime.event_loop import next_slice
 from ..runtime.slices import Slice
 from ..statemachine.contract import StateMachine
 from ..statemachine.encoding import NO_INDEXES, ROW
 from ..statemachine.sizes import ENTRIES_AT, ENTRIES_SIZE, stored_size
 from ..statemachine.staged import StagedBatch
-from ..storage.checksums import HEADER_BYTES
-from ..storage.engine import Reader
-from ..storage.keyspace import PREFIX_BYTES, Kind, keys_with_prefix, row_key, row_ranges
+from ..storage.checksums import HEADER_BYTES, add_checksum
+from ..storage.engine import Engine, WriteBatch
+from ..storage.keyspace import PREFIX_BYTES, Kind, group_of, keys_with_prefix, row_key, row_ranges
 
 ROWS_PER_READ = 128
 BYTES_PER_READ = 64 * KIB
 """One step of a slice."""
 
 _ROW = int(Kind.ROW)
+_STATE = int(Kind.STATE)
 _KIND = HEADER_BYTES
 """Where a stored row says whether it ends with an expiry."""
 _WITHOUT_EXPIRY = ROW[0]
@@ -40,6 +43,7 @@ class Tally:
     `machine` stands for the rows: a snapshot replaces both.
     """
 
+    group: int
     machine: StateMachine
     position: bytes
     end: bytes
@@ -53,7 +57,7 @@ class Tally:
 class Tallies:
     """The tallies of a node. `machines` has the state machines of its healthy replicas."""
 
-    def __init__(self, engine: Reader, machines: Mapping[int, StateMachine]) -> None:
+    def __init__(self, engine: Engine, machines: Mapping[int, StateMachine]) -> None:
         self.prefixes: tuple[bytes, ...] = ()
         self._engine = engine
         self._machines = machines
@@ -62,6 +66,9 @@ class Tallies:
         self._lengths: list[int] = []
         """Of those keys, ascending."""
         self._tallied: dict[int, StateMachine] = {}
+        self._unsaved: defaultdict[int, dict[bytes, None]] = defaultdict(dict)
+        """By group, the tallies that the engine has otherwise, or has although they are gone."""
+        self._serial = 0
         self._has_work = asyncio.Event()
 
     def set_prefixes(self, prefixes: Iterable[bytes]) -> None:
@@ -82,18 +89,27 @@ class Tallies:
         assert tally.machine is self._machines[group], "the tally is of rows that have been replaced"
         return tally
 
-    def saved(self) -> list[SavedTally]:
-        """What `resume` needs in the next process."""
+    def resume(self, saved: Mapping[bytes, SavedTally | None]) -> None:
+        """Continue the stored tallies that are those of the rows. Call it before the replicas apply anything."""
         self.follow_replicas()
-        return [SavedTally(start, each.position, each.used_bytes) for start, each in self._tallies.items()]
+        readable = sorted((each.serial, start, each) for start, each in saved.items() if each is not None)
+        newest = {group_of(start): each.state for _, start, each in readable}
+        current = {group for group, state in newest.items() if state == self._state_of(group)}
+        self._serial = readable[-1][0] if readable else 0
+        for start, each in saved.items():
+            group = group_of(start)
+            if each is not None and group in current and (tally := self._tallies.get(start)) is not None:
+                tally.position = each.position
+                tally.used_bytes = each.used_bytes
+                self._unsaved[group].pop(start, None)
+            else:
+                self._unsaved[group][start] = None
+                self._has_work.set()
 
-    def resume(self, saved: Iterable[SavedTally]) -> None:
-        """Continue the tallies of the last process. No row may have changed since they were saved."""
-        self.follow_replicas()
-        for start, position, used_bytes in saved:
-            if (tally := self._tallies.get(start)) is not None:
-                tally.position = position
-                tally.used_bytes = used_bytes
+    def _state_of(self, group: int) -> bytes:
+        """From memory, like the tallies: after a failure, both may include a batch that was not written."""
+        machine = self._machines.get(group)
+        return b"" if machine is None else add_checksum(machine.state.SerializeToString())[:HEADER_BYTES]
 
     def _renew(self) -> None:
         self._tallied = dict(self._machines)
@@ -103,25 +119,41 @@ class Tallies:
                 start = row_key(group, prefix)
                 tally = self._tallies.get(start)
                 if tally is None or tally.machine is not machine:
-                    tally = Tally(machine, *row_ranges([group], keys_with_prefix(prefix))[0])
+                    tally = Tally(group, machine, *row_ranges([group], keys_with_prefix(prefix))[0])
+                    self._unsaved[group][start] = None
                 tallies[start] = tally
+        for start, tally in self._tallies.items():
+            if start not in tallies:
+                self._unsaved[tally.group][start] = None
         self._tallies = tallies
         self._has_work.set()
 
     def add_changes(self, staged: StagedBatch) -> None:
-        """Count a batch of applied entries. It must be written before the next await, or `run` would miss rows."""
+        """Count a batch of applied entries, and add the tallies to it. It must be written before the next await."""
         if not self._tallies:
             return
+        for state_key in self._count(staged):
+            group = group_of(state_key)
+            if self._tallied.get(group) is not self._machines.get(group):  # the old tallies must not name this state
+                self._renew()
+            self._stage(group, (staged.changes[state_key] or b"")[:HEADER_BYTES], staged.changes)
+
+    def _count(self, staged: StagedBatch) -> list[bytes]:
+        """Returns the keys of the states in the batch. No row changes without that of its group."""
         # Every replica runs this for every write, so the usual cases call no function.
         tallies = self._tallies
         lengths = self._lengths
         loaded = staged.loaded
+        state_keys = []
         for stored_key, new in staged.changes.items():
             if stored_key[0] != _ROW:
+                if stored_key[0] == _STATE:
+                    state_keys.append(stored_key)
                 continue
             for length in lengths:
                 start = stored_key[:length]
                 if start in tallies and stored_key < (tally := tallies[start]).position:
+                    self._unsaved[tally.group][start] = None
                     old = loaded[stored_key] if stored_key in loaded else self._engine.get(stored_key)
                     if (
                         old
@@ -137,6 +169,27 @@ class Tallies:
                         tally.used_bytes += stored_size(key_bytes, new) - stored_size(key_bytes, old)
                 if start == stored_key:  # each further length would find the same tally again
                     break
+        return state_keys
+
+    def _stage(self, group: int, state: bytes, changes: dict[bytes, bytes | None]) -> None:
+        """Store all unsaved tallies of a group together, because the newest one vouches for the others."""
+        self._serial += 1
+        starts = self._unsaved.pop(group, {})
+        if group != SYSTEM_GROUP and self.prefixes and self._tallies.keys().isdisjoint(starts):
+            starts[row_key(group, self.prefixes[0])] = None  # one must name the new state
+        for start in starts:
+            tally = self._tallies.get(start)
+            saved = (
+                None if tally is None else SavedTally(self._serial, state, tally.position, tally.used_bytes).encode()
+            )
+            changes[TALLY_PREFIX + start] = saved
+
+    def _save(self, group: int) -> None:
+        """Call `follow_replicas` after the last await. Raises EngineFailed."""
+        if self._unsaved.get(group):
+            batch = WriteBatch()
+            self._stage(group, self._state_of(group), batch.changes)
+            self._engine.write(batch)
 
     async def run(self) -> None:
         """Read the rows of new tallies, until cancelled. They take turns, so a large prefix delays no small one."""
@@ -149,6 +202,12 @@ class Tallies:
                     self.follow_replicas()
                     if self._tallies.get(start) is tally:
                         self._read_slice(tally)
+                        self._unsaved[tally.group][start] = None
+                        self._save(tally.group)
+            for group in list(self._unsaved):
+                await next_slice()
+                self.follow_replicas()
+                self._save(group)
 
     def _read_slice(self, tally: Tally) -> None:
         slice_ = Slice()

@@ -16,6 +16,7 @@ from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..context import NodeContext
+from ..own_records.saved_tallies import TALLY_PREFIX
 from ..replication.command_latency import CommandLatency
 from ..replication.replicas import ReplicaSet
 from ..runtime.clock import Clock
@@ -383,6 +384,9 @@ class Scrubber:
         if finding.stored_key == SCRUB_KEY:
             self.save()
             return REWRITTEN
+        if finding.stored_key.startswith(TALLY_PREFIX):  # its next change stores it again, or the next start counts it
+            self._engine.write(WriteBatch({finding.stored_key: None}))
+            return "discarded"
         if finding.part is DamagedPart.NODE:
             return REWRITTEN if self._store.repair(finding.stored_key) else "not repaired"
         assert group is not None

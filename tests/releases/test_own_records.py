@@ -8,19 +8,17 @@ from support.nodes import found_with, node_processes, run_ringhold, running_node
 from support.releases import FORMAT_4
 
 from ringhold import Client
-from ringhold.node.own_records.saved_tallies import take_tallies
+from ringhold.node.own_records.saved_tallies import load_tallies
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
-from ringhold.node.storage.sequenced import load_position
 
 
-def valid_tallies(node):
-    """What the next start of a stopped node would continue."""
+def stored_tallies(node):
     (file,) = node.data_dir.glob("engine/*.sqlite*")
     copy = MemoryEngine()
     with closing(sqlite3.connect(file)) as database:
         copy.write(WriteBatch(dict(database.execute("SELECT key, value FROM rows"))))
-    return take_tallies(copy, load_position(copy))
+    return load_tallies(copy, pytest.fail).values()
 
 
 @pytest.mark.long
@@ -29,12 +27,12 @@ def test_the_release_finds_no_damage_and_its_writes_are_counted(tmp_path):
     found_with(FORMAT_4, node)
     with running_nodes(nodes), Client([node.grpc], timeout=60) as client:
         client.admin.set_quota("q/", 1_000)
-        for turn, (following, saved_bytes) in enumerate([(FORMAT_4, 10), (None, 0), (None, 30)], 1):
+        for turn, (following, saved_bytes) in enumerate([(FORMAT_4, 10), (None, 10), (None, 30)], 1):
             client.set(f"q/{turn}", bytes(7))
             wait_until(lambda turn=turn: client.admin.quotas()[0].used_bytes == 10 * turn, "the records are counted")
             assert run_ringhold("scrub", "--endpoints", node.grpc).returncode == 0
             assert node.terminate() == 0
-            assert sum(each.used_bytes for each in valid_tallies(node)) == saved_bytes
+            assert sum(each.used_bytes for each in stored_tallies(node)) == saved_bytes
             node.release = following
             node.start()
             node.wait_until_ready()

@@ -9,6 +9,8 @@ from collections.abc import Iterator
 
 from ringhold.api.client._core.usage import count_request, quota_request
 from ringhold.api.errors import Reason
+from ringhold.node.own_records.saved_tallies import load_tallies
+from ringhold.node.replication.tallies import Tallies
 from ringhold.node.statemachine.encoding import ROW_HEAD_BYTES, split_expiry, split_indexes, value_of
 from ringhold.node.storage.checksums import verify_checksum
 from ringhold.node.storage.engine import Reader
@@ -64,15 +66,20 @@ def stored_bytes(engine: Reader, group: int, prefix: bytes) -> int:
 
 
 def check_tallies(simulator: Simulator) -> Iterator[str]:
-    """Each replica has followed all changes, through its restarts and snapshots."""
+    """Each replica has followed all changes, through its restarts and snapshots. So has what it would start with."""
     for machine in simulator.machines:
         if machine.node is None or not machine.is_ready:
             continue
         replicas, tallies = machine.node.replication.replica_set, machine.node.replication.tallies
         tallies.follow_replicas()
+        resumed = Tallies(replicas.engine, replicas.state_machines)
+        resumed.set_prefixes(tallies.prefixes)
+        resumed.resume(load_tallies(replicas.engine, lambda _: simulator.trace.count("tally damaged")))
         for group in replicas.state_machines.keys() - {SYSTEM_GROUP}:
             for prefix in tallies.prefixes:
                 tally, stored = tallies.of(group, prefix), stored_bytes(replicas.engine, group, prefix)
                 if tally.is_complete and tally.used_bytes != stored:
                     yield f"{machine.name} counts {tally.used_bytes} bytes of {prefix!r} in group {group}, not {stored}"
+                if (saved := resumed.of(group, prefix)).is_complete and saved.used_bytes != stored:
+                    yield f"{machine.name} stores {saved.used_bytes} bytes of {prefix!r} in group {group}, not {stored}"
                 simulator.trace.count("tally compared")

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 from simulation.test_index_builds import settled, soon
 from simulation.test_patch_matches import adding, fields, finish
+from simulation.test_scrub_restarts import damage_on
 from simulation.test_unique_builds import built
 from simulation.test_usage import du, store
 from support.damage import flip_bit
@@ -20,7 +21,7 @@ from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.api.proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest
 from ringhold.node.admin.quota_sums import IDLE_INTERVAL_S
 from ringhold.node.indexes.build_quotas import forbids_build
-from ringhold.node.own_records.saved_tallies import TALLIES_KEY
+from ringhold.node.own_records.saved_tallies import TALLY_PREFIX, load_tallies
 from ringhold.node.replication import tallies
 from ringhold.node.statemachine.backup_commands import REQUEST_BYTES
 from ringhold.ring import changes, topology
@@ -243,34 +244,74 @@ async def used_after_boot(machine):
     return (await used(machine.node))[b"q/"]
 
 
+@pytest.mark.parametrize("crashes", [False, True])
 @virtual_time
-async def test_a_node_that_was_stopped_reads_no_records_and_counts_what_it_has_missed(monkeypatch):
+async def test_a_node_that_starts_reads_no_records_and_counts_what_it_has_missed(monkeypatch, crashes):
     async with cluster() as made:
-        await limit(made.node(0), b"q/", 10**6)
+        for prefix in (b"idle/", b"q/", b"unused/"):
+            await limit(made.node(0), prefix, 10**6)
         await pass_time(LAG_S)
         monkeypatch.setattr(tallies.Tallies, "_read_slice", lambda *_: pytest.fail("the records are read again"))
         for turn in range(3):
-            await made.machines[turn].stop()
+            await put(made.node(turn), b"free")
+            if crashes:
+                made.machines[turn].crash(0.0, silently=True)
+            else:
+                await made.machines[turn].stop()
             await store(made.node(turn - 1), {b"q/%d%d" % (turn, number): bytes(6) for number in range(10)})
             assert await used_after_boot(made.machines[turn]) == 100 * (turn + 1)
         assert not made.failures
 
 
 @virtual_time
-async def test_tallies_are_counted_again_after_a_crash_or_if_they_are_damaged():
-    """tests/releases/test_own_records.py has a release that changes the records in between."""
+async def test_a_count_continues_after_a_crash(monkeypatch):
+    monkeypatch.setattr(tallies, "ROWS_PER_READ", 1)
+    monkeypatch.setattr(tallies, "next_slice", lambda: pass_time(0.05))
+    async with cluster(1) as made:
+        (machine,) = made.machines
+        await store(machine.node, {b"q/{t}%03d" % number: bytes(2) for number in range(100)})
+        counted, stored_size = [], tallies.stored_size
+        monkeypatch.setattr(tallies, "stored_size", lambda *row: counted.append(row) or stored_size(*row))
+        await limit(machine.node, b"q/", 10**6)
+        await eventually(lambda: len(counted) >= 40)
+        await put(machine.node, b"free")  # for a sync
+        machine.crash(0.0, silently=True)
+        assert len(counted) < 100
+        assert await used_after_boot(machine) == 1_000
+        assert len(counted) < 110
+
+
+@virtual_time
+async def test_stored_tallies_that_have_missed_a_write_are_void_and_go_with_their_quota(monkeypatch):
+    """tests/releases/test_own_records.py has a real release that changes the records without them."""
     async with cluster(1) as made:
         (machine,) = made.machines
         await limit(machine.node, b"q/", 10**6)
+        await pass_time(LAG_S)
+        with monkeypatch.context() as earlier_release:
+            earlier_release.setattr(tallies.Tallies, "add_changes", lambda *_: None)
+            await put(machine.node, b"q/1", bytes(7))
+            await machine.stop()
+        assert await used_after_boot(machine) == 10
+        await limit(machine.node, b"q/", None)
+        await eventually(lambda: not load_tallies(machine.engine, pytest.fail))
+
+
+@virtual_time
+async def test_a_damaged_tally_is_discarded_by_a_start_and_by_a_scrub():
+    async with cluster(1) as made:
+        (machine,) = made.machines
         await put(machine.node, b"q/1", bytes(7))
+        await limit(machine.node, b"q/", 10**6)
+        await pass_time(LAG_S)
+        await machine.stop()
+        (start,) = [start for start, each in load_tallies(machine.engine, pytest.fail).items() if each.used_bytes]
+        flip_bit(machine.engine, TALLY_PREFIX + start)
+        assert (await used_after_boot(machine), machine.node.scrubber.damage_found) == (10, 1)
+        flip_bit(machine.engine, TALLY_PREFIX + start)
+        assert [len(await damage_on(machine.node)) for _ in range(2)] == [1, 0]
         await machine.stop()
         assert await used_after_boot(machine) == 10
-        await put(machine.node, b"q/2", bytes(7))
-        machine.crash(0.0, silently=True)
-        assert await used_after_boot(machine) == 20
-        await machine.stop()
-        flip_bit(machine.engine, TALLIES_KEY)
-        assert (await used_after_boot(machine), machine.node.scrubber.damage_found) == (20, 1)
 
 
 @virtual_time
