@@ -238,7 +238,7 @@ class RunningNode:
             replication=replication,
             router=router,
             transactions=self.gateway.coordinator,
-            quotas=BuildQuotas(proposals=replication.proposals, read_mode=self.backups.modes.read),
+            quotas=BuildQuotas(context=context, sums=self.quota_sums, read_mode=self.backups.modes.read),
         )
         self.claim_audit = ClaimAudit(context=context, router=router, coordinator=self.gateway.coordinator)
         self.scrubber = Scrubber(

@@ -63,7 +63,7 @@ class QuotaSums:
         self._answer_s_max = ANSWER_S_MAX * context.settings.timeout_factor
         self._replication = replication
         self._router = router
-        self._quotas: tuple[Quota, ...] = ()
+        self.quotas: tuple[Quota, ...] = ()
         self._figures: dict[bytes, Figures] = {}
         self._have_changed = asyncio.Event()
         self._round = asyncio.Lock()
@@ -71,9 +71,9 @@ class QuotaSums:
 
     def adopt(self, topology: Topology) -> None:
         """A new limit holds at once, because the figures stay."""
-        if topology.quotas != self._quotas:
-            self._quotas = topology.quotas
-            self._figures = {each.prefix: self._figures.get(each.prefix) or Figures() for each in self._quotas}
+        if topology.quotas != self.quotas:
+            self.quotas = topology.quotas
+            self._figures = {each.prefix: self._figures.get(each.prefix) or Figures() for each in self.quotas}
             self._replication.tallies.set_prefixes(self._figures)
             self._round_ended_at = None
             self._have_changed.set()
@@ -82,12 +82,16 @@ class QuotaSums:
     def uses(self) -> list[QuotaUse]:
         now = self._clock.now()
         uses = []
-        for quota in self._quotas:
+        for quota in self.quotas:
             figures = self._figures[quota.prefix]
             is_counted = len(figures.counted_at) == self._store.topology.partitions
             age_s = now - min(figures.counted_at.values()) if is_counted else None
             uses.append(QuotaUse(quota, sum(figures.used_bytes.values()), age_s))
         return uses
+
+    def share_of(self, quota: Quota) -> float:
+        """This node's part of the bytes that a quota of `quotas` has left. Not positive if it is used up."""
+        return (quota.bytes_max - sum(self._figures[quota.prefix].used_bytes.values())) / len(self._node_ids())
 
     def serve(self, _request: Request | None = None) -> Reply:
         """The tallies of the partitions that this node leads."""
@@ -111,7 +115,7 @@ class QuotaSums:
         while True:
             self._have_changed.clear()
             pause_s = None
-            if self._quotas:
+            if self.quotas:
                 before = [each.used_bytes for each in self.uses()]
                 await self.refresh()
                 uses = self.uses()
@@ -122,19 +126,19 @@ class QuotaSums:
                 async with asyncio.timeout(pause_s):
                     await self._have_changed.wait()
 
-    async def refresh(self) -> None:
+    async def refresh(self, age_s_max: float = FRESH_S) -> None:
         """Ask all nodes for their tallies, unless that has just been done."""
         async with self._round:
             asked_at = self._clock.now()
-            if self._round_ended_at is not None and asked_at - self._round_ended_at < FRESH_S:
+            if self._round_ended_at is not None and asked_at - self._round_ended_at < age_s_max:
                 return
-            quotas = self._quotas
+            quotas = self.quotas
             request = Request(quota_tallies=True)
             replies = await ask_nodes(self._router, self._node_ids(), request, self.serve, self._answer_s_max)
             for reply in replies.values():
                 self._take(reply.quota_tallies, asked_at)
             self._enforce()
-            if quotas is self._quotas:
+            if quotas is self.quotas:
                 self._round_ended_at = self._clock.now()
 
     def _node_ids(self) -> list[str]:

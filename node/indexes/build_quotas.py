@@ -1,33 +1,96 @@
-"""Keeps the build of an index from beginning under a quota that is used up. See docs/operate/usage.md.
+"""Keeps the build of an index within the quotas. See docs/internals/usage.md.
 
-The entries of a build can take many times the space of their records.
+The entries of a build can take many times the space of their records, and come faster than the sums follow.
 """
 
+from collections import Counter
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from typing import Protocol
 
-from ...api._internal.access_rules import Permissions, Right
+from ...api._internal.access_rules import Permissions, Right, permissions_of
+from ...api.errors import RingholdError
+from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupMode
 from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
-from ...ring.topology import Quota
-from ..replication.proposals import Proposals
+from ...ring.topology import Quota, Topology
+from ..context import NodeContext
+from ..statemachine.encoding import NO_INDEXES, with_derived
 from ..statemachine.quotas import quota_exceeded
+from ..statemachine.sizes import sizes_of
+
+
+class Sums(Protocol):
+    """See admin/quota_sums.py."""
+
+    quotas: tuple[Quota, ...]
+
+    def share_of(self, quota: Quota) -> float: ...
+
+    async def refresh(self, age_s_max: float) -> None: ...
+
+
+@dataclass(slots=True)
+class BuildRoom:
+    """What a step may add. `added` is what this node's builds have added by prefix, since they last had it summed."""
+
+    shares: dict[Quota, float] = field(default_factory=dict)
+    added: Counter[bytes] = field(default_factory=Counter)
+    is_spent: bool = False
+
+    def problem(self, key: bytes) -> str:
+        """Why a record can't get entries; empty if it can."""
+        for quota, share in self.shares.items():
+            if share <= 0 and key.startswith(quota.prefix):
+                return build_refused(quota).message
+        return ""
+
+    def add(self, key: bytes, entries: bytes) -> None:
+        for quota, share in self.shares.items():
+            if entries and key.startswith(quota.prefix):
+                self.added[quota.prefix] += sizes_of(len(key), with_derived(NO_INDEXES, entries))[1]
+                self.is_spent |= self.added[quota.prefix] >= share
 
 
 class BuildQuotas:
-    """`read_mode` takes a deadline."""
+    """A standby builds what its source has, whatever its quotas. `read_mode` takes a deadline."""
 
-    def __init__(self, *, proposals: Proposals, read_mode: Callable[[float], Awaitable[ClusterMode]]) -> None:
-        self._proposals = proposals
+    def __init__(
+        self, *, context: NodeContext, sums: Sums, read_mode: Callable[[float], Awaitable[ClusterMode]]
+    ) -> None:
+        self._store = context.topology_store
+        self._sums = sums
         self._read_mode = read_mode
+        self._room = BuildRoom()
 
     async def check(self, user: Permissions | None, prefix: bytes, deadline: float) -> None:
-        """Raises QuotaExceeded, or another RingholdError. A standby builds what its source has."""
-        if (full := self._proposals.full_quotas) is None:
-            return
-        quota = next((each for each in full.quotas if forbids_build(each, user, prefix)), None)
-        if quota is not None and (await self._read_mode(deadline)).kind != ClusterMode.KIND_STANDBY:
-            raise quota_exceeded(
-                "the build of this index", {"prefix": quota.prefix.hex(), "limit": str(quota.bytes_max)}
-            )
+        """Whether a build may begin. Raises QuotaExceeded, or another RingholdError."""
+        full = [quota for quota, share in self._shares(user, prefix).items() if share <= 0]
+        if full and (await self._read_mode(deadline)).kind != ClusterMode.KIND_STANDBY:
+            raise build_refused(full[0])
+
+    async def sum_if_spent(self) -> None:
+        """Call it between two steps, when the first is applied."""
+        if self._room.is_spent:
+            await self._sums.refresh(0)
+            self._room = BuildRoom()
+
+    def room_for_step(self, entry: CatalogEntry, mode: GroupMode) -> BuildRoom:
+        self._room.shares = {}
+        if self._sums.quotas and mode.kind != GroupMode.KIND_STANDBY:
+            self._room.shares = self._shares(user_named(entry.started_by, self._store.topology), entry.prefix)
+        return self._room
+
+    def _shares(self, user: Permissions | None, prefix: bytes) -> dict[Quota, float]:
+        return {each: self._sums.share_of(each) for each in self._sums.quotas if forbids_build(each, user, prefix)}
+
+
+def user_named(name: str, topology: Topology) -> Permissions | None:
+    """None stands for a cluster without users. A user who was removed has no rights."""
+    return topology.access.permissions().get(name, permissions_of(name, ())) if name else None
+
+
+def build_refused(full: Quota) -> RingholdError:
+    return quota_exceeded("the build of this index", {"prefix": full.prefix.hex(), "limit": str(full.bytes_max)})
 
 
 def forbids_build(full: Quota, user: Permissions | None, prefix: bytes) -> bool:

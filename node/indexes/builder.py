@@ -34,6 +34,7 @@ from ..statemachine.stored_names import stored_name
 from ..storage import keyspace
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
+from .build_quotas import BuildQuotas, BuildRoom
 from .expired_records import is_expired, remove_expired
 from .survey import next_survey_step
 from .unique_steps import claim_entries
@@ -55,7 +56,9 @@ CLAIMING_S_MAX = 3.0
 class IndexBuilder:
     """Has a task only while there is work. `records` counts those that its steps have passed."""
 
-    def __init__(self, *, context: NodeContext, replication: Replication, submitter: Submitter) -> None:
+    def __init__(
+        self, *, context: NodeContext, replication: Replication, submitter: Submitter, quotas: BuildQuotas
+    ) -> None:
         self.records = 0
         self.may_survey = False
         self._context = context
@@ -63,6 +66,7 @@ class IndexBuilder:
         self._groups = replication.groups
         self._router = submitter.router
         self._submitter = submitter
+        self._quotas = quotas
         self._unfinished: dict[int, None] = {}
         """The groups that may have work, in the order in which it is done."""
 
@@ -111,6 +115,7 @@ class IndexBuilder:
 
     async def _take_step(self, group: int) -> bool:
         """False if there is nothing to do here."""
+        await self._quotas.sum_if_spent()
         if not self._has_work(group):
             return False
         engine, machine = self._context.engine, self._groups.state_machine(group)
@@ -120,7 +125,8 @@ class IndexBuilder:
         try:
             if (index := load_copy(engine, group).unfinished) is None:
                 return False
-            step = await with_pauses(next_step(engine, group, stamp, index), work_max=SLICE_WORK_MAX)
+            room = self._quotas.room_for_step(index.entry, machine.state.mode)
+            step = await with_pauses(next_step(engine, group, stamp, index, room), work_max=SLICE_WORK_MAX)
             if not self._has_work(group):
                 return False
             unfit = [record.key for record in step.records if record.problem]
@@ -179,7 +185,9 @@ class IndexBuilder:
         await applied
 
 
-def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Sliced[IndexStep]:
+def next_step(
+    reader: Reader, group: int, stamp: int, index: LocalIndex, room: BuildRoom | None = None
+) -> Sliced[IndexStep]:
     """The step at the position of an index that is being built or dropped. Raises Damaged.
 
     It reads all its rows before the first pause. It ends after a slice of work, because replicas apply it at once.
@@ -190,7 +198,7 @@ def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Slic
     bounds = keyspace.Bounds(index.position, keyspace.keys_with_prefix(entry.prefix).end)
     ((start, end),) = keyspace.row_ranges([group], bounds)
     step, size, examined = IndexStep(stamp=stamp, id=entry.id, start=index.position), 0, 0
-    cost = Cost()
+    cost, room, no_room = Cost(), room or BuildRoom(), ""
     for stored_key, stored in reader.scan(start, end, limit=STEP_RECORDS_MAX, bytes_max=STEP_BYTES_MAX):
         key, row = stored_key[keyspace.PREFIX_BYTES :], verify_checksum(stored)
         try:
@@ -205,12 +213,21 @@ def next_step(reader: Reader, group: int, stamp: int, index: LocalIndex) -> Slic
         except NotIndexable as error:
             step.records.add(key=key, version=record.version, problem=str(error))
         else:
-            if entries != (old := [each for each in derived if each[0] == name]):
+            old = [each for each in derived if each[0] == name]
+            if entries and entries != old and (no_room := room.problem(key)):
+                step.records.add(key=key, version=record.version, problem=no_room)
+            elif entries != old:
                 cost.work += (len(entries) + len(old)) * (len(key) + ROW_WORK)
-                size += len(step.records.add(key=key, version=record.version, entries=encode_derived(entries)).entries)
+                encoded = encode_derived(entries)
+                step.records.add(key=key, version=record.version, entries=encoded)
+                size += len(encoded)
+                room.add(key, encoded)
         examined += 1
-        if size >= STEP_BYTES_MAX or cost.work >= SLICE_WORK_MAX:
+        if size >= STEP_BYTES_MAX or cost.work >= SLICE_WORK_MAX or no_room or room.is_spent:
             break
-    if examined:
-        step.examined, step.next = examined, key + b"\x00"
+    step.examined = examined
+    # Only an applied failure lets it skip the rest. Replicas ignore the problem of a record that has changed since,
+    # and would then call the index ready (P15).
+    if examined and not (no_room and index.records_failed):
+        step.next = key + b"\x00"
     return step

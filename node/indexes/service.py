@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from ...api._internal.access_rules import Permissions, Right, permissions_of
+from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.indexes.index_definitions import FIRST_RULES
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
@@ -25,9 +25,9 @@ from ..statemachine.catalog import (
     entry_of,
     rules_of,
 )
-from ..statemachine.levels import LOOKUPS_LEVEL, REBUILDS_LEVEL
+from ..statemachine.levels import BUILD_USERS_LEVEL, LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ..statemachine.stored_names import public_name, stored_name
-from .build_quotas import BuildQuotas
+from .build_quotas import BuildQuotas, user_named
 from .builder import IndexBuilder
 from .catalogs import Catalogs
 from .claim_collector import ClaimCollector
@@ -73,7 +73,9 @@ class IndexService:
         self._context = context
         self._quotas = quotas
         submitter = Submitter(router=router, coordinator=transactions)
-        self.builder = builder = IndexBuilder(context=context, replication=replication, submitter=submitter)
+        self.builder = builder = IndexBuilder(
+            context=context, replication=replication, submitter=submitter, quotas=quotas
+        )
         self.catalogs = Catalogs(context=context, router=router, replica_set=replication.replica_set, builder=builder)
         self.coordinator = CatalogCoordinator(context=context, groups=replication.groups, catalogs=self.catalogs)
         self.claim_collector = ClaimCollector(
@@ -103,6 +105,7 @@ class IndexService:
                     raise name_taken(name, keys, user)
                 entry = entry_of(wanted, catalog.version + 1)
                 self._vouch_for_claims(entry)
+                self._note_starter(entry, user)
                 if await coordinator.replace(catalog, [*catalog.entries, entry], deadline):
                     self._context.log("index_created", index=name)
                     may_retry = False
@@ -116,8 +119,13 @@ class IndexService:
             if not may_retry or index.state != pb2.INDEX_STATE_FAILED:
                 return pb2.CreateIndexResponse(index=index)
             await self._quotas.check(user, entry.prefix, deadline)
+            self._note_starter(entry, user)
             if await self._build_again(entry, catalog, copies, deadline):
                 return pb2.CreateIndexResponse(index=await self._wait_for_build(entry, user, deadline))
+
+    def _note_starter(self, entry: CatalogEntry, user: Permissions | None) -> None:
+        if self._context.topology_store.topology.feature_level >= BUILD_USERS_LEVEL:
+            entry.started_by = "" if user is None else user.user
 
     def _vouch_for_claims(self, entry: CatalogEntry) -> None:
         """Let lookups rely on the claims of a new index, unless a node of 0.2.0 may commit an entry without one."""
@@ -208,6 +216,7 @@ class IndexService:
                 successor.is_dropped = True
             entry = new_successor(current, wanted, catalog.version + 1)
             self._vouch_for_claims(entry)
+            self._note_starter(entry, user)
             if await self.coordinator.replace(catalog, [*catalog.entries, entry], deadline):
                 self._context.log("index_rebuild_begun", index=entry.name)
                 begun = entry
@@ -265,11 +274,7 @@ class IndexService:
         return newest, [found[group] for group in partitions if group in found]
 
     def _permissions(self, author: Author | None) -> Permissions | None:
-        if author is None or not author.user:
-            return None
-        return self._context.topology_store.topology.access.permissions().get(
-            author.user, permissions_of(author.user, ())
-        )
+        return user_named(author.user, self._context.topology_store.topology) if author else None
 
     def _all_permissions(self) -> Iterator[Permissions]:
         yield from self._context.topology_store.topology.access.permissions().values()

@@ -26,10 +26,6 @@ class Supervisor:
         self._tasks: dict[asyncio.Task[object], None] = {}
         self._failed = False
 
-    @property
-    def has_failed(self) -> bool:
-        return self._failed
-
     def spawn(self, name: str, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `work` until it returns, is cancelled, or fails."""
         task = asyncio.get_running_loop().create_task(work, name=name)

@@ -58,6 +58,9 @@ POSTPONED_ROWS_LEVEL = 3
 SURVEYS_LEVEL = 4
 """Partitions note the fields of indexes in which a record has several values."""
 
+BUILD_USERS_LEVEL = 4
+"""The catalog says who has started a build."""
+
 _LATER_ZONE = re.compile(rb'"\$zone"\s*+:\s*+"(?!UTC")[A-Z<][^",]*+"')
 """A name, or a rule without changes."""
 

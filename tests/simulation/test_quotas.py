@@ -1,5 +1,6 @@
 """A prefix that has used up its quota can't grow by any kind of write, and all else goes on."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -20,6 +21,7 @@ from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ringhold.api.proto.ringhold.v1.usage_pb2 import ChangeQuotaRequest
 from ringhold.node.admin.quota_sums import IDLE_INTERVAL_S
+from ringhold.node.indexes import builder
 from ringhold.node.indexes.build_quotas import forbids_build
 from ringhold.node.own_records.saved_tallies import TALLY_PREFIX, load_tallies
 from ringhold.node.replication import tallies
@@ -126,7 +128,7 @@ async def test_a_refused_write_takes_no_unique_value_and_derived_entries_count()
         node = made.node(0)
         await store(node, {b"q/1": b'{"a":"x"}', b"q/2": b'{"b":"x"}'})
         await limit(node, b"q/", 0)
-        await built(node)  # no quota stops a build
+        await built(node)  # its prefix is shorter than that of the quota
         for key in (b"q/2", b"q/3"):
             with pytest.raises(QuotaExceeded):
                 await put(node, key, b'{"a":"y"}')
@@ -357,3 +359,60 @@ def test_only_who_may_change_a_full_quota_builds_an_index_around_it(prefix, stop
     users = Permissions("tenant", {Right.QUOTA: ()}), Permissions("operator", {Right.QUOTA: (b"q/",)}), None
     found = [forbids_build(Quota(b"q/", 0), user, prefix) for user in users]
     assert found == [stops_tenant, stops_operator, stops_operator]
+
+
+LISTS = {b"q/%036d" % number: json.dumps({"a": list(range(10))}).encode() for number in range(120)}
+"""9,240 bytes, and an index adds seven times as much."""
+
+
+async def build_over_lists(node, prefix, user=""):
+    request = indexes_pb2.CreateIndexRequest(definition={"name": "i", "prefix": prefix, "fields": ["a"]})
+    await node.indexes.create(request, soon(node), Author(user=user))
+    await settled(node)
+    (index,) = (await node.indexes.list_definitions(indexes_pb2.ListDefinitionsRequest(), soon(node))).indexes
+    return index
+
+
+@pytest.mark.parametrize(("user", "prefix"), [("tenant", b"q/"), ("tenant", b"q"), ("root", b"q/")])
+@virtual_time
+async def test_a_build_fails_where_it_uses_up_a_quota_and_can_be_repeated(user, prefix):
+    """With a higher quota, or on a shorter prefix by a user who may change the quota."""
+    role = Role("tenant", (Grant(Right.READ, b"q"), Grant(Right.WRITE, b"q"), Grant(Right.INDEX, b"i")))
+    access = ChangeAccessRequest(
+        operations=map(message_of, [User("root", ("admin",)), role, User("tenant", ("tenant",))])
+    )
+    async with cluster() as made:
+        await store(node := made.node(0), LISTS)
+        await limit(node, b"q/", 15_000)
+        await node.administration.access_commands.change_access(access, soon(node), None)
+        await pass_time(LAG_S)
+        index = await build_over_lists(node, prefix, user)
+        assert index.state == indexes_pb2.INDEX_STATE_FAILED
+        assert "has used up its quota of 15000 bytes" in index.failures[0].reason
+        assert index.records_done < len(LISTS) / 2
+        assert 15_000 <= (await du(node)).total_bytes < 20_000
+        if prefix == b"q/":
+            await limit(node, b"q/", 90_000, "root")
+        index = await build_over_lists(node, prefix, "root")
+        assert (index.state, index.records_done) == (indexes_pb2.INDEX_STATE_READY, len(LISTS))
+
+
+@virtual_time
+async def test_a_build_skips_no_records_while_those_that_it_fails_at_keep_changing(monkeypatch):
+    """P15: replicas ignore these failures, so the index becomes ready."""
+    propose = builder.IndexBuilder._propose
+
+    async def after_overwriting(self, group, index, step):
+        for record in step.records:
+            if record.problem:
+                left.remove(record.key)
+                await put(node, record.key, LISTS[record.key].replace(b"a", b"b"))
+        await propose(self, group, index, step)
+
+    monkeypatch.setattr(builder.IndexBuilder, "_propose", after_overwriting)
+    async with cluster(1) as made:
+        left = set(LISTS)
+        await store(node := made.node(0), LISTS)
+        await limit(node, b"q/", 9_300)
+        await pass_time(LAG_S)
+        assert ((await build_over_lists(node, b"q/")).state, len(left)) == (indexes_pb2.INDEX_STATE_READY, 1)

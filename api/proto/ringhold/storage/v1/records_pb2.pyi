@@ -476,7 +476,7 @@ class Catalog(_message.Message):
     def __init__(self, version: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[CatalogEntry, _Mapping]]] = ...) -> None: ...
 
 class CatalogEntry(_message.Message):
-    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped", "is_unique", "has_failed", "rules", "is_successor", "token_id", "claims_cluster_id", "filter")
+    __slots__ = ("id", "name", "prefix", "fields", "attempt", "is_dropped", "is_unique", "has_failed", "rules", "is_successor", "token_id", "claims_cluster_id", "filter", "started_by")
     ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
@@ -490,6 +490,7 @@ class CatalogEntry(_message.Message):
     TOKEN_ID_FIELD_NUMBER: _ClassVar[int]
     CLAIMS_CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     FILTER_FIELD_NUMBER: _ClassVar[int]
+    STARTED_BY_FIELD_NUMBER: _ClassVar[int]
     id: int
     name: str
     prefix: bytes
@@ -503,7 +504,8 @@ class CatalogEntry(_message.Message):
     token_id: int
     claims_cluster_id: str
     filter: str
-    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ..., is_unique: bool = ..., has_failed: bool = ..., rules: _Optional[int] = ..., is_successor: bool = ..., token_id: _Optional[int] = ..., claims_cluster_id: _Optional[str] = ..., filter: _Optional[str] = ...) -> None: ...
+    started_by: str
+    def __init__(self, id: _Optional[int] = ..., name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., attempt: _Optional[int] = ..., is_dropped: bool = ..., is_unique: bool = ..., has_failed: bool = ..., rules: _Optional[int] = ..., is_successor: bool = ..., token_id: _Optional[int] = ..., claims_cluster_id: _Optional[str] = ..., filter: _Optional[str] = ..., started_by: _Optional[str] = ...) -> None: ...
 
 class GroupCatalog(_message.Message):
     __slots__ = ("catalog", "indexes")
