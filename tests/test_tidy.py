@@ -262,6 +262,31 @@ def test_the_product_uses_what_we_agreed_on() -> None:
     assert violations(PRODUCT, IN_PRODUCT) == []
 
 
+ONE_WAY_TO_PAUSE = [
+    Ban(r"\bGenerator\[", "Sliced", unless=("api/_internal/slicing.py",)),
+    Ban(
+        r"(?m)^\w*(SLICE|PER_PAUSE|PER_YIELD|PER_STEP)\w*(: \w+)? = (?!.*\bWORK_PER_S)",
+        "a price, with Slice.spend or per_slice",
+        unless=("api/_internal/slicing.py", "node/runtime/slices.py"),
+    ),
+    Ban(r"yield (\w+\()?(WORK_PER_SLICE|SLICE_WORK_MAX)\b", "the work that was done, or NEEDS_PAUSE"),
+    Ban(r"\b(Slice|IterationSlice|with_pauses)\(.*(work|seconds)_max=\d", "a multiple of WORK_PER_SLICE"),
+]
+"""tests/unit/runtime/test_slices.py finds generators that are driven by hand."""
+
+
+def test_a_node_has_one_way_to_pause() -> None:
+    """It has one kind of generator, and every size of a slice follows from one budget."""
+    assert violations(python_files("node", "api/_internal"), ONE_WAY_TO_PAUSE) == []
+
+
+@pytest.mark.parametrize(
+    "line", ["Steps = Generator[Step, None, None]", "ROWS_PER_SLICE = 32", "yield WORK_PER_SLICE", "Slice(work_max=9)"]
+)
+def test_another_way_to_pause_is_found(line: str) -> None:
+    assert sum(bool(re.search(ban.pattern, f"\n{line}")) for ban in ONE_WAY_TO_PAUSE) == 1
+
+
 def test_reasons_are_members_of_the_enum() -> None:
     """The product writes `Reason.NO_QUORUM`, in which mypy finds a typo. Other things may have the same names."""
     homonyms = {

@@ -9,7 +9,10 @@ Sliced: TypeAlias = Generator[int, None, Result]
 """Yields wherever it may pause: the work since the last time, in bytes (docs/internals/cost.md)."""
 
 WORK_PER_SLICE = 32 * 1024
-"""A node pauses after so much (node/runtime/slices.py): less than half a millisecond, which a Get may have to wait."""
+"""A node pauses after so much (node/runtime/slices.py): less than half a millisecond, which a Get may have to wait.
+
+This is the one budget. Other modules name the prices of their items, and derive their sizes from it.
+"""
 
 WORK_PER_STEP = WORK_PER_SLICE // 4
 """A hot loop may add up so much before it yields. A node reads its clock only between two steps."""
@@ -17,6 +20,10 @@ WORK_PER_STEP = WORK_PER_SLICE // 4
 
 class Surcharge(int):
     """Work that ends slices, but does not count for the limits of patches: a patch that was legal must stay so."""
+
+
+NEEDS_PAUSE = Surcharge(2**40)
+"""Ends any slice, because the caller has something to do in the pause, such as warming keys or repairing damage."""
 
 
 class MemoryNotice(int):

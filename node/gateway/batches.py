@@ -10,6 +10,7 @@ import msgspec
 
 from ...api._internal.access_rules import Permissions
 from ...api._internal.documents.edits import check_added_zones, fit_to_level, work_to_check
+from ...api._internal.slicing import per_slice
 from ...api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, command_id
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
@@ -39,8 +40,8 @@ from .records import get_response, header_of, is_stale, stale_header_of
 from .routing.ordered_commands import run_in_order
 from .submitter import Submitter
 
-OPERATIONS_PER_SLICE = 128
-"""So many light ones are checked in a slice. A larger batch waits for its turn before it begins."""
+OPERATION_WORK = 256
+"""Of passing a light operation on. A batch that exceeds a slice waits for its turn before it begins."""
 
 LIGHT_OPERATION_BYTES_MAX = 256
 """The work of parsing is not counted for so small an operation."""
@@ -131,7 +132,7 @@ class BatchInProgress:
         """See `Gateway.batch`. The records that it reads take `room`."""
         response = kv_pb2.BatchResponse()
         self._results = [response.results.add() for _ in range(len(request.operations))]
-        self._is_large = len(self._results) > OPERATIONS_PER_SLICE
+        self._is_large = len(self._results) > per_slice(OPERATION_WORK)
         if self._is_large:
             self._filling = Slice()
             await next_slice()
@@ -165,7 +166,7 @@ class BatchInProgress:
         topology = self._topology()
         partitions, work = topology.partitions, 0
         checking = Slice(work_max=CHECKING_WORK_MAX, seconds_max=COMMANDS_S_MAX)
-        light_work = CHECKING_WORK_MAX // OPERATIONS_PER_SLICE
+        light_work = CHECKING_WORK_MAX // per_slice(OPERATION_WORK)
         step_work = CHECKING_WORK_MAX // 8
         for position, operation in enumerate(request.operations):
             if position and work >= step_work:
@@ -308,10 +309,11 @@ class BatchInProgress:
         group = group_of_partition(commands[0].partition)
         anchors: list[int] = []
         try:
-            for start in range(0, len(unanchored), OPERATIONS_PER_SLICE):
+            count = per_slice(OPERATION_WORK)
+            for start in range(0, len(unanchored), count):
                 if self._is_large:
                     await next_slice()
-                ids = [each.request_id for each in unanchored[start : start + OPERATIONS_PER_SLICE]]
+                ids = [each.request_id for each in unanchored[start : start + count]]
                 anchors += await first_attempts_ms(self._router, group, ids, self._owner, self._deadline)
         except RingholdError as error:
             self._fail((position for each in commands for position in each.positions), error)

@@ -12,6 +12,7 @@ from ...api.errors import RingholdError
 from ..context import NodeContext
 from ..gateway.routing.router import Router
 from ..gateway.transactions.coordinator import Coordinator
+from ..runtime.slices import Slice
 from ..scrub.checks import DamagedPart, ScrubFinding, ScrubStep, abbreviate, size_of
 from ..scrub.progress import unread
 from ..statemachine.catalog import READY, load_copy
@@ -21,7 +22,8 @@ from ..storage.keyspace import PREFIX_BYTES, Bounds, index_range, split_index_ke
 from .claim_lookup import ENTRIES_MAX, ClaimLookup, HeldEntry
 
 STEP_S_MAX = 3.0
-INDEXES_PER_SLICE = 64
+INDEX_WORK = 512
+"""Of looking for the first entry of an index."""
 
 RECHECK_S = 5.0
 """How soon `health` notices that a duplicate is corrected. Each check costs a small transaction."""
@@ -70,9 +72,11 @@ class ClaimAudit:
 
     async def compare(self, group: int, rest: Bounds | None) -> AsyncGenerator[ScrubStep, None]:
         """Compare the unique entries of a replica. Raises RingholdError if their claims can't be read or locked."""
-        for number, name in enumerate(sorted(self._unique_indexes(group)), 1):
-            if number % INDEXES_PER_SLICE == 0:  # an index without entries here has no step of its own
+        slice_ = Slice()
+        for name in sorted(self._unique_indexes(group)):
+            if slice_.spend(INDEX_WORK):  # an index without entries here has no step of its own
                 yield ScrubStep(0, 0)
+                slice_.renew()
             part = IndexPart(group, name)
             start = unread(part.bounds, rest).start
             is_first = self._first_duplicates.get(part, start) >= start
@@ -82,6 +86,7 @@ class ClaimAudit:
                         is_first = False
                         self._watch(part, duplicate)
                     yield step
+                    slice_.renew()
 
     def _unique_indexes(self, group: int) -> list[str]:
         try:

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from math import inf
 
+from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import MIB
 from ...gossip.alignment import aligned_pause_s
 from ..context import NodeSettings
@@ -19,7 +20,9 @@ from ..raft.replica import QUIET_S_MIN, Replica
 from ..raft.states import RecoveredReplica, ReplicaConfig
 from ..raft.support import DiskRoom, Support
 from ..runtime.clock import Clock
+from ..runtime.event_loop import next_iteration
 from ..runtime.histogram import Histogram
+from ..runtime.slices import Slice
 from ..statemachine.cost import SLICE_WORK_MAX
 from ..statemachine.levels import DIVIDED_RANGES_LEVEL, POSTPONED_ROWS_LEVEL
 from ..storage.engine import Engine
@@ -62,8 +65,8 @@ LOG_CHECK_INTERVAL_S = 0.25
 TRANSACTIONS_INTERVAL_S = 0.2
 """How late a leader notices a transaction that is overdue."""
 
-REPLICAS_PER_SLICE = 256
-"""Replicas that are ticked before other tasks get a turn (P8)."""
+TICK_WORK = 128
+"""Of ticking one replica."""
 
 SYNC_STUCK_S = 1.0
 """If a sync takes longer, the node transfers its leaderships."""
@@ -271,11 +274,12 @@ class Replication:
                 look_at_logs_at = now + LOG_CHECK_INTERVAL_S
                 long_logs.check(now)
             replicas = list(self._replicas.values())
-            for start in range(0, len(replicas), REPLICAS_PER_SLICE):
-                if start:
-                    await asyncio.sleep(0)
+            slice_, count = Slice(), WORK_PER_STEP // TICK_WORK
+            for start in range(0, len(replicas), count):
+                if start and slice_.spend(count * TICK_WORK):
+                    await slice_.pause(next_iteration)
                     now = self._clock.now()
-                some = replicas[start : start + REPLICAS_PER_SLICE]
+                some = replicas[start : start + count]
                 self.write_loop.tick(some, now)
                 for replica in some:
                     if cache_bytes < BYTES_IN_MEMORY_MAX:

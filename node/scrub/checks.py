@@ -1,11 +1,11 @@
 """What a scrub verifies: checksums, records against their index entries, and the counters of a group.
 
-Each check is a generator that reads slices of a few milliseconds (P8), each in its own view of the engine. Concurrent
+Each check reads slices of a few milliseconds (P8), each in its own view of the engine, and reports each. Concurrent
 writes do not disturb it, because a record and its index entries change in one batch, unless the record is marked as
 postponed. See docs/operate/troubleshoot.md.
 """
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from enum import Enum, auto
@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 from ...api._internal.indexes.index_definitions import IndexDefinition
 from ...api._internal.indexes.index_derivation import NotIndexable, deriver_of
 from ...api._internal.keys import prefix_end
-from ...api._internal.slicing import Sliced
+from ...api._internal.slicing import NEEDS_PAUSE, Sliced, per_slice
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import (
     Claim,
@@ -52,9 +52,10 @@ from ..storage.engine import Engine, EngineView, Row, ViewClosed
 from ..storage.keyspace import Bounds, Kind
 from .progress import unread
 
-ROWS_PER_SLICE_MAX = 32
-BYTES_PER_SLICE_MAX = 256 * KIB
-"""A slice also ends by its work (statemachine/cost.py), because a small row can have many entries or a large record."""
+CHECKED_ROW_WORK = KIB
+"""Of a small row. The entries of a row, and the record of an entry, are counted when they are met."""
+
+BYTES_PER_SCAN_MAX = 256 * KIB
 
 ENTRIES_PER_LOOKUP = 256
 
@@ -106,7 +107,30 @@ class ScrubStep(NamedTuple):
     rest: Bounds | None = None
 
 
-ScrubSteps: TypeAlias = Generator[ScrubStep, None, None]
+@dataclass(slots=True)
+class Checking:
+    """What a check reads with, and where it leaves the result of a slice."""
+
+    open_view: OpenView
+    now: Now
+    _step: ScrubStep | None = None
+
+    def report(self, step: ScrubStep) -> int:
+        """Yield the result. It ends the slice, so that damage is repaired before the rows change."""
+        assert self._step is None, "the findings of the last slice would be lost"
+        self._step = step
+        return NEEDS_PAUSE
+
+    def next_step(self, check: Sliced[None]) -> ScrubStep | None:
+        """Run a slice of a check. The step is empty after a pause within a record, and None at the end."""
+        try:
+            Slice(now=self.now, work_max=SLICE_WORK_MAX).advance(check)
+        except StopIteration:
+            return None
+        step, self._step = self._step, None
+        return step or ScrubStep(0, 0)
+
+
 CheckRows: TypeAlias = Callable[[EngineView, Sequence[Row]], ScrubStep]
 
 
@@ -140,79 +164,77 @@ COUNTED_KINDS = {
 }
 
 
-def check_group(
-    open_view: OpenView, now: Now, group: int, counted: RecordCount, rest: Bounds | None = None
-) -> ScrubSteps:
+def check_group(checking: Checking, group: int, counted: RecordCount, rest: Bounds | None = None) -> Sliced[None]:
     """Verify the rows of a healthy replica. The ranges must ascend, so that `rest` says which are done."""
-    yield from check_records(open_view, now, group, counted, rest)
-    yield from check_range(open_view, keyspace.kind_range(Kind.INDEX, group), partial(check_index_rows, now), rest)
-    yield from check_range(open_view, keyspace.kind_range(Kind.EXPIRY, group), partial(check_expiry_rows, now), rest)
+    yield from check_records(checking, group, counted, rest)
+    yield from check_range(
+        checking, keyspace.kind_range(Kind.INDEX, group), partial(check_index_rows, checking.now), rest
+    )
+    yield from check_range(
+        checking, keyspace.kind_range(Kind.EXPIRY, group), partial(check_expiry_rows, checking.now), rest
+    )
     table, shares = keyspace.kind_range(Kind.DEDUPE, group), keyspace.dedupe_key(group, SHARES_MINUTE, b"")
     check_outcomes = content_check(decode_stored_outcome, DamagedPart.ROWS, lambda _: "the outcome of a request")
-    yield from check_range(open_view, Bounds(table.start, shares), check_outcomes, rest)
+    yield from check_range(checking, Bounds(table.start, shares), check_outcomes, rest)
     check_shares = content_check(decode_share, DamagedPart.ROWS, lambda _: "a user's share of the outcomes")
-    yield from check_range(open_view, Bounds(shares, table.end), check_shares, rest)
+    yield from check_range(checking, Bounds(shares, table.end), check_shares, rest)
     check_changes = content_check(decode_change, DamagedPart.ROWS, lambda _: "a change in the history")
-    yield from check_range(open_view, keyspace.kind_range(Kind.HISTORY, group), check_changes, rest)
+    yield from check_range(checking, keyspace.kind_range(Kind.HISTORY, group), check_changes, rest)
     check_catalog = content_check(decode_catalog, DamagedPart.ROWS, lambda _: "the catalog of indexes")
-    if findings := catalog_findings(open_view, group):
-        yield ScrubStep(0, 0, findings)
-    yield from check_range(open_view, keyspace.kind_range(Kind.CATALOG, group), check_catalog, rest)
+    if findings := catalog_findings(checking.open_view, group):
+        yield checking.report(ScrubStep(0, 0, findings))
+    yield from check_range(checking, keyspace.kind_range(Kind.CATALOG, group), check_catalog, rest)
     check_preserved = content_check(decode_preserved, DamagedPart.ROWS, lambda _: "a row of an instant")
-    yield from check_range(open_view, keyspace.kind_range(Kind.PRESERVED, group), check_preserved, rest)
+    yield from check_range(checking, keyspace.kind_range(Kind.PRESERVED, group), check_preserved, rest)
     for kind in COUNTED_KINDS:
-        yield from check_counted_rows(open_view, now, group, kind, counted, rest)
+        yield from check_counted_rows(checking, group, kind, counted, rest)
 
 
-def check_log_and_vote(open_view: OpenView, group: int, rest: Bounds | None) -> ScrubSteps:
+def check_log_and_vote(checking: Checking, group: int, rest: Bounds | None) -> Sliced[None]:
     """Verify the log, the vote and the record that every replica has."""
     vote, replica = keyspace.vote_key(group), keyspace.replica_key(group)
-    with closing(open_view()) as view:
-        yield ScrubStep(
-            2,
-            sum(len(view.get(key) or b"") for key in (vote, replica)),
-            [
-                *check_single(view, vote, HardState.FromString, DamagedPart.VOTE, "the vote"),
-                *check_single(
-                    view, replica, ReplicaRecord.FromString, DamagedPart.REPLICA, "the record of the replica"
-                ),
-            ],
-        )
+    with closing(checking.open_view()) as view:
+        size = sum(len(view.get(key) or b"") for key in (vote, replica))
+        findings = [
+            *check_single(view, vote, HardState.FromString, DamagedPart.VOTE, "the vote"),
+            *check_single(view, replica, ReplicaRecord.FromString, DamagedPart.REPLICA, "the record of the replica"),
+        ]
+    yield checking.report(ScrubStep(2, size, findings))
     summary = keyspace.log_summary_key(group)
     check_summary = content_check(LogSummary.FromString, DamagedPart.LOG, lambda _: "the summary of the log")
-    with closing(open_view()) as view:
+    with closing(checking.open_view()) as view:
         if (stored := view.get(summary)) is not None:
-            yield check_summary(view, [(summary, stored)])
+            yield checking.report(check_summary(view, [(summary, stored)]))
     check_entries = content_check(
         LogEntry.FromString,
         DamagedPart.LOG,
         lambda stored_key: f"entry {keyspace.split_log_key(stored_key)[1]} of the log",
     )
-    yield from check_range(open_view, keyspace.kind_range(Kind.LOG, group), check_entries, rest)
+    yield from check_range(checking, keyspace.kind_range(Kind.LOG, group), check_entries, rest)
 
 
-def check_node_records(open_view: OpenView) -> ScrubSteps:
+def check_node_records(checking: Checking) -> Sliced[None]:
     """Verify the checksums of the node's own records."""
     start = keyspace.node_key("")
-    yield from check_range(open_view, Bounds(start, prefix_end(start)), check_node_rows)
+    yield from check_range(checking, Bounds(start, prefix_end(start)), check_node_rows)
 
 
-def check_range(open_view: OpenView, bounds: Bounds, check: CheckRows, rest: Bounds | None = None) -> ScrubSteps:
+def check_range(checking: Checking, bounds: Bounds, check: CheckRows, rest: Bounds | None = None) -> Sliced[None]:
     """Verify all rows that a range contains now. Each slice has its own view.
 
     The end is fixed at the start, because a log may grow as fast as a slow scrub reads it.
     """
     bounds = unread(bounds, rest)
-    start, end = bounds.start, current_end(open_view, bounds)
-    limit = ROWS_PER_SLICE_MAX
+    start, end = bounds.start, current_end(checking.open_view, bounds)
+    limit = per_slice(CHECKED_ROW_WORK)
     while True:
-        with closing(open_view()) as view:
+        with closing(checking.open_view()) as view:
             rows = view.scan(start, end, limit=limit, bytes_max=DECODED_BYTES_MAX)
             if not rows:
                 return
             step = check(view, rows)
         start, limit = rows[step.records - 1][0] + b"\x00", next_limit(limit, step.bytes)
-        yield step._replace(rest=Bounds(start, end))
+        yield checking.report(step._replace(rest=Bounds(start, end)))
 
 
 def current_end(open_view: OpenView, bounds: Bounds) -> bytes:
@@ -222,58 +244,60 @@ def current_end(open_view: OpenView, bounds: Bounds) -> bytes:
     return last[0][0] + b"\x00" if last else bounds.start
 
 
-def check_records(open_view: OpenView, now: Now, group: int, counted: RecordCount, rest: Bounds | None) -> ScrubSteps:
+def check_records(checking: Checking, group: int, counted: RecordCount, rest: Bounds | None) -> Sliced[None]:
     """Verify the state and the records of a group, in one view for up to COUNT_S_MAX, so that they can be counted."""
     bounds = unread(keyspace.kind_range(Kind.ROW, group), rest)
     counted.is_one_view = rest is None
-    start, limit, began = bounds.start, ROWS_PER_SLICE_MAX, now()
-    end = current_end(open_view, bounds)
-    view = open_view()
+    start, limit, began = bounds.start, per_slice(CHECKED_ROW_WORK), checking.now()
+    end = current_end(checking.open_view, bounds)
+    view = checking.open_view()
     try:
         state_key = keyspace.state_key(group)
         findings = check_single(view, state_key, GroupState.FromString, DamagedPart.ROWS, "the state")
         if not findings:
             counted.state = decode_message(GroupState, view.get(state_key) or b"")
-        yield ScrubStep(1, len(view.get(state_key) or b""), findings)
+        yield checking.report(ScrubStep(1, len(view.get(state_key) or b""), findings))
         while True:
-            if now() - began > COUNT_S_MAX or not counted.is_one_view:
+            if checking.now() - began > COUNT_S_MAX or not counted.is_one_view:
                 view.close()
-                view, counted.is_one_view = open_view(), False
+                view, counted.is_one_view = checking.open_view(), False
             try:
-                rows = view.scan(start, end, limit=limit, bytes_max=2 * BYTES_PER_SLICE_MAX)
-                step = yield from check_record_rows(view, now, group, rows, counted)
+                rows = view.scan(start, end, limit=limit, bytes_max=2 * BYTES_PER_SCAN_MAX)
+                step = yield from check_record_rows(view, checking.now, group, rows, counted)
             except ViewClosed:
                 counted.is_one_view = False
                 continue
             if not rows:
                 break
             start, limit = rows[step.records - 1][0] + b"\x00", next_limit(limit, step.bytes)
-            yield step._replace(rest=Bounds(start, end))
+            yield checking.report(step._replace(rest=Bounds(start, end)))
     finally:
         view.close()
-    yield ScrubStep(0, 0, count_findings(group, counted))
+    yield checking.report(ScrubStep(0, 0, count_findings(group, counted)))
 
 
 def check_counted_rows(
-    open_view: OpenView, now: Now, group: int, kind: Kind, counted: RecordCount, rest: Bounds | None
-) -> ScrubSteps:
+    checking: Checking, group: int, kind: Kind, counted: RecordCount, rest: Bounds | None
+) -> Sliced[None]:
     """Verify the rows of transactions or unique indexes, and their counters if one view lasts for all of them."""
     (start, end), of_kind = keyspace.kind_range(kind, group), COUNTED_KINDS[kind]
-    check, began, count, size = partial(check_rows_of_kind, of_kind), now(), 0, 0
+    check, began, count, size = partial(check_rows_of_kind, of_kind), checking.now(), 0, 0
     if rest is not None and rest.start >= start:  # some were read in an earlier view
-        yield from check_range(open_view, Bounds(start, end), check, rest)
+        yield from check_range(checking, Bounds(start, end), check, rest)
         return
-    with closing(open_view()) as view, suppress(ViewClosed):
+    with closing(checking.open_view()) as view, suppress(ViewClosed):
         state = readable_state(view, group)
-        while now() - began <= COUNT_S_MAX:
-            if not (rows := view.scan(start, end, limit=ROWS_PER_SLICE_MAX, bytes_max=BYTES_PER_SLICE_MAX)):
+        while checking.now() - began <= COUNT_S_MAX:
+            if not (rows := view.scan(start, end, limit=per_slice(CHECKED_ROW_WORK), bytes_max=BYTES_PER_SCAN_MAX)):
                 if state is not None and (problem := counter_problem(of_kind, state, count, size)):
-                    yield ScrubStep(0, 0, [ScrubFinding(DamagedPart.ROWS, problem, keyspace.state_key(group))])
+                    yield checking.report(
+                        ScrubStep(0, 0, [ScrubFinding(DamagedPart.ROWS, problem, keyspace.state_key(group))])
+                    )
                 return
             start, count, size = rows[-1][0] + b"\x00", count + len(rows), size + sum(len(each) for _, each in rows)
-            yield check(view, rows)._replace(rest=Bounds(start, end))
+            yield checking.report(check(view, rows)._replace(rest=Bounds(start, end)))
     counted.is_one_view = False
-    yield from check_range(open_view, Bounds(start, end), check)
+    yield from check_range(checking, Bounds(start, end), check)
 
 
 def check_rows_of_kind(kind: CountedKind, _: EngineView, rows: Sequence[Row]) -> ScrubStep:
@@ -314,7 +338,7 @@ def readable_state(view: EngineView, group: int) -> GroupState | None:
 
 def next_limit(limit: int, size: int) -> int:
     """The number of rows for the next slice, if `limit` rows had `size` bytes."""
-    return max(1, limit // 2) if size > BYTES_PER_SLICE_MAX else min(ROWS_PER_SLICE_MAX, limit * 2)
+    return max(1, limit // 2) if size > BYTES_PER_SCAN_MAX else min(per_slice(CHECKED_ROW_WORK), limit * 2)
 
 
 def count_findings(group: int, counted: RecordCount) -> list[ScrubFinding]:
@@ -329,13 +353,10 @@ def count_findings(group: int, counted: RecordCount) -> list[ScrubFinding]:
 
 def check_record_rows(
     view: EngineView, now: Now, group: int, rows: Sequence[Row], counted: RecordCount
-) -> Generator[ScrubStep, None, ScrubStep]:
-    """Verify the first records, and that all of their index entries exist. Adds them to `counted`.
-
-    Yields an empty step for each pause within a record.
-    """
+) -> Sliced[ScrubStep]:
+    """Verify the first records, and that all of their index entries exist. Adds them to `counted`."""
     slice_ = Slice(now=now, work_max=SLICE_WORK_MAX)
-    count = 0
+    count = work = 0
     findings: list[ScrubFinding] = []
     wanted: dict[bytes, bytes] = {}
     readable: list[tuple[bytes, bytes, list[IndexEntry]]] = []
@@ -360,15 +381,15 @@ def check_record_rows(
                 ScrubFinding(DamagedPart.ROWS, f"the record of {abbreviate(key)} has no expiry entry", entry)
             )
         derived = derived_entries(stored)
-        slice_.spend(decoding_work(stored[HEADER_BYTES + ROW_HEAD_BYTES :]))
+        slice_.spend(decoded := decoding_work(stored[HEADER_BYTES + ROW_HEAD_BYTES :]))
+        work += decoded
         readable.append((key, record.value, derived))
         wanted |= {keyspace.index_key(group, name, value, key): key for name, value in (*record.indexes, *derived)}
-    missing = yield from in_steps(check_entries_exist(view, wanted), slice_)
+    missing = yield from check_entries_exist(view, wanted)
+    yield work
     # Deriving comes last and needs no view. It can outlast one, and would then begin again and again.
     for key, value, derived in readable:
-        if catalog is not None and (
-            problem := (yield from in_steps(check_derived(catalog, key, value, derived), slice_))
-        ):
+        if catalog is not None and (problem := (yield from check_derived(catalog, key, value, derived))):
             description = f"the record of {abbreviate(key)} {problem}"
             findings.append(ScrubFinding(DamagedPart.ROWS, description, keyspace.row_key(group, key)))
     findings += missing
@@ -387,18 +408,6 @@ def check_entries_exist(view: EngineView, wanted: Mapping[bytes, bytes]) -> Slic
                 findings.append(ScrubFinding(DamagedPart.ROWS, description, entry))
         yield sum(map(len, some)) + len(some) * ROW_WORK
     return findings
-
-
-def in_steps(steps: Sliced[Content], slice_: Slice) -> Generator[ScrubStep, None, Content]:
-    """Run a computation, and pause with an empty step after each slice."""
-    while True:
-        try:
-            slice_.advance(steps)
-        except StopIteration as end:
-            result: Content = end.value
-            return result
-        yield ScrubStep(0, 0)
-        slice_.renew()
 
 
 def derived_entries(stored: bytes) -> list[IndexEntry]:

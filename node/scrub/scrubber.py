@@ -6,11 +6,12 @@ continues at its position afterwards, as it does after a restart.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Generator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import aclosing, closing
 from dataclasses import replace
 from typing import Protocol
 
+from ...api._internal.slicing import Sliced
 from ...api.errors import Conflict, Reason, RingholdError, Unavailable
 from ...api.limits import KIB, MIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import ReplicaRecord
@@ -25,6 +26,7 @@ from ..storage.checksums import Damaged
 from ..storage.engine import WriteBatch
 from ..storage.replica_records import GONE, HEALTHY
 from .checks import (
+    Checking,
     DamagedPart,
     RecordCount,
     ScrubFinding,
@@ -288,9 +290,14 @@ class Scrubber:
 
     async def _checks_of(self, scrub_pass: ScrubPass, group: int | None) -> AsyncGenerator[ScrubStep, None]:
         """The slices of one group: first its own rows, and then its unique entries against their claims."""
-        with closing(self._group_steps(scrub_pass, group)) as local_steps:
-            for step in local_steps:
-                yield step
+        checking = Checking(self._engine.snapshot, self._clock.now)
+        for check, record in self._local_checks(checking, scrub_pass, group):
+            with closing(check):
+                while (step := checking.next_step(check)) is not None and self._has_rows_of(group, record):
+                    for finding in step.findings:
+                        if self._has_rows_of(group, record):
+                            self._handle_finding(scrub_pass, group, finding)
+                    yield step
         if group is None or group == SYSTEM_GROUP or self._replica_set.records[group].status != HEALTHY:
             return
         scrub_pass.enter(group, Stage.CLAIMS)
@@ -321,39 +328,24 @@ class Scrubber:
             groups_uncompared=scrub_pass.groups_uncompared,
         )
 
-    def _group_steps(self, scrub_pass: ScrubPass, group: int | None) -> Generator[ScrubStep, None, None]:
-        """Verify one group, or the node's own records if `group` is None. Findings are handled at once."""
-        view, now = self._engine.snapshot, self._clock.now
+    def _local_checks(
+        self, checking: Checking, scrub_pass: ScrubPass, group: int | None
+    ) -> Iterator[tuple[Sliced[None], ReplicaRecord | None]]:
+        """Those of one group, or of the node's own records. That of the rows comes with the record of their replica."""
         if group is None:
-            yield from self._handle_findings(scrub_pass, None, None, check_node_records(view))
+            yield check_node_records(checking), None
             return
         record = self._replica_set.records[group]
         if record.status == HEALTHY and scrub_pass.enter(group, Stage.ROWS):
             counted = RecordCount()
-            steps = check_group(view, now, group, counted, scrub_pass.position.rest)
-            yield from self._handle_findings(scrub_pass, group, record, steps)
+            yield check_group(checking, group, counted, scrub_pass.position.rest), record
             scrub_pass.groups_uncounted += not counted.is_one_view
         if record.status != GONE and scrub_pass.enter(group, Stage.LOG):
-            steps = check_log_and_vote(view, group, scrub_pass.position.rest)
-            yield from self._handle_findings(scrub_pass, group, None, steps)
+            yield check_log_and_vote(checking, group, scrub_pass.position.rest), None
 
-    def _handle_findings(
-        self,
-        scrub_pass: ScrubPass,
-        group: int | None,
-        record: ReplicaRecord | None,
-        steps: Generator[ScrubStep, None, None],
-    ) -> Generator[ScrubStep, None, None]:
-        """Handle the findings of the steps. Ends early if the rows are no longer those that `record` describes."""
-        with closing(steps):
-            for step in steps:
-                if record is not None and self._replica_set.records[group or 0] is not record:
-                    return
-                for finding in step.findings:
-                    self._handle_finding(scrub_pass, group, finding)
-                    if record is not None and self._replica_set.records[group or 0] is not record:
-                        break
-                yield step
+    def _has_rows_of(self, group: int | None, record: ReplicaRecord | None) -> bool:
+        """False if the rows that a check has begun with were given up or replaced."""
+        return record is None or self._replica_set.records[group or 0] is record
 
     def _handle_finding(self, scrub_pass: ScrubPass, group: int | None, finding: ScrubFinding) -> None:
         action = self._repair(group, finding)

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from ...api._internal.slicing import Result, Sliced
-from ...api.limits import KIB, MIB
+from ...api._internal.slicing import WORK_PER_SLICE, Result, Sliced
+from ...api.limits import KIB
 from ..storage.engine import WriteBatch
 from ..storage.keyspace import END
 from .encoding import NO_INDEXES, SIZE_BYTES
@@ -26,7 +26,7 @@ DECODED_ENTRY_WORK = 4 * ENTRY_WORK
 PATCH_WORK = 8 * KIB
 """What a leader spends on the smallest patch, or on the comparison of a field."""
 
-SLICE_WORK_MAX = 2 * MIB
+SLICE_WORK_MAX = 64 * WORK_PER_SLICE
 """A slice of commands, of a build or of a scrub. Raising it delays all other requests for longer."""
 
 CHECKING_WORK_MAX = SLICE_WORK_MAX // 2

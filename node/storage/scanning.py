@@ -4,12 +4,12 @@ from collections.abc import Iterator
 
 from .engine import Reader, Row
 
-ROWS_PER_SLICE = 256
-BYTES_PER_SLICE = 1024 * 1024
+ROWS_PER_SCAN = 256
+BYTES_PER_SCAN = 1024 * 1024
 
 
 def scan_all(reader: Reader, start: bytes, end: bytes) -> Iterator[Row]:
     """Yield the rows with start <= key < end in ascending order. Includes rows written ahead of the current slice."""
-    while start < end and (rows := reader.scan(start, end, limit=ROWS_PER_SLICE, bytes_max=BYTES_PER_SLICE)):
+    while start < end and (rows := reader.scan(start, end, limit=ROWS_PER_SCAN, bytes_max=BYTES_PER_SCAN)):
         yield from rows
         start = rows[-1][0] + b"\x00"

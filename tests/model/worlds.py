@@ -96,11 +96,11 @@ def draw_world(seed: int) -> World:
         RANGE_KEYS_MAX=1,
         KEYS_PER_PAGE_MAX=2,
         STEP_RECORDS_MAX=1,
-        OPERATIONS_PER_SLICE=3,
-        MATCH_WORK=16_384,
+        OPERATION_WORK=160,
+        MATCH_WORK=200,
         CLAIMS_PER_PART_MAX=2,
     )
-    if constants.keys() & {"OPERATIONS_PER_SLICE", "MATCH_WORK"}:  # results and pages pause as often
+    if constants.keys() & {"OPERATION_WORK", "MATCH_WORK"}:  # a slice then has two or three of them
         constants["WORK_PER_SLICE"] = 512
     if "value_bytes_max" in limits and dice.chance(0.7):  # the budgets are at least a multiple of this limit
         # Any single patch must fit, because the model accepts a refusal only in a batch or a transaction.

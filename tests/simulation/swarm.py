@@ -144,7 +144,7 @@ LIMITS: Mapping[str, Limit] = {
         0.3,
         [
             (seams.REPLICATION_INIT, with_tiny_slices),
-            *constants("OPERATIONS_PER_SLICE", 2, batches),
+            *constants("OPERATION_WORK", 16_384, batches),
             *constants("MATCH_WORK", 16_384, local_query),
             *constants("WORK_PER_SLICE", 512, slices),
             *constants("CHECKING_WORK_MAX", 1, batches),

@@ -5,6 +5,7 @@ import json
 
 import pytest
 from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
+from support.scrubbing import steps_of
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
@@ -410,7 +411,7 @@ async def test_a_scrub_pauses_between_the_indexes_of_a_record(derived):
         engine, records, findings = made.machines[0].engine, 0, []
         derived.sums.clear()
         group = group_of_partition(partition_of(b"{a}", PARTITIONS))
-        for step in checks.check_group(engine.snapshot, node._clock.now, group, counted := checks.RecordCount()):
+        for step in steps_of(checks.check_group, engine, group, counted := checks.RecordCount()):
             records, findings = records + step.records, [*findings, *step.findings]
             await asyncio.sleep(0)
     assert (findings, counted.keys, sum(derived.sums)) == ([], 5, 5 * 32)

@@ -6,6 +6,7 @@ from simulation.test_claim_audit import DUPLICATES, problems_of, store_without_c
 from simulation.test_index_builds import damage_on
 from simulation.test_unique_builds import built, numbered, store
 from support.damage import flip_bit
+from support.scrubbing import steps_of
 from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
@@ -33,7 +34,7 @@ async def test_a_node_that_crashes_in_every_stage_is_verified(monkeypatch):
     """No process lives long enough for a single range, and half a range is not mistaken for missing rows."""
     monkeypatch.setattr(scrubber, "FIRST_PASS_DELAY_S", 0)
     monkeypatch.setattr(scrubber, "SAVE_INTERVAL_S", 0.1)
-    monkeypatch.setattr(checks, "ROWS_PER_SLICE_MAX", 8)
+    monkeypatch.setattr(checks, "CHECKED_ROW_WORK", 4_096)
     monkeypatch.setattr(claim_audit, "ENTRIES_MAX", 8)
     monkeypatch.setattr(machines, "SCRUB_BYTES_PER_S", 0)
     async with cluster(1) as made:
@@ -56,14 +57,13 @@ async def test_a_node_that_crashes_in_every_stage_is_verified(monkeypatch):
 
 @virtual_time
 async def test_a_check_continues_after_any_slice_with_exactly_the_other_rows(monkeypatch):
-    monkeypatch.setattr(checks, "ROWS_PER_SLICE_MAX", 2)
+    monkeypatch.setattr(checks, "CHECKED_ROW_WORK", 16_384)
     async with cluster(1) as made:
         await built(node := made.node(0))
         await store(node, numbered(24))
 
         def slices(group, rest):
-            view = made.machines[0].engine.snapshot
-            steps = list(checks.check_group(view, lambda: 0.0, group, checks.RecordCount(), rest))
+            steps = list(steps_of(checks.check_group, made.machines[0].engine, group, checks.RecordCount(), rest))
             assert not any(step.findings for step in steps)
             return [step for step in steps if step.rest]
 

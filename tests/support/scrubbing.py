@@ -1,9 +1,15 @@
 """The checks of a scrub on one replica, without its throttle and its repairs."""
 
-from ringhold.node.scrub.checks import RecordCount, check_group
+from ringhold.node.scrub.checks import Checking, RecordCount, check_group
 from ringhold.node.storage.engine import Engine
 
 
+def steps_of(check, engine: Engine, *arguments, now=lambda: 0.0):
+    checking = Checking(engine.snapshot, now)
+    running = check(checking, *arguments)
+    return iter(lambda: checking.next_step(running), None)
+
+
 def damage_in(engine: Engine, group: int) -> list[str]:
-    steps = check_group(engine.snapshot, lambda: 0.0, group, RecordCount())
+    steps = steps_of(check_group, engine, group, RecordCount())
     return [finding.description for step in steps for finding in step.findings]

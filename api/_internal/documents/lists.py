@@ -18,7 +18,7 @@ from ..filters.evaluation import CONVERSION_WORK
 from ..filters.parsing import CONVERSIONS, ConditionParser, Filter, parse_json
 from ..indexes.caseless import FOLDING_WORK_FACTOR
 from ..indexes.conversions import Conversion
-from ..slicing import Sliced
+from ..slicing import WORK_PER_STEP, Sliced
 from ..values.comparisons import Operand, identity_for, number_identity
 from .json_texts import unmasked
 from .merge_patch import ELEMENT_WORK_BYTES, NotPatchable, Patcher
@@ -28,7 +28,7 @@ OPERAND_BYTES_MAX = 4 * KIB
 FILTER_WORK_BYTES = 128
 """The least work of testing an element by a filter."""
 OPERAND_WORK_FACTOR = 64
-ELEMENTS_PER_PAUSE = 256
+ELEMENTS_PER_PAUSE = 2 * WORK_PER_STEP // ELEMENT_WORK_BYTES
 
 Shape: TypeAlias = "Operand | frozenset[tuple[str | int, Shape]] | None"
 """How an element is read to be compared with a value: as for an operand, by the shapes of some members, or as it is."""

@@ -10,7 +10,7 @@ from typing import Any, TypeAlias, assert_never
 
 from ..indexes.caseless import FOLDING_WORK_FACTOR
 from ..indexes.conversions import CASELESS_CHARACTERS_MAX, Conversion
-from ..slicing import Sliced, Surcharge
+from ..slicing import WORK_PER_STEP, Sliced, Surcharge
 from ..values.comparisons import (
     Operand,
     Operator,
@@ -40,9 +40,9 @@ _FLAT_WORK_MAX = 4_096
 """A `FlatTest` can't pause, so it must be a small part of a slice."""
 _IDLE_WORK = Surcharge(2 * COMPARISON_WORK)
 """Of a step that compares nothing: it meets an empty array, or a condition without parts."""
-_READINGS_PER_STEP = 32
-"""Each kind of operand, and each value within an array or an object, reads and may convert a value of the record."""
 _READING_WORK = 2 * COMPARISON_WORK
+_READINGS_PER_STEP = WORK_PER_STEP // 2 // _READING_WORK
+"""Each kind of operand, and each value within an array or an object, reads and may convert a value of the record."""
 
 
 def compiled(condition: Condition) -> Test:

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 
-from ....api._internal.slicing import WORK_PER_SLICE, Sliced, Surcharge
+from ....api._internal.slicing import NEEDS_PAUSE, Sliced
 from ....api.limits import MIB
 from ...storage.engine import Engine
 from ...storage.warming import Warming
@@ -23,7 +23,7 @@ class PageWarming:
     def announce(self, keys: Sequence[bytes]) -> Sliced[None]:
         self._keys = self._warming.cold_keys(keys)
         if self._keys:
-            yield Surcharge(WORK_PER_SLICE)
+            yield NEEDS_PAUSE
 
     async def pause(self) -> None:
         keys, self._keys = self._keys, ()

@@ -11,6 +11,7 @@ from math import inf
 
 from ....api.proto.ringhold.internal.v1.peer_pb2 import GroupHistory, HistoryReply, HistoryRequest, Reply, Request
 from ...runtime.event_loop import next_slice
+from ...runtime.slices import Slice
 from ...runtime.supervisor import Supervisor
 from ...statemachine.history import decode_change
 from ..leader.local_history import WAIT_S, LocalHistory
@@ -26,7 +27,8 @@ REQUEST_TIMEOUT_S = 2 * WAIT_S
 READ_RETRIES_S_MAX = 0.25
 """How long the read of one watcher is retried. The other watchers of its stream wait in the meantime."""
 
-WATCHERS_PER_SLICE = 1_024
+WATCHER_WORK = 32
+"""Of telling a watcher that it has changes."""
 
 
 class HistoryQuestion(Question):
@@ -143,13 +145,13 @@ class ChangeFeed:
                 # After a failed request this one does not wait, so that watchers soon know that the leader answers.
                 question.wait = all(self._clock.now() - tail.answered_at < WAIT_S for tail in tails.values())
                 await ask_node(question, node, groups, REQUEST_TIMEOUT_S)
-                answers = question.answers
+                answers, slice_ = question.answers, Slice()
                 for group, answer in answers.items():
                     behind = self.positions.accept(group, answer, self._clock.now())
                     for watcher in behind:
                         watcher.enqueue(watcher)
-                    if len(behind) > WATCHERS_PER_SLICE:
-                        await next_slice()
+                    if behind and slice_.spend(len(behind) * WATCHER_WORK):
+                        await slice_.pause()
                 has_more = any(answer.revision > tails[group].revision for group, answer in answers.items())
                 if not has_more or len(answers) < len(groups) or not any(each.changes for each in answers.values()):
                     return

@@ -1,8 +1,9 @@
 """Decodes the fields of a form or a query (application/x-www-form-urlencoded), in slices and within limits."""
 
+from ....api._internal.slicing import per_slice
 from ....api.errors import Reason
 from ....api.limits import KIB, Limits, too_large
-from ...runtime.event_loop import next_slice
+from ...runtime.slices import Slice
 from ..rest.problems import malformed
 from ..rest.values import raw_bytes, unescape
 from .texts import INDENTED_CHARACTERS_MAX
@@ -12,7 +13,7 @@ LONG_FIELD = "value"
 FIELD_BYTES_MAX = 17 * KIB
 """Of all other fields. It is enough for a key of 4 KiB in which each byte has an escape."""
 SMALL_FORM_BYTES_MAX = 64 * KIB
-SLICE_BYTES = 8 * KIB
+ESCAPED_BYTE_WORK = 4
 
 
 def record_form_bytes_max(limits: Limits) -> int:
@@ -26,9 +27,10 @@ async def decode_form(encoded: bytes) -> dict[str, str]:
     if len(items) > FIELDS_MAX:
         raise malformed(f"a form has at most {FIELDS_MAX} fields")
     fields: dict[str, str] = {}
+    slice_ = Slice()
     for item in filter(None, items):
         encoded_name, _, encoded_text = item.partition(b"=")
-        name, text = await decode_text(encoded_name), await decode_text(encoded_text)
+        name, text = await decode_text(encoded_name, slice_), await decode_text(encoded_text, slice_)
         if name in fields:
             raise malformed(f"the field {name[:50]!r} is given twice")
         if name != LONG_FIELD and len(text) > FIELD_BYTES_MAX:
@@ -37,15 +39,15 @@ async def decode_form(encoded: bytes) -> dict[str, str]:
     return fields
 
 
-async def decode_text(encoded: bytes) -> str:
+async def decode_text(encoded: bytes, slice_: Slice) -> str:
     decoded, start = bytearray(), 0
     while start < len(encoded):
-        if start:
-            await next_slice()
-        end = start + SLICE_BYTES
+        end = start + per_slice(ESCAPED_BYTE_WORK)
         if (split_escape := encoded.find(b"%", end - 2, end)) >= 0:
             end = split_escape
         decoded += raw_bytes(unescape(encoded[start:end].replace(b"+", b" ").decode(errors="surrogateescape")))
+        if slice_.spend((min(end, len(encoded)) - start) * ESCAPED_BYTE_WORK):
+            await slice_.pause()
         start = end
     try:
         return decoded.decode()

@@ -6,7 +6,7 @@ from collections import deque
 from ....api.limits import KIB
 from ..dispatcher import Release
 
-SLICE_BYTES = 64 * KIB
+PIECE_BYTES = 64 * KIB
 """A large response is passed to the transport in pieces, so that the transport holds little that is not counted."""
 
 
@@ -33,12 +33,12 @@ class Outbox:
             if not self.large or self.is_blocked:
                 return
             (frame, release), start = self.large[0], self._written_bytes
-            self._written_bytes += SLICE_BYTES
+            self._written_bytes += PIECE_BYTES
             if self._written_bytes >= len(frame):
                 self._written_bytes = 0
                 self.large.popleft()
                 release()
-            transport.write(frame[start : start + SLICE_BYTES])
+            transport.write(frame[start : start + PIECE_BYTES])
 
     def discard(self) -> None:
         self.small, self.small_bytes = [], 0

@@ -21,7 +21,7 @@ from .settings import PAGE_BYTES, SqliteConfig, connect
 
 FIRST_FILE = "rows.sqlite"
 COMPLETE = 1
-ROWS_PER_STEP = 256
+ROWS_PER_WRITE = 256
 
 _NAME = re.compile(r"rows(?:-(\d+))?\.sqlite")
 
@@ -83,9 +83,9 @@ class Rewrite:
     def step(self) -> None:
         """Copy the next rows. Raises EngineFailed if the source can't be read."""
         assert self._next_key is not None
-        rows = self._source.background_reader.scan_from(self._next_key, ROWS_PER_STEP, self._step_bytes)
+        rows = self._source.background_reader.scan_from(self._next_key, ROWS_PER_WRITE, self._step_bytes)
         size = sum(len(key) + len(value) for key, value in rows)
-        is_last = len(rows) < ROWS_PER_STEP and size <= self._step_bytes  # no empty scan may ever come under load
+        is_last = len(rows) < ROWS_PER_WRITE and size <= self._step_bytes  # no empty scan may ever come under load
         self._next_key = None if is_last else rows[-1][0] + b"\x00"
         if rows:
             self._commit(WriteBatch(dict(rows)), size // PAGE_BYTES + 4)  # adjacent rows share their pages

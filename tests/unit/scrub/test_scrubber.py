@@ -14,6 +14,7 @@ from support.events import ignore
 from support.groups_cluster import groups_cluster
 from support.ring_nodes import node_record
 from support.rows import delete_of, set_of
+from support.scrubbing import steps_of
 from support.single_node_groups import leading_groups, propose
 from support.virtual_time import eventually, pass_time, run_ready_tasks, virtual_time
 
@@ -384,8 +385,8 @@ async def test_a_slice_is_small_for_records_of_any_size() -> None:
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 100)
         await fill(replication, 20, value=bytes(300_000))
-        steps = list(checks.check_group(engine.snapshot, LoopClock().now, GROUP, checks.RecordCount()))
-    assert max(step.records for step in steps) <= checks.ROWS_PER_SLICE_MAX
+        steps = list(steps_of(checks.check_group, engine, GROUP, checks.RecordCount()))
+    assert max(step.records for step in steps) <= 32
     assert sorted(step.bytes for step in steps)[-10] < 1_000_000
 
 
@@ -395,7 +396,7 @@ async def test_large_rows_are_decoded_one_by_one_and_none_is_skipped():
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 5, value=bytes(checks.DECODED_BYTES_MAX))
         check = checks.content_check(len, checks.DamagedPart.ROWS, repr)
-        steps = checks.check_range(engine.snapshot, keyspace.kind_range(keyspace.Kind.ROW, GROUP), check)
+        steps = steps_of(checks.check_range, engine, keyspace.kind_range(keyspace.Kind.ROW, GROUP), check)
         assert [step.records for step in steps] == [1] * 5
 
 
@@ -415,7 +416,7 @@ async def test_the_read_rate_is_limited() -> None:
 async def test_a_background_scrub_of_three_weeks_ends_within_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """A requested one keeps to its rate."""
     monkeypatch.setattr("ringhold.node.scrub.scrubber.FIRST_PASS_DELAY_S", 0)
-    monkeypatch.setattr(checks, "ROWS_PER_SLICE_MAX", 2)
+    monkeypatch.setattr(checks, "CHECKED_ROW_WORK", 16_384)
     engine = MemoryEngine()
     async with leading_groups(engine, [GROUP]) as replication:
         await fill(replication, 50)

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from itertools import count
 
 import pytest
-from support.scrubbing import damage_in
+from support.scrubbing import damage_in, steps_of
 from support.small_cluster import NOT_SENT, REQUEST_LOST, SmallCluster, small_cluster
 from support.transacting import abandon, declare, lose, states, transact
 from support.virtual_time import virtual_time
@@ -85,7 +85,9 @@ async def test_rows_are_verified_if_they_cannot_be_counted_in_time() -> None:
         engine, key, stored = row_of(cluster, Kind.CLAIM)
         write(engine, key + b"more", stored[:-1])
         counted, times = RecordCount(), count(0, COUNT_S_MAX * 0.6)
-        steps = list(check_counted_rows(engine.snapshot, lambda: next(times), group_of(key), Kind.CLAIM, counted, None))
+        steps = list(
+            steps_of(check_counted_rows, engine, group_of(key), Kind.CLAIM, counted, None, now=lambda: next(times))
+        )
         assert ([each.stored_key for step in steps for each in step.findings], counted.is_one_view) == (
             [key + b"more"],
             False,

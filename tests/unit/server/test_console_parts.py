@@ -31,11 +31,11 @@ from ringhold.api._internal.access_rules import (
     User,
     has_ended,
 )
-from ringhold.api._internal.slicing import finished
+from ringhold.api._internal.slicing import finished, per_slice
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.gateway.usage.service import unfinished_error
-from ringhold.node.server.console.forms import SLICE_BYTES, decode_form
+from ringhold.node.server.console.forms import ESCAPED_BYTE_WORK, decode_form
 from ringhold.node.server.console.front import ConsoleFront
 from ringhold.node.server.console.pages.activity import stage_spans
 from ringhold.node.server.console.pages.cluster import ADVICE, shown_cluster
@@ -134,7 +134,7 @@ def test_any_bytes_return_from_a_form(content: bytes) -> None:
 @pytest.mark.parametrize("shift", range(7))
 async def test_a_slice_of_a_form_may_end_anywhere(shift: int) -> None:
     """Also within an escape or a character."""
-    text = "x" * shift + "ä" * (SLICE_BYTES // 2) + " +%"
+    text = "x" * shift + "ä" * (per_slice(ESCAPED_BYTE_WORK) // 2) + " +%"
     assert await decode_form(f"value={quote_plus(text)}&empty".encode()) == {"value": text, "empty": ""}
 
 

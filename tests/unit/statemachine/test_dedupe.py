@@ -5,6 +5,7 @@ from itertools import product
 import pytest
 from simulation.stored_state import check_outcomes
 from support.record_group import GROUP, START_MS, Group
+from support.scrubbing import steps_of
 
 from ringhold.api.limits import KIB
 from ringhold.node.scrub.checks import RecordCount, check_group
@@ -174,7 +175,7 @@ def test_a_scrub_reads_owned_outcomes_and_shares(damaged: int, what: str) -> Non
     run(group, BOB, ADD)
     batch.changes.update({**group.rows.rows, group.dedupe_keys()[damaged]: add_checksum(b"\x83ann")})
     engine.write(batch)
-    steps = check_group(engine.snapshot, lambda: 0.0, GROUP, RecordCount())
+    steps = steps_of(check_group, engine, GROUP, RecordCount())
     (finding,) = [finding for step in steps for finding in step.findings]
     assert finding.description.startswith(what)
 

@@ -7,7 +7,7 @@ import pytest
 from ringhold.node.storage.engine import Row, WriteBatch
 from ringhold.node.storage.keyspace import Bounds
 from ringhold.node.storage.memory import MemoryEngine
-from ringhold.node.storage.range_deletion import ROWS_PER_SLICE_MAX, delete_ranges
+from ringhold.node.storage.range_deletion import ROWS_PER_WRITE_MAX, delete_ranges
 
 ROWS = 5_000
 
@@ -48,8 +48,8 @@ async def test_slices_skip_deleted_rows() -> None:
     engine = filled()
     await delete_ranges(engine, [Bounds(b"a/", b"a0")])
     assert engine.begun == sorted(set(engine.begun))
-    assert len(engine.begun) < 2 * ROWS / ROWS_PER_SLICE_MAX
-    assert max(engine.limits) == ROWS_PER_SLICE_MAX
+    assert len(engine.begun) < 2 * ROWS / ROWS_PER_WRITE_MAX
+    assert max(engine.limits) == ROWS_PER_WRITE_MAX
 
 
 async def test_pauses_are_longer_than_slices(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,13 +2,13 @@
 
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
-from ringhold.node.storage.scanning import ROWS_PER_SLICE, scan_all
+from ringhold.node.storage.scanning import ROWS_PER_SCAN, scan_all
 
 
 def test_every_row_is_returned_once_in_order() -> None:
     """This holds over several slices. Rows outside of the range are not included."""
     engine = MemoryEngine()
-    rows = {b"k%06d" % number: b"%d" % number for number in range(2 * ROWS_PER_SLICE + 1)}
+    rows = {b"k%06d" % number: b"%d" % number for number in range(2 * ROWS_PER_SCAN + 1)}
     engine.write(WriteBatch({b"j": b"", **rows, b"l": b""}))
     assert list(scan_all(engine, b"k", b"l")) == list(rows.items())
 
