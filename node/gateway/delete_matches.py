@@ -29,7 +29,8 @@ from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
 from .queries.coverage import Coverage, Reading
 from .queries.index_query import index_page
 from .queries.key_walk import is_walk, position_in, token_of
-from .queries.plans import Plan, Planner
+from .queries.planner import Planner
+from .queries.plans import Plan
 from .queries.sweep import Sweep, SweepPosition, common_prefixes
 
 

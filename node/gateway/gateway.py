@@ -53,8 +53,7 @@ from .queries.counts import Counts
 from .queries.coverage import Coverage
 from .queries.filters import filter_of
 from .queries.index_query import index_page
-from .queries.planner import QueryPlanner
-from .queries.plans import Planner
+from .queries.planner import Planner
 from .queries.query_pages import QueryPages
 from .queries.routes import RouteCounts
 from .queries.scan import scan_page
@@ -185,16 +184,15 @@ class Gateway:
         self.usage = usage_counts(host, router, self.local_queries)
         self.routes = RouteCounts()
         self._lookups = UniqueLookups(coverage=self._coverage, local_claims=self.local_claims, routes=self.routes)
-        self._query_planner = QueryPlanner(self._coverage)
         self._query_pages = QueryPages(
             coverage=self._coverage,
-            planner=self._query_planner,
+            planner=self._planner,
             lookups=self._lookups,
             counts=self._counts,
             routes=self.routes,
         )
-        self._aggregates = Aggregates(coverage=self._coverage, planner=self._query_planner, routes=self.routes)
-        self._match_patches = MatchPatches(coverage=self._coverage, planner=self._query_planner, pages=key_pages)
+        self._aggregates = Aggregates(coverage=self._coverage, planner=self._planner, routes=self.routes)
+        self._match_patches = MatchPatches(coverage=self._coverage, planner=self._planner, pages=key_pages)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
 

@@ -30,8 +30,9 @@ from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
 from .mutations import checked_ttl, refusal_of, requested_edits
 from .outcomes import applied_outcome, read_outcome
 from .queries.coverage import Coverage
+from .queries.criteria_plans import QueryPlan, asked_groups, check_criteria
 from .queries.key_walk import SORTED_KEYS_MAX, KeyWalk, WalkPosition
-from .queries.planner import QueryPlan, QueryPlanner, asked_groups, check_criteria
+from .queries.planner import Planner
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
 
@@ -85,7 +86,7 @@ async def _refuse_filter_notation(merge: bytes) -> None:
 class MatchPatches:
     """Patches the records that meet some criteria."""
 
-    def __init__(self, *, coverage: Coverage, planner: QueryPlanner, pages: KeyPages) -> None:
+    def __init__(self, *, coverage: Coverage, planner: Planner, pages: KeyPages) -> None:
         self._coverage = coverage
         self._planner = planner
         self._pages = pages
@@ -93,7 +94,7 @@ class MatchPatches:
     async def patch_page(
         self, request: queries_pb2.PatchMatchesRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.PatchMatchesResponse:
-        """Raises as `QueryPlanner.run`. Raises Incomplete if the same request should be repeated."""
+        """Raises as `Planner.run_criteria`. Raises Incomplete if the same request should be repeated."""
         criteria, limits = request.criteria, self._coverage.limits
         check_criteria(criteria, topology, limits)
         fit_to_level(request.edits, topology.feature_level)
@@ -114,7 +115,7 @@ class MatchPatches:
             if (position := page.following) is None:
                 return response
         find = partial(self._find, request, recheck, position, deadline)
-        keys, following = await self._planner.run(criteria, topology, deadline, user, find)
+        keys, following = await self._planner.run_criteria(criteria, topology, deadline, user, find)
         if request.dry_run:
             response.count, keys = len(keys), []
         if not keys and following is None:

@@ -217,9 +217,7 @@ async def test_the_scan_of_a_sweep_notices_the_switch():
         await values_in(node)
         gateway = node.gateway
         query = kv_pb2.GetByIndexRequest(index="i", range={})
-        plan = gateway._planner._plan(
-            query, gateway._topology(), gateway._planner._shape_of(query, gateway._topology())
-        )
+        plan = await gateway._planner.run(query, gateway._topology(), soon(node), lambda plan: asyncio.sleep(0, plan))
         await rebuilt(node)
         sweep = Sweep(coverage=gateway._coverage, plan=plan, prefixes=[b""], deadline=soon(node))
         with pytest.raises(CatalogDiffers):

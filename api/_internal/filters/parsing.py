@@ -136,10 +136,13 @@ def _parse(text: str) -> Filter:
         raise _too_large()
     # Parsing can't pause, so a long filter is compiled only once.
     test_flat = compiled_flat(root) if len(canonical) <= KIB else undecided
-    return Filter(
-        canonical.decode(), root, FieldReader(paths_of(root)), compiled(root), test_flat, parser.transitions_bytes
-    )
+    first_names = frozenset([path[:1] for path in paths_of(root)])
+    reader = _shared_reader(first_names) if len(canonical) <= 2 * KIB else FieldReader(first_names)
+    return Filter(canonical.decode(), root, reader, compiled(root), test_flat, parser.transitions_bytes)
 
+
+# Making a decoder takes longer than all the rest, and filters that differ only in their values can share one.
+_shared_reader = lru_cache(maxsize=256)(FieldReader)
 
 # A parsed filter takes up to thirty times the memory of its text.
 _parse_short = lru_cache(maxsize=1_024)(_parse)

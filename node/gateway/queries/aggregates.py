@@ -26,7 +26,8 @@ from ...statemachine.query_spec import (
 )
 from ..records import incomplete_error
 from .coverage import PAGES_GATHERED_MAX, Coverage, Reading
-from .planner import QueryPlan, QueryPlanner, check_criteria
+from .criteria_plans import QueryPlan, check_criteria
+from .planner import Planner
 from .routes import RouteCounts
 
 AGGREGATION_BYTES_MAX = 32 * KIB
@@ -82,7 +83,7 @@ def check_aggregation_lists(request: queries_pb2.AggregateRequest, _limits: Limi
 
 
 class Aggregates:
-    def __init__(self, *, coverage: Coverage, planner: QueryPlanner, routes: RouteCounts) -> None:
+    def __init__(self, *, coverage: Coverage, planner: Planner, routes: RouteCounts) -> None:
         self._coverage = coverage
         self._planner = planner
         self._routes = routes
@@ -90,7 +91,7 @@ class Aggregates:
     async def page(
         self, request: queries_pb2.AggregateRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.AggregateResponse:
-        """Raises RECORD_NOT_AGGREGATABLE, and as `QueryPlanner.run` and `Coverage.gather`."""
+        """Raises RECORD_NOT_AGGREGATABLE, and as `Planner.run_criteria` and `Coverage.gather`."""
         limits = self._coverage.limits
         criteria = request.criteria
         check_criteria(criteria, topology, limits)
@@ -107,7 +108,7 @@ class Aggregates:
             progress = Progress.decode(page_token.decode_position(request.page_token, checksum), limits)
         aggregate = AggregateSpec(aggregation, criteria.prefix, criteria.hash_tag, progress.after)
         answer = partial(self._answer, aggregate, progress, checksum, deadline)
-        return await self._planner.run(criteria, topology, deadline, user, answer)
+        return await self._planner.run_criteria(criteria, topology, deadline, user, answer)
 
     async def _answer(
         self, aggregate: AggregateSpec, progress: Progress, checksum: bytes, deadline: float, planned: QueryPlan

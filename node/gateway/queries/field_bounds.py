@@ -41,8 +41,7 @@ DEFAULTS_CACHED_MAX = 256
 UTC_ZONE = TimeZone("UTC")
 
 
-@dataclass(frozen=True, slots=True)
-class Values:
+class Values(msgspec.Struct, frozen=True):
     """Values of a field: ascending `spans` that do not overlap, and perhaps null."""
 
     spans: tuple[Span, ...] = ()
@@ -69,6 +68,13 @@ class Values:
     @property
     def has_end(self) -> bool:
         return not self.spans or self.spans[-1][1] not in OPEN_ENDS
+
+    def is_like(self, other: "Values") -> bool:
+        """Whether an index serves both equally well."""
+        are_points = self.are_points
+        if (len(self.spans), self.has_null, are_points) != (len(other.spans), other.has_null, other.are_points):
+            return False
+        return are_points or len({(each.has_start, each.has_end, each == ANY_VALUE) for each in (self, other)}) == 1
 
 
 NO_VALUE = Values()
@@ -111,6 +117,9 @@ class Scope:
         return self.is_single(path) and any(each[:-1] == path for each in self.present)
 
 
+WHOLE_RECORD = Scope()
+
+
 def values_of(field: IndexField, scope: Scope, *, descending: bool = False) -> Values | None:
     """Values of which a record has at least one in the index if the scope holds for it. None if nothing is known.
 
@@ -145,7 +154,7 @@ def _of_each_condition(
         elif isinstance(part, ElementMatch):
             values = of_inner(field, scope.within(part.condition, part.path))
         elif isinstance(part, Compare | OneOf | Prefix) and _reads(field, path := scope.base + part.path, scope):
-            values = _of_comparison(field, part, scope)
+            values = values_of_comparison(field, part, scope)
             if values is not None and scope.is_single(path):
                 values = _intersection(values, of_single_value.get(path, values))
                 of_single_value[path] = values
@@ -207,7 +216,10 @@ def _default_within(field: IndexField, parent: Path) -> Values | None:
     return _union([_related(Operator.EQUAL, value) for _, value in entries]) if entries else NULL
 
 
-def _of_comparison(field: IndexField, condition: Compare | OneOf | Prefix, scope: Scope) -> Values | None:
+def values_of_comparison(
+    field: IndexField, condition: Compare | OneOf | Prefix, scope: Scope = WHOLE_RECORD
+) -> Values | None:
+    """For a condition on a path that the field reads."""
     if isinstance(condition, Prefix):
         return _with_prefix(field, condition.operand)
     operator = condition.operator if isinstance(condition, Compare) else Operator.EQUAL
@@ -288,12 +300,13 @@ def _related(operator: Operator, value: bytes) -> Values:
     """The values of the same type that stand in a relation to an encoded one."""
     if len(value) > VALUE_BYTES_MAX:  # no entry is that long, so none lies between the value and this beginning of it
         return NO_VALUE if operator is Operator.EQUAL else _related_to_long(operator, value[:VALUE_BYTES_MAX])
+    after = value + b"\x00"
+    if operator is Operator.EQUAL:
+        return Values(((value, after),))
     is_text = value < TYPED_START
     first = b"" if is_text else value[:1]
     last = TYPED_START if is_text else prefix_end(value[:1])
-    after = value + b"\x00"
     spans = {
-        Operator.EQUAL: (value, after),
         Operator.LESS: (first, value),
         Operator.LESS_OR_EQUAL: (first, after),
         Operator.GREATER: (after, last),
@@ -312,11 +325,13 @@ def _between(start: bytes, end: bytes) -> Values:
 
 
 def _of_any(alternatives: Sequence[Values | None]) -> Values | None:
+    if len(alternatives) == 1:
+        return alternatives[0]
     known = [each for each in alternatives if each is not None]
     if len(known) < len(alternatives):
         return None
     union = _union(known)
-    return union if union.count <= RANGES_MAX else replace(ANY_VALUE, has_null=union.has_null)
+    return union if union.count <= RANGES_MAX else Values(ANY_VALUE.spans, union.has_null)
 
 
 def _union(alternatives: Sequence[Values]) -> Values:

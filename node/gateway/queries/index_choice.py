@@ -117,6 +117,10 @@ class Access(NamedTuple):
         """The number of leading fields whose several values must be merged to give the order. 0 if none must."""
         return self.order_place if prod(each.count for each in self.selected[: self.order_place]) > 1 else 0
 
+    def fields_of(self, order: Order) -> tuple[IndexField, ...]:
+        """How the index reads the fields of the order."""
+        return self.definition.fields[self.order_place :][: len(order.fields)]
+
     def rank(self) -> tuple[int, int, int, int, int, int, str]:
         """The best is the lowest."""
         definition = self.definition

@@ -24,7 +24,7 @@ from ...statemachine.query_spec import (
 )
 from ...storage.keyspace import END, bounds_after, keys_with_prefix
 from .coverage import Coverage, Reading
-from .planner import QueryPlan
+from .criteria_plans import QueryPlan
 from .visible_matches import SKIPPING_S_MAX
 
 Position = TypeVar("Position")

@@ -33,12 +33,13 @@ from ..leader.local_query import max_behind_ms
 from ..records import fill_record, incomplete_error, is_stale
 from .counts import Counts
 from .coverage import Coverage, GatheredPage, Reading
+from .criteria_plans import Preferences, QueryPlan, check_criteria
 from .field_bounds import Scope
 from .index_advice import advice_on
 from .index_choice import Order, parse_order
 from .index_query import explain_gathering, explain_plan, page_limit
 from .key_walk import SORTED_KEYS_MAX, KeyWalk, WalkPosition, is_walk, position_in, token_of
-from .planner import Preferences, QueryPlan, QueryPlanner, check_criteria
+from .planner import Planner
 from .routes import RouteCounts
 from .selections import check_paths, invalid
 from .shares import fill_stored
@@ -108,7 +109,7 @@ class QueryPages:
     """Serves `Queries/Query` at one gateway."""
 
     def __init__(
-        self, *, coverage: Coverage, planner: QueryPlanner, lookups: UniqueLookups, counts: Counts, routes: RouteCounts
+        self, *, coverage: Coverage, planner: Planner, lookups: UniqueLookups, counts: Counts, routes: RouteCounts
     ) -> None:
         self._coverage = coverage
         self._planner = planner
@@ -119,12 +120,12 @@ class QueryPages:
     async def page(
         self, request: queries_pb2.QueryRequest, topology: Topology, deadline: float, user: Permissions | None
     ) -> queries_pb2.QueryResponse:
-        """Raises as `QueryPlanner.run` and `Coverage.gather`."""
+        """Raises as `Planner.run_criteria` and `Coverage.gather`."""
         limits = self._coverage.limits
         check_criteria(request.criteria, topology, limits)
         if is_walk(request, topology):
             walk = partial(self._walk, request, deadline)
-            return await self._planner.run(request.criteria, topology, deadline, user, walk)
+            return await self._planner.run_criteria(request.criteria, topology, deadline, user, walk)
         check_query_lists(request, limits)
         check_paths(request.fields)
         page_limit(request.limit, limits)
@@ -143,7 +144,9 @@ class QueryPages:
         )
         answer = partial(self._answer, call)
         preferences = Preferences(order, call.cursor.choice, call.reading)
-        return await self._planner.run(request.criteria, topology, deadline, user, answer, preferences=preferences)
+        return await self._planner.run_criteria(
+            request.criteria, topology, deadline, user, answer, preferences=preferences
+        )
 
     async def _walk(
         self, request: queries_pb2.QueryRequest, deadline: float, planned: QueryPlan

@@ -12,7 +12,7 @@ from ....api.errors import TRANSIENT_ERRORS, Conflict, InvalidRequest, Reason, R
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
-from ..queries.plans import Planner
+from ..queries.planner import Planner
 from ..queries.selections import equal_values
 from .change_feed import ChangeFeed
 from .core.selections import Watcher, fits_token, foreign_token

@@ -16,9 +16,9 @@ from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.slicing import finished
 from ringhold.node.gateway.leader import narrowing
 from ringhold.node.gateway.queries import field_bounds, index_choice
+from ringhold.node.gateway.queries.criteria_plans import selected_part
 from ringhold.node.gateway.queries.field_bounds import Scope
 from ringhold.node.gateway.queries.index_choice import access_to, parse_order
-from ringhold.node.gateway.queries.planner import narrowed as selected
 from ringhold.node.statemachine.filtered_queries import filtered_query
 from ringhold.node.statemachine.query_spec import PageLimits, QuerySpec, RecordTest, Source
 from ringhold.node.storage.keyspace import END, Bounds, bounds_after
@@ -48,7 +48,7 @@ def planned(definition, wanted, order=(), limit=100, examined_max=1_000, may_pla
     source = Source("i", Bounds(b"", b""), order.descending)
     spec = QuerySpec(source, PageLimits(limit, 10**6, examined_max), RecordTest(filter=parsed))
     access = finished(access_to(definition, Scope().within(parsed.root), order))
-    return (spec, False) if access is None or not may_plan else (selected(spec, access, b""), True)
+    return (spec, False) if access is None or not may_plan else (selected_part(spec, access, b""), True)
 
 
 def narrowed(group, spec):

@@ -1,0 +1,271 @@
+"""Turns the criteria of a request into the query that leaders answer: of the best index, or a scan (P19).
+
+The gateway plans by the catalog that it has last seen. The query names the version of that catalog, and a leader that
+has a later one sends it instead of an answer. So an index that was ready before a call is considered for it, and no
+call pays for that while nothing changes. See docs/internals/pages.md.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.filters.parsing import Filter, parse_filter
+from ....api._internal.indexes.index_definitions import FIRST_RULES
+from ....api._internal.indexes.index_values import join_fields
+from ....api._internal.slicing import Sliced
+from ....api._internal.wire.filtered import FILTERS_LEVEL
+from ....api._internal.wire.hash_tags import tag_of, tagged_key
+from ....api._internal.wire.page_token import invalid_token
+from ....api.errors import Reason, RingholdError, error_for, format_key
+from ....api.limits import Limits, too_large
+from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
+from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.hashing import partition_of
+from ....ring.topology import Topology, group_of_partition
+from ...runtime.slices import with_pauses
+from ...statemachine.catalog import READY
+from ...statemachine.levels import check_zones_enabled, not_enabled
+from ...statemachine.query_spec import (
+    NO_INDEX,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Source,
+    selected_entries,
+)
+from ...storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
+from .coverage import Reading
+from .field_bounds import Scope
+from .filter_shapes import ranked
+from .index_advice import needs_index
+from .index_choice import NO_ORDER, Access, Order
+from .index_query import groups_of
+from .plans import EDGE_BYTES_MAX, KnownCatalog, KnownIndex, Plan, Probe, assumed_ids, not_ready
+from .selections import invalid
+from .visible_matches import bounds_of_keys
+
+SCAN = 0
+"""The `choice` of a plan without an index."""
+
+NEARBY_INDEXES_MAX = 64
+"""So many indexes are looked at to explain why none serves."""
+
+
+class QueryPlan(NamedTuple):
+    """How the records that meet some criteria are found. `plan.spec` finds each of them once, and no others.
+
+    `access` is None for a scan. A page token keeps the `choice`. If the plan `hides_keys`, its index also has keys that
+    the user may not read, so neither the ends of pages nor their number may reach the user (visible_matches.py).
+    """
+
+    plan: Plan
+    filter: Filter
+    access: Access | None
+    choice: int
+    hides_keys: bool
+
+
+class Wanted(NamedTuple):
+    """What one call asks for. `choice` is that of its page token, None on the first page."""
+
+    criteria: queries_pb2.Criteria
+    filter: Filter
+    order: Order
+    choice: int | None
+    user: Permissions | None
+
+    @property
+    def may_scan(self) -> bool:
+        is_one_shard = tagged_key(kv_pb2.ScanRequest(prefix=self.criteria.prefix)) is not None
+        return not self.order.fields and self.choice in (None, SCAN) and (self.criteria.allow_scan or is_one_shard)
+
+    def may_query(self, index: KnownIndex) -> bool:
+        return self.user is None or self.user.allows(Right.QUERY, index.definition.name.encode())
+
+    def may_use(self, index: KnownIndex) -> bool:
+        """Whether an index has all the records. The first rules give no entries to one with a NaN, for example."""
+        definition = index.definition
+        is_complete = self.criteria.prefix.startswith(definition.prefix) and definition.rules > FIRST_RULES
+        return is_complete and self.choice in (None, index.token_id) and self.may_query(index)
+
+
+class Choice(NamedTuple):
+    """An index that can serve, and how."""
+
+    known: KnownIndex
+    access: Access
+
+
+class Preferences(NamedTuple):
+    """What a caller wants of a plan beyond its criteria."""
+
+    order: Order = NO_ORDER
+    choice: int | None = None
+    """That of an earlier plan to keep."""
+    reading: Reading | None = None
+    """It has the consistency, which the planner raises if replicas disagree."""
+
+
+NO_PREFERENCES = Preferences()
+
+
+class CriteriaPlanning:
+    """The `Planning` of one call with criteria. Raises InvalidRequest and Unsupported."""
+
+    def __init__(
+        self,
+        criteria: queries_pb2.Criteria,
+        topology: Topology,
+        limits: Limits,
+        user: Permissions | None,
+        preferences: Preferences,
+    ) -> None:
+        check_criteria(criteria, topology, limits)
+        order, choice, reading = preferences
+        self._wanted = Wanted(criteria, parse_filter(criteria.filter or "{}"), order, choice, user)
+        self._reading = reading or Reading()
+        self._groups = asked_groups(criteria, topology)
+        self._limits = limits
+        self._unready: dict[int, LocalIndex | None] = {}
+        self._chosen: Choice | RingholdError | None = None
+        self._version = 0
+        self._is_catalog_current = False
+        """Once a leader has sent its catalog in this call, later versions don't matter, however many follow."""
+
+    async def plan(self, catalog: KnownCatalog) -> QueryPlan:
+        wanted = self._wanted
+        self._version = catalog.version
+        self._chosen = chosen = await with_pauses(choose(wanted, catalog, {**catalog.failed, **self._unready}))
+        if isinstance(chosen, RingholdError):
+            raise chosen
+        is_settled = self._is_catalog_current or wanted.choice is not None
+        return self._plan(wanted, chosen, self._groups, 0 if is_settled else catalog.version + 1)
+
+    def probe_for(self, error: RingholdError) -> Probe | None:
+        if error is not self._chosen or self._is_catalog_current:
+            return None
+        source = Source(index=NO_INDEX, bounds=NOTHING, outdated_from=self._version + 1)
+        return Probe(self._groups, QuerySpec(source, PageLimits(matches_max=1, bytes_max=1)), self._reading)
+
+    def learn(self, sent: KnownCatalog, newest: KnownCatalog) -> KnownCatalog:
+        self._is_catalog_current = True
+        if sent.version <= self._version and isinstance(self._chosen, Choice):
+            if self._reading.is_stale:  # a replica may be behind
+                self._reading.is_stale = False
+            else:
+                index = self._chosen.known
+                self._unready[index.id] = sent.local.get(index.definition.name)
+        return newest
+
+    def _plan(self, wanted: Wanted, chosen: Choice | None, groups: Sequence[int], outdated_from: int) -> QueryPlan:
+        limits = self._limits
+        prefix = wanted.criteria.prefix
+        spec = QuerySpec(
+            source=Source(
+                index=NO_INDEX,
+                bounds=keys_with_prefix(prefix),
+                descending=wanted.order.descending,
+                outdated_from=outdated_from,
+            ),
+            limits=PageLimits(
+                matches_max=limits.page_counted_max if wanted.filter.is_empty else limits.page_examined_max,
+                bytes_max=limits.page_bytes_max,
+                examined_max=limits.page_examined_max,
+            ),
+            test=RecordTest(
+                hash_tag=wanted.criteria.hash_tag,
+                filter=None if wanted.filter.is_empty and not wanted.criteria.hash_tag else wanted.filter,
+            ),
+        )
+        if chosen is None:
+            return QueryPlan(Plan(spec, groups, None, {}), wanted.filter, None, SCAN, hides_keys=False)
+        definition = chosen.known.definition
+        declared = {definition.name: chosen.known}
+        spec = spec.with_source(index=definition.stored_name, declared=assumed_ids(declared))
+        plan = Plan(selected_part(spec, chosen.access, prefix), groups, definition, declared)
+        hides_keys = wanted.user is not None and not wanted.user.allows(Right.READ, definition.prefix)
+        return QueryPlan(plan, wanted.filter, chosen.access, chosen.known.token_id, hides_keys)
+
+
+def choose(
+    wanted: Wanted, catalog: KnownCatalog, unready: Mapping[int, LocalIndex | None]
+) -> Sliced[Choice | RingholdError | None]:
+    """The best index, None for a scan, or the error if neither can serve. `unready` has what partitions said, by id."""
+    usable = list(filter(wanted.may_use, catalog.by_prefix.on_key(wanted.criteria.prefix)))
+    ids = tuple([each.id for each in usable])
+    candidates = [each.definition for each in usable]
+    ranking = yield from catalog.filter_shapes.ranking(ids, candidates, wanted.filter, wanted.order)
+    if ranking and ids[ranking[0][0]] in unready:  # only the best is remembered
+        ranking = yield from ranked(candidates, wanted.filter, wanted.order)
+    choices = [Choice(usable[position], access) for position, access in ranking]
+    if len(choices) > 1 and (ambiguity := ambiguous_order(wanted.order, [each.access for each in choices])):
+        return ambiguity
+    for each in choices:
+        if each.known.id not in unready:
+            return each
+    if wanted.may_scan:
+        return None
+    if choices:
+        return still_unready(choices[0].known, unready[choices[0].known.id], wanted.user)
+    if wanted.choice not in (None, SCAN):
+        return invalid_token("the index of the page token has been dropped or changed: begin the query again")
+    prefix = wanted.criteria.prefix
+    known = [each.definition for each in catalog.lasting if wanted.may_query(each)]
+    nearby = [each for each in known if prefix.startswith(each.prefix)]
+    nearby += [each for each in known if each.prefix.startswith(prefix) and each.prefix != prefix]
+    return (
+        yield from needs_index(Scope().within(wanted.filter.root), wanted.order, prefix, nearby[:NEARBY_INDEXES_MAX])
+    )
+
+
+def still_unready(index: KnownIndex, local: LocalIndex | None, user: Permissions | None) -> RingholdError:
+    if local is not None and local.state != READY:
+        return not_ready(local, user)
+    name = index.definition.name
+    return error_for(Reason.INDEX_NOT_READY, f"index {format_key(name.encode())} is being created", {"index": name})
+
+
+def ambiguous_order(order: Order, accesses: Sequence[Access]) -> RingholdError | None:
+    """The error if the order would depend on which index serves."""
+    readings = {each.fields_of(order) for each in accesses}
+    if len(readings) < 2:
+        return None
+    texts = sorted(", ".join(map(str, each)) for each in readings)
+    return invalid(f"indexes read the fields of the order in different ways, so name one: {' or '.join(texts[:4])}")
+
+
+def selected_part(spec: QuerySpec, access: Access, prefix: bytes) -> QuerySpec:
+    """The query for the selected part of an index, and there for the keys with a prefix. Raises InvalidRequest."""
+    definition = access.definition
+    ranges = access.ranges() or [NOTHING]
+    if 2 * sum(len(each.start) + len(each.end) for each in ranges) > EDGE_BYTES_MAX:
+        raise invalid("the combinations of values in the query are too large: use fewer or shorter values")
+    if prefix != definition.prefix:
+        spec = spec.with_test(key_prefixes=(prefix,))
+    if (fields := access.whole_value) is not None:
+        if spec.test.key_prefixes and not definition.unique:  # the entries of one value are in the order of their keys
+            value = join_fields(fields) if len(fields) > 1 else fields[0] or b""
+            return spec.with_source(bounds=bounds_of_keys(equals_bounds(value), [prefix]))
+        return spec.with_source(bounds=ranges[0])
+    spec = spec.with_source(bounds=Bounds(ranges[0].start, ranges[-1].end), ranges=ranges if len(ranges) > 1 else ())
+    spec = spec.with_test(where=[selected_entries(spec)], once=True, once_last=spec.source.descending)
+    if access.merged_fields and spec.source.ranges:
+        return spec.with_source(bounds=Bounds(b"", b""), merged_fields=access.merged_fields)
+    return spec
+
+
+def check_criteria(criteria: queries_pb2.Criteria, topology: Topology, limits: Limits) -> None:
+    """Raises InvalidRequest, and Unsupported while some leader may ignore a filter."""
+    if topology.feature_level < FILTERS_LEVEL:
+        raise not_enabled(FILTERS_LEVEL, topology.feature_level)
+    check_zones_enabled(parse_filter(criteria.filter or "{}"), topology.feature_level)
+    if len(criteria.prefix) > limits.key_bytes_max:
+        raise too_large(Reason.KEY_TOO_LARGE, "the prefix", len(criteria.prefix), limits.key_bytes_max)
+    if b"}" in criteria.hash_tag or len(criteria.hash_tag) > limits.key_bytes_max:
+        raise invalid("a hash tag is the part of a key between its braces, without them")
+
+
+def asked_groups(criteria: queries_pb2.Criteria, topology: Topology) -> Sequence[int]:
+    """The group of the hash tag that the criteria or their prefix have, or else all."""
+    key = tag_of(criteria)
+    return groups_of(topology) if key is None else [group_of_partition(partition_of(key, topology.partitions))]
