@@ -39,7 +39,7 @@ UNARY_ROWS = frozenset(("get_1", "set_1", "get_128", "set_128", "get_other_128",
 OURS = name_of("rocksdb")
 LARGE_RECORDS = 2_000_000
 COUNTED = ("get", "set_1", "set_32", "batch", "page")
-CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "blocking": "`Client`"}
+CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "many": "32 `AsyncClient`s", "blocking": "`Client`"}
 BUDGET_MIB = 512
 SHOWN_FACTS = ("MB of the largest node", "Set of a new indexed value", *FILTER_FACTS)
 """The beginnings of the titles of the facts that the page shows. The printed report has all."""
@@ -182,8 +182,9 @@ def overload_table(runs: Mapping[tuple[str, str, float], overload.OverloadRun]) 
     for workload, caller in dict.fromkeys(key[:2] for key in runs):
         both = [runs[workload, caller, factor] for factor in overload.FACTORS]
         refusals = (rounded(1000 * overload.quantile(run.refusals_s, 0.99)) for run in both)
-        rows.append([f"{workload}, {CALLER_NAMES[caller]}", *(f"{100 * run.goodput:.0f} %" for run in both), *refusals])
-    columns = ("goodput at {} times", "p99 of refusals at {} times, ms")
+        shares = [*(run.goodput for run in both), *(run.worst_second for run in both)]
+        rows.append([f"{workload}, {CALLER_NAMES[caller]}", *(f"{100 * each:.0f} %" for each in shares), *refusals])
+    columns = ("goodput at {} times", "worst second at {} times", "p99 of refusals at {} times, ms")
     header = [column.format(factor) for column in columns for factor in overload.FACTORS]
     errors = sum(run.errors.total() for run in runs.values())
     return (

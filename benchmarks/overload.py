@@ -23,13 +23,24 @@ from typing import NamedTuple
 
 from ringhold.api.client import AsyncClient, Client
 
-from .overload_callers import BATCH_SETS, CALLERS, KEYS, OK, OVERLOADED, WORKLOADS, Send, batch_of, plain_grpc
+from .overload_callers import (
+    BATCH_SETS,
+    CALLERS,
+    KEYS,
+    MANY_CLIENTS,
+    OK,
+    OVERLOADED,
+    WORKLOADS,
+    Send,
+    batch_of,
+)
 from .servers import Cluster
 
 CAPACITY_CALLERS = 48
 CAPACITY_S = 3.0
 SETTLE_S = 3.0
-"""The beginning of the load, which nodes and clients treat as a burst. It counts only for errors and leaderships."""
+"""The beginning of the load, which nodes and clients treat as a burst. It counts only for errors, leaderships and
+the worst second."""
 
 PROBE_INTERVAL_S = 0.05
 NORMAL_FACTOR, NORMAL_S_MIN = 3, 0.05
@@ -39,6 +50,7 @@ RECOVERY_GIVE_UP_S = 30.0
 
 FACTORS = (3, 10)
 GOODPUT_MIN = 0.8
+WORST_SECOND_MIN = 0.5
 REFUSAL_S_MAX = 0.1
 RECOVERY_S_MAX = 2.0
 
@@ -78,11 +90,13 @@ class OverloadRun:
     """`offered` and `goodput` are multiples of the capacity. `errors` are all but OVERLOADED.
 
     `goodput_by_cpu` compares the successes for each second of the nodes' CPU time instead. It is close to `goodput`
-    unless the nodes were idle, or other programs have used their core.
+    unless the nodes were idle, or other programs have used their core. `worst_second` is the lowest goodput in any
+    second of the load, from its very beginning.
     """
 
     offered: float
     goodput: float
+    worst_second: float
     goodput_by_cpu: float
     shares: Shares
     refusals_s: Sequence[float]
@@ -93,12 +107,14 @@ class OverloadRun:
     @property
     def is_on_target(self) -> bool:
         is_quick = quantile(self.refusals_s, 0.99) <= REFUSAL_S_MAX and self.recovery_s <= RECOVERY_S_MAX
-        return is_quick and self.goodput >= GOODPUT_MIN and not self.errors and not self.elections
+        keeps_serving = self.goodput >= GOODPUT_MIN and self.worst_second >= WORST_SECOND_MIN
+        return is_quick and keeps_serving and not self.errors and not self.elections
 
     def __str__(self) -> str:
         p50, p99 = (1000 * quantile(self.refusals_s, share) for share in (0.5, 0.99))
         return (
             f"{self.offered:4.1f} x offered: goodput {self.goodput:4.0%} ({self.goodput_by_cpu:.0%} by CPU time), "
+            f"worst second {self.worst_second:.0%}, "
             f"{self.shares}, refused in {p50:3.0f} ms (p99 {p99:4.0f}), "
             f"{self.elections} leaderships lost, normal after {self.recovery_s:.1f} s, "
             f"other errors: {dict(self.errors) or 0}{'' if self.is_on_target else '  MISSED'}"
@@ -151,7 +167,7 @@ class Load:
         """If this process can't keep up, it offers less: a backlog in it would count as latency of the nodes."""
         started, due_at = [], begin
         while (now := time.monotonic()) < end:
-            due_at = max(due_at, now - 0.005)
+            due_at = max(due_at, now - 0.05)
             while due_at <= now:
                 started.append(asyncio.create_task(self.one()))
                 due_at += 1 / rate
@@ -188,10 +204,12 @@ async def overload(load: Load, baseline: Baseline, factor: float, seconds: float
     samples = await asyncio.gather(*started)
     steady = [each for each in samples if each.started_at >= settled]
     goodput = successes_per_s(samples, settled, end) / baseline.capacity
+    by_second = [successes_per_s(samples, begin + at, begin + at + 1) for at in range(int(SETTLE_S + seconds))]
     shares = await measuring
     return OverloadRun(
         offered=len(steady) / seconds / baseline.capacity,
         goodput=goodput,
+        worst_second=min(by_second) / baseline.capacity,
         goodput_by_cpu=goodput * baseline.shares.nodes / shares.nodes,
         shares=shares,
         refusals_s=[each.seconds for each in steady if each.reason == OVERLOADED],
@@ -207,14 +225,19 @@ async def measure(cluster: Cluster, token: str, options: argparse.Namespace) -> 
     addresses = cluster.addresses
     async with AsyncClient(addresses, token=token, timeout=60) as admin:
         for workload in options.workloads:
-            async with plain_grpc(addresses, token) as send:
-                baseline = await Load(send, workload, numbers, cluster.cpu_s).baseline()
-            print(f"{workload}: capacity {baseline.capacity:.0f}/s, {baseline.shares}", flush=True)
+            baselines: dict[str, Baseline] = {}
             for caller in options.callers:
+                # Ringhold's clients merge pages themselves, so the nodes complete more of their queries.
+                reference = caller.replace("many", "async") if workload == "queries" else "grpc"
+                if (baseline := baselines.get(reference)) is None:
+                    async with CALLERS[reference](addresses, token) as send:
+                        baseline = baselines[reference] = await Load(send, workload, numbers, cluster.cpu_s).baseline()
+                    print(f"{workload} by {reference}: capacity {baseline.capacity:.0f}/s, {baseline.shares}")
                 for factor in options.factors:
                     async with CALLERS[caller](addresses, token) as send:
                         load = Load(send, workload, numbers, cluster.cpu_s)
-                        await load.one()
+                        for _ in range(3 * MANY_CLIENTS if caller == "many" else 3):  # they connect
+                            await load.one()
                         found = await overload(load, baseline, factor, options.seconds, admin)
                     runs[workload, caller, factor] = found
                     print(f"  {caller:8} {found}", flush=True)

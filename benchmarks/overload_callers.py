@@ -1,10 +1,10 @@
-"""The requests of benchmarks/overload.py, and the three callers that send them: plain gRPC and both clients."""
+"""The requests of benchmarks/overload.py, and the callers that send them: plain gRPC and both clients."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager
-from functools import cache
+from functools import cache, partial
 from typing import TypeAlias
 
 import grpc
@@ -30,6 +30,7 @@ WORKLOADS = ("writes", "batches", "queries")
 
 CONNECTIONS_PER_NODE = 4
 """A connection has at most 256 calls. More would wait in the caller, and the node would not see the load."""
+MANY_CLIENTS = 32
 THREADS_MAX = 2_000
 
 Send: TypeAlias = Callable[[str, int], Awaitable[str]]
@@ -98,10 +99,14 @@ async def plain_grpc(addresses: Sequence[str], token: str) -> AsyncIterator[Send
 
 
 @asynccontextmanager
-async def async_client(addresses: Sequence[str], token: str) -> AsyncIterator[Send]:
-    async with AsyncClient(addresses, token=token, timeout=TIMEOUT_S) as client:
+async def async_clients(count: int, addresses: Sequence[str], token: str) -> AsyncIterator[Send]:
+    """They take turns, and know as little of each other as those of separate programs."""
+    async with AsyncExitStack() as stack:
+        new = partial(AsyncClient, addresses, token=token, timeout=TIMEOUT_S)
+        clients = [await stack.enter_async_context(new()) for _ in range(count)]
 
         async def send(workload: str, number: int) -> str:
+            client = clients[number % count]
             try:
                 if workload == "batches":
                     return first_reason(await client.batch(batch_of(number)))
@@ -138,4 +143,9 @@ async def blocking_client(addresses: Sequence[str], token: str) -> AsyncIterator
         yield lambda workload, number: asyncio.wrap_future(threads.submit(send, workload, number))
 
 
-CALLERS = {"grpc": plain_grpc, "async": async_client, "blocking": blocking_client}
+CALLERS = {
+    "grpc": plain_grpc,
+    "async": partial(async_clients, 1),
+    "many": partial(async_clients, MANY_CLIENTS),
+    "blocking": blocking_client,
+}

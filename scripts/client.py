@@ -68,6 +68,7 @@ CLASSES = (
 NAMES = {
     **{f"Async{name}": name for name in CLASSES},
     **{f"Async{name}": f"Blocking{name}" for name in ("Connections", "Repeater", "Signal")},
+    "AsyncWakeup": "BlockingSignal",
     "StopAsyncIteration": "StopIteration",
     "__aenter__": "__enter__",
     "__aexit__": "__exit__",

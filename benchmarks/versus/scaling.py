@@ -36,11 +36,11 @@ TITLES = {
     "get": "Get, 64 callers",
     "set": f"Set, {SETTERS_PER_NODE} callers for each node",
     **{name: f"{title}, {lookups.CALLERS} callers" for name, title in lookups.QUERIES.items()},
+    "equality_64": f"{lookups.QUERIES['equality']}, 64 callers",
     "transfer": f"Transfer, {transactions.CALLERS} callers",
 }
-GAIN_MIN = 2.2
+GAINS_MIN = {"set": 2.2, "unique": 2.2, "shard_key": 2.2, "equality_64": 1.6}
 """Of nine nodes over three, in the rows that must scale."""
-MUST_SCALE = ("set", "unique", "shard_key")
 IDLE = "idle"
 IDLE_PERCENT_MAX = 1.5
 
@@ -92,12 +92,13 @@ def tasks_of(contestant: Contestant, stored: int) -> Mapping[str, Task]:
         "get": Task("get", 64, stored),
         "set": Task("set", SETTERS_PER_NODE * len(contestant.servers.servers), stored),
         **{name: Task(name, lookups.CALLERS, min(stored, lookups.TICKETS)) for name in lookups.QUERIES},
+        "equality_64": Task("equality", 64, min(stored, lookups.TICKETS)),
         "transfer": Task("transfer", transactions.CALLERS, transactions.ACCOUNTS),
     }
 
 
 def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
     for row in rows:
-        if row.name in MUST_SCALE:
+        if least := GAINS_MIN.get(row.name):
             gain = row.ratio("9 nodes", "3 nodes", capacity)
-            yield Figure(row.name, f"{row.title}, 9 nodes", gain, "of the capacity of 3", GAIN_MIN, is_at_least=True)
+            yield Figure(row.name, f"{row.title}, 9 nodes", gain, "of the capacity of 3", least, is_at_least=True)

@@ -113,7 +113,8 @@ from ..results import (
     WithPrevious,
 )
 from .admin import AsyncAdmin
-from .connections import AsyncConnections
+from .connections import LANES_WITH_WINDOW, AsyncConnections
+from .flow import run_in_flow
 from .iterators import AsyncMatches, AsyncResults
 from .queries import AsyncQuery
 from .recipes import AsyncCounter, AsyncElection, AsyncLock, AsyncRateLimiter
@@ -1397,6 +1398,8 @@ class AsyncClient:
             with self._tracer.span_of(call) as traced:
                 return await self._run(traced)
         connections = self._connections
+        if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # what only stands for a call has none
+            return await run_in_flow(connections.traffic, call, self._run)
         effect = connections.start(call)
         while True:
             if isinstance(effect, SendRequest):  # `match` takes three times as long

@@ -15,12 +15,14 @@ from weakref import WeakSet, finalize
 import grpc
 
 from ..._internal.host.forks import CANCELLATION_S, ENDING, FORKS, check_same_process
+from ..._internal.host.system import WAIT_S_MAX
 from ..._internal.wire.channels import ChannelTls, open_async_channel
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, WatchRequest
 from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
 from .._core.config import ClientConfig
 from .._core.routing import Metadata, Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
+from .._core.window import Traffic
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
@@ -32,6 +34,9 @@ from .shared_calls import Coalescer
 
 Result = TypeVar("Result")
 Outcome = TypeVar("Outcome")
+
+LANES_WITH_WINDOW = frozenset({"queries", "lookups"})
+"""Writes wait in the coalescer, where more of them make each one cheaper."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +78,11 @@ class AsyncConnections:
             return self._here().watches
         except (RuntimeError, ValueError):
             return WatchMultiplexer()
+
+    @property
+    def traffic(self) -> Traffic:
+        """That of the running loop. Raises what `check_usable` raises."""
+        return self._here().traffic
 
     def check_usable(self) -> None:
         """Raises ValueError after `close`, RuntimeError if a fork has made calls unsafe."""
@@ -177,6 +187,7 @@ class LoopConnections:
         self._cut_calls: WeakSet[grpc.aio.Call] = WeakSet()
         self._cancelled_at = -inf
         self.watches = WatchMultiplexer()
+        self.traffic = Traffic(now_s)
         self.background: AsyncRepeater | None = None
         FORKS.loops.add(self)
         FORKS.loop_threads.add(threading.get_ident())
@@ -313,6 +324,39 @@ def is_current(loop: asyncio.AbstractEventLoop) -> bool:
         return asyncio.get_running_loop() is loop
     except RuntimeError:
         return False
+
+
+def may_wait_for_calls(_running: Callable[..., object]) -> bool:
+    """A task interrupts no other one."""
+    return True
+
+
+class AsyncWakeup:
+    """Wakes one task. It is cheaper than an `AsyncSignal`, which counts if each call needs one."""
+
+    _is_set = False
+    _waiting: "asyncio.Future[None] | None" = None
+
+    def set(self) -> None:
+        self._is_set = True
+        self._end_sleep()
+
+    async def sleep(self, seconds: float) -> bool:
+        """Returns whether it is set."""
+        if not self._is_set:
+            loop = asyncio.get_running_loop()
+            self._waiting = loop.create_future()
+            timer = loop.call_later(min(seconds, WAIT_S_MAX), self._end_sleep)
+            try:
+                await self._waiting
+            finally:
+                timer.cancel()
+        return self._is_set
+
+    def _end_sleep(self) -> None:
+        # The tasks of a loop that was closed under them end when they are collected.
+        if (waiting := self._waiting) is not None and not waiting.done() and not waiting.get_loop().is_closed():
+            waiting.set_result(None)
 
 
 class AsyncSignal:

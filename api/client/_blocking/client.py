@@ -114,7 +114,8 @@ from ..results import (
     WithPrevious,
 )
 from .admin import Admin
-from .connections import BlockingConnections
+from .connections import LANES_WITH_WINDOW, BlockingConnections
+from .flow import run_in_flow
 from .iterators import Matches, Results
 from .mapping import RecordMapping
 from .queries import Query
@@ -1395,6 +1396,8 @@ class Client:
             with self._tracer.span_of(call) as traced:
                 return self._run(traced)
         connections = self._connections
+        if getattr(call, "lane", "") in LANES_WITH_WINDOW:  # what only stands for a call has none
+            return run_in_flow(connections.traffic, call, self._run)
         effect = connections.start(call)
         while True:
             if isinstance(effect, SendRequest):  # `match` takes three times as long

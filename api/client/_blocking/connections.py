@@ -5,6 +5,7 @@ So the locks are reentrant, and such a handler never waits for another thread, w
 """
 
 import concurrent.futures
+import inspect
 import os
 import sys
 import threading
@@ -38,6 +39,7 @@ from .._core.calls import (
 from .._core.config import ClientConfig
 from .._core.routing import Routing
 from .._core.watch_stream import WatchMultiplexer, silent_stream
+from .._core.window import LIMITS_BY_LANE, Traffic
 from .._transport.channel_pool import ChannelPool
 from .._transport.channels import Stubs, channel_options, now_s, stubs_on
 from .._transport.direct_pool import DirectPool
@@ -54,6 +56,8 @@ HOLDING_LOCKS = (
     "WatchMultiplexer.",
 )
 """The functions in which a thread may hold a lock."""
+
+LANES_WITH_WINDOW = frozenset(LIMITS_BY_LANE)
 
 SIDE_BY_SIDE_S_MAX = 0.05
 """How long one thread waits for the responses of several calls. A slow one must not delay the retries of the others."""
@@ -91,6 +95,7 @@ class BlockingConnections:
         self._pool = ChannelPool(tls, partial(connect, self._config))
         self._direct = DirectPool(config=self._config, routing=self._routing, tls=tls)
         self._watches = WatchMultiplexer()
+        self._traffic = Traffic(now_s)
         self._background: BlockingRepeater | None = None
         self._stream_thread: int | None = None
         self._stream: Any = None
@@ -111,6 +116,13 @@ class BlockingConnections:
     def watches(self) -> WatchMultiplexer:
         self._notice_fork()
         return self._watches
+
+    @property
+    def traffic(self) -> Traffic:
+        """That of this process: the threads whose calls a fork has copied are gone."""
+        if self._pid != os.getpid():
+            self._notice_fork()
+        return self._traffic
 
     def check_usable(self) -> None:
         """Raises ValueError after `close`, RuntimeError if a fork or the end of the process has made calls unsafe."""
@@ -179,7 +191,10 @@ class BlockingConnections:
             if ahead is not None and ahead.in_flight.has_arrived(max(0.0, until - now_s())):
                 effect, ahead = self.handle(calls[at], self._event_of(ahead)), None
             rest = partial(finish, calls[at], effect, ahead)
-            outcomes[at] = rest if isinstance(effect, Finish | Fail) or at == order[-1] else in_thread(rest)
+            only_reads_response = ahead is not None and isinstance(calls[at], OneAttempt)
+            outcomes[at] = (
+                rest if isinstance(effect, Finish | Fail) or only_reads_response or at == order[-1] else in_thread(rest)
+            )
         found = {at: outcomes[at]() for at in reversed(order)}
         return [found[at] for at in range(len(calls))]
 
@@ -332,6 +347,13 @@ def in_thread(work: Callable[[], Outcome]) -> Callable[[], Outcome]:
 def interrupts_a_call() -> bool:
     """Whether a signal handler or a finalizer runs while this thread may hold a lock that other threads need."""
     return any(frame.f_code.co_qualname.startswith(HOLDING_LOCKS) for frame, _ in traceback.walk_stack(None))
+
+
+def may_wait_for_calls(running: Callable[..., object]) -> bool:
+    """False if the other calls may wait for this thread: it has interrupted one, or is within `running` twice."""
+    codes = [frame.f_code for frame, _ in traceback.walk_stack(inspect.currentframe())]
+    is_nested = codes.count(running.__code__) > 1 or any(each.co_qualname.startswith(HOLDING_LOCKS) for each in codes)
+    return not is_nested and not sys.is_finalizing()
 
 
 class BlockingSignal:

@@ -23,7 +23,7 @@ from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
-from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TransactRequest
+from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TouchRequest, TransactRequest
 from ..operations import MutationRequest
 from ..results import Record
 from .config import ClientConfig
@@ -31,6 +31,7 @@ from .earlier_nodes import explained, keep_edits_at, refusal_for_first_release
 from .retry_budget import RetryBudget
 from .retry_state import MutationRetryState, ReadRetryState, RetryState, log_time_in, without_doubt
 from .routing import PartitionState, Routing
+from .window import Window
 from .wire import record_of
 
 Result = TypeVar("Result")
@@ -58,6 +59,8 @@ ENDPOINT_FAILURES = frozenset(
 TIMEOUTS = frozenset({Reason.NO_ANSWER, Reason.NO_QUORUM, Reason.IN_DOUBT, Reason.INCOMPLETE, Reason.LOCKED})
 """Reasons of attempts that were given up because their time had passed, by the client or by the node."""
 
+UNANSWERED = (TIMEOUTS - {Reason.LOCKED}) | {Reason.TIMED_OUT}
+"""The ways to run out of time that an overload can cause."""
 
 FIRST_CONTACT_PAUSE_S = 0.01
 """How often a call checks whether another call has found out which cluster the client belongs to."""
@@ -196,6 +199,10 @@ class Call(ABC, Generic[Result]):
     `key` selects the partition whose leader is preferred. None if the call has no single key.
     """
 
+    lane = ""
+    """The window in which the call has yet to get a place (window.py). Empty if it needs none."""
+
+    _window: Window | None = None
     _deadline = 0.0
     _rounds = 0
     _known_partition: int | None = None
@@ -207,6 +214,10 @@ class Call(ABC, Generic[Result]):
     _is_held = False
     """Whether the last one was refused by the client itself."""
     _has_other_failure = False
+    _must_go_on = False
+    """Whether it may have lost a node, or have an unknown outcome. Then it outlasts an exhausted retry budget."""
+    _needs_budget = False
+    """Whether the last attempt was refused or ran out of time, so that the next may add to an overload."""
     _kind: type = Message
     _on_response: Callable[[Any, float], Effect[Result]] | None = None
     _on_error: Callable[[RingholdError, float], Effect[Result]] | None = None
@@ -221,6 +232,22 @@ class Call(ABC, Generic[Result]):
         self._timeout_s = timeout_s
         self._attempt_timeout_s = context.config.attempt_timeout_s
         self._tried: set[str] = set()
+
+    @property
+    def timeout_s(self) -> float:
+        return self._timeout_s
+
+    @property
+    def client_failures(self) -> int:
+        return self._context.retry_budget.failures
+
+    def enter(self, window: Window) -> None:
+        """The call may start. It reports its refusals to the window."""
+        self.lane, self._window = "", window
+
+    def spend(self, seconds: float) -> None:
+        """The call has waited for so long before its start."""
+        self._timeout_s = max(0.0, self._timeout_s - seconds)
 
     def with_other_keys(self, keys: Sequence[bytes]) -> Self:
         """Lets the first attempt of a transaction go to the node that has to forward the least."""
@@ -254,7 +281,7 @@ class Call(ABC, Generic[Result]):
         if isinstance(event, SleepEnded):
             if self._is_refused and self._is_out_of_budget(now):
                 return self._on_deadline()
-            if self._is_refused and not self._context.retry_budget.take_retry(now):
+            if self._needs_budget and not self._context.retry_budget.take_retry(now):
                 return self._pause(0, now)
             return self._next_step(now)
         on_response, on_error = self._on_response, self._on_error
@@ -370,15 +397,22 @@ class Call(ABC, Generic[Result]):
         a cluster that is overloaded. So may the next one after OVERLOADED, which lets it wait longer than new calls.
         """
         self._is_refused = error.reason == Reason.OVERLOADED
+        has_timed_out = error.reason in UNANSWERED
+        self._needs_budget = self._is_refused or has_timed_out
         if self._is_refused:
             return self._pause_after_refusal(error, now)
+        budget = self._context.retry_budget
+        budget.failures += 1
         self._has_other_failure = True
+        if not (has_timed_out and self._only_reads()):
+            self._must_go_on = True
         if error.reason in TIMEOUTS:
             self._attempt_timeout_s *= 2
         if error.reason != Reason.LOCKED:  # another gateway would meet the same lock, at a higher cost
             self._tried.add(self._address)
         has_untried = self._context.routing.has_untried
-        if error.reason in ENDPOINT_FAILURES and len(self._tried) < FAILOVERS_MAX and has_untried(self._tried):
+        fails_over = error.reason in ENDPOINT_FAILURES and len(self._tried) < FAILOVERS_MAX and has_untried(self._tried)
+        if fails_over and (not has_timed_out or budget.take_retry(now)):
             return self._next_step(now)
         if not has_untried(self._tried):
             self._tried.clear()
@@ -387,6 +421,8 @@ class Call(ABC, Generic[Result]):
     def _pause_after_refusal(self, error: RingholdError, now: float) -> Effect[Result]:
         """The call stays with the leader: another gateway would only forward it there, at a higher cost."""
         budget, retry_after_ms = self._context.retry_budget, number_in(error.details, "retry_after_ms") or 0
+        if self._window is not None:
+            self._window.record_refusal(now)
         if not self._was_refused:
             self._was_refused = True
             budget.record_refused_call(now)
@@ -398,8 +434,10 @@ class Call(ABC, Generic[Result]):
         return self._pause(retry_after_ms, now)
 
     def _is_out_of_budget(self, now: float) -> bool:
-        """A call that has met another failure goes on, because it may have lost a node, or have an unknown outcome."""
-        return not self._has_other_failure and self._context.retry_budget.is_exhausted(now)
+        return not self._must_go_on and self._context.retry_budget.is_exhausted(now)
+
+    def _only_reads(self) -> bool:
+        return False
 
     def _pause(self, retry_after_ms: int, now: float) -> Effect[Result]:
         self._rounds += 1
@@ -495,6 +533,9 @@ class ReadCall(Call[Result]):
         if attempt_timeout_s:
             self._attempt_timeout_s = attempt_timeout_s
         self._retries = retries or ReadRetryState()
+
+    def _only_reads(self) -> bool:
+        return type(self._retries) is ReadRetryState
 
     def _whole_request(self) -> Message:
         return self._request
@@ -608,6 +649,8 @@ class MutationCall(Call[Result]):
         self._parse = parse
         self._request = request
         self._retries = MutationRetryState(request_id, key, anchor)
+        if type(request) is not TouchRequest:  # it renews locks and sessions, which must not expire in a queue
+            self.lane = "writes"
 
     @cached_property
     def _anchor_retries(self) -> ReadRetryState:

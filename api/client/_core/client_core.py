@@ -202,7 +202,10 @@ class ClientCore:
         """A request that involves many nodes, and can be repeated."""
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         kind = SegmentCall if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment") else ReadCall
-        return kind(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
+        call = kind(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
+        if isinstance(request, queries_pb2.AggregateRequest):
+            call.lane = "queries"
+        return call
 
     def activity(self, request: Message, timeout: Duration | None) -> Call[ClusterActivity]:
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
@@ -228,7 +231,9 @@ class ClientCore:
         """The call that fetches one page of a query by a filter."""
         from .page_routes import query_call
 
-        return query_call(self._context, request, timeout_s, accept)
+        call = query_call(self._context, request, timeout_s, accept)
+        call.lane = call.lane or "queries"
+        return call
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
         return _page_call_maker()(self._context, request, self.call_timeout_s(timeout), accept)

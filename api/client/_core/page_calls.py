@@ -1,7 +1,7 @@
 """Fetches a page of a query, a scan or a count: from all leaders at once if possible, otherwise through a gateway.
 
 Each leader sends its *share*: the first matches of the partitions that it leads, and which those are. The client merges
-shares only if they have each partition exactly once (P4, P5). It neither repeats nor repairs anything. Whatever is
+shares only if they have each partition exactly once (P4, P5). It asks a busy leader again. Whatever else is
 unusual, it drops the shares and asks a gateway, which knows how to wait for a leader. See docs/internals/pages.md.
 """
 
@@ -13,9 +13,11 @@ from ..._internal.indexes.selections import has_shares
 from ..._internal.wire import page_token
 from ..._internal.wire.merge import InvalidAnswer, Match, NodeMatches, merge_page
 from ..._internal.wire.stored_rows import STORED_FORMAT
-from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, RingholdError
+from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, Reason, RingholdError
 from ...proto.ringhold.v1 import kv_pb2
 from .calls import (
+    ATTEMPT_S_MIN,
+    UNANSWERED,
     AllEnded,
     AttemptFailed,
     Call,
@@ -38,7 +40,7 @@ LEADERS_MAX = 16
 """With more leaders the client asks a gateway, which has connections to all of them anyway."""
 
 PAUSE_S = 5.0
-"""How long the client leaves its pages to gateways after a leader has failed or was overloaded."""
+"""How long the client leaves its pages to gateways after a leader has failed."""
 
 MergedPage: TypeAlias = tuple[PageResponse, Sequence[Match]]
 """A response as a gateway would have sent it, and beside it the matches."""
@@ -60,6 +62,8 @@ def page_call(
 class PageCall(ReadCall[Result]):
     """`accept` makes the result of a response, and of its matches if they are not in it."""
 
+    lane = "queries"
+
     def __init__(
         self, *, context: CallContext, request: PageRequest, timeout_s: float, accept: Callable[..., Result]
     ) -> None:
@@ -68,36 +72,48 @@ class PageCall(ReadCall[Result]):
         self._query = request
         self._accept = accept
         self._leaders: Sequence[str] = ()
+        """Those whose shares are missing. Empty if a gateway is to be asked."""
+        self._shares: list[Any] = []
+        self._share_timeout_s = context.config.attempt_timeout_s
 
     def start(self, now: float) -> Effect[Result]:
         context, offer = self._context, self._context.share_offer
-        is_wanted = offer.is_made and now >= offer.paused_until and not context.retry_budget.held_until
+        is_wanted = offer.is_made and now >= offer.paused_until
         leaders = context.routing.settled_leaders(now) if is_wanted and has_shares(self._query) else ()
-        if not 1 < len(leaders) <= LEADERS_MAX:
+        if not 1 < len(leaders) <= LEADERS_MAX or self._timeout_s < ATTEMPT_S_MIN:
             return super().start(now)
         self._deadline = now + self._timeout_s
+        self._leaders = leaders
+        return self._ask_leaders(now)
+
+    def _ask_leaders(self, now: float) -> Effect[Result]:
         request: Any = type(self._query)()
         request.CopyFrom(self._query)
-        request.shares = len(leaders)
-        timeout_s = min(context.config.attempt_timeout_s, self._timeout_s / 3)  # the rest is for a gateway
-        self._leaders, metadata = leaders, context.routing.metadata
-        return SendAll([SendRequest(leader, request, timeout_s, metadata) for leader in leaders])
+        request.shares = len(self._leaders) + len(self._shares)
+        timeout_s = min(self._share_timeout_s, (self._deadline - now) / 3)  # the rest is for a gateway
+        metadata = self._context.routing.metadata
+        return SendAll([SendRequest(leader, request, timeout_s, metadata) for leader in self._leaders])
+
+    def _attempt(self, now: float) -> Effect[Result]:
+        return self._ask_leaders(now) if self._leaders else super()._attempt(now)
 
     def handle(self, event: Event, now: float) -> Effect[Result]:
         if not isinstance(event, AllEnded):
             return super().handle(event, now)
-        routing = self._context.routing
-        shares: list[PageResponse] = []
+        routing, shares = self._context.routing, self._shares
+        errors: dict[str, RingholdError] = {}
         for leader, ended in zip(self._leaders, event.events, strict=True):
             if isinstance(ended, ResponseReceived):
                 routing.mark_reachable(leader)
                 shares.append(ended.response)
             else:
                 assert isinstance(ended, AttemptFailed), "a request ends with a response or an error"
+                errors[leader] = ended.error
                 self._record_failed_share(leader, ended.error, now)
-        self._context.retry_budget.answers += len(shares)
-        if len(shares) < len(self._leaders):
-            return self._next_step(now)
+        self._leaders = ()
+        if errors:
+            return self._after_failed_shares(errors, now)
+        self._context.retry_budget.answers += 1
         if not has_each_partition_once(shares, routing.partition_count):
             routing.observe_moved_leader()
         elif (merged := merge_shares(self._query, shares)) is not None:
@@ -106,13 +122,28 @@ class PageCall(ReadCall[Result]):
             return Finish(self._accept(*merged))
         return self._next_step(now)
 
+    def _after_failed_shares(self, errors: dict[str, RingholdError], now: float) -> Effect[Result]:
+        """A gateway would ask the same busy leaders, and the others again. Each share is of a moment in the call."""
+        reasons = {each.reason for each in errors.values()}
+        if reasons == {Reason.OVERLOADED}:
+            self._leaders, self._kind = list(errors), type(self._query)
+            self._share_timeout_s *= 2
+            return self._handle_error(errors[self._leaders[-1]], now)
+        budget = self._context.retry_budget
+        budget.failures += 1
+        self._is_refused, self._needs_budget = False, not reasons.isdisjoint(UNANSWERED)
+        return self._pause(0, now) if self._needs_budget and not budget.take_retry(now) else self._next_step(now)
+
     def _record_failed_share(self, leader: str, error: RingholdError, now: float) -> None:
         if isinstance(error, ClusterMismatch):
             self._context.routing.mark_foreign(leader, error.with_endpoint(leader), now)
             return
         self._address = leader
         self._record_failure(error, now)
-        if isinstance(error, (*TRANSIENT_ERRORS, InDoubt)):
+        if isinstance(error, (*TRANSIENT_ERRORS, InDoubt)) and error.reason not in (
+            Reason.OVERLOADED,
+            Reason.TIMED_OUT,
+        ):
             self._context.share_offer.paused_until = now + PAUSE_S
 
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:

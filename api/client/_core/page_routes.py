@@ -61,6 +61,7 @@ def escaped(part: bytes) -> bytes:
 class DirectedPageCall(ReadCall[Result]):
     """Fetches a page from the leader of the partition of `key`."""
 
+    lane = "lookups"
     _shares_calls = False
 
     def __init__(

@@ -1,7 +1,7 @@
 """Limits what a client adds to an overload by retrying (P13). No I/O. See docs/internals/network.md.
 
-Only retries after OVERLOADED count, so the loss of a node uses up nothing. A burst, or a fixed number of callers, is
-waited out: their retries are paced by the answers. A load that keeps growing can't be, so its refusals are final,
+Retries after OVERLOADED, and after an attempt that ran out of time, are paced by the answers. So a burst, a fixed
+number of callers, or the loss of a node is waited out. A load that keeps growing can't be, so its refusals are final,
 and calls of the same kind are not even sent to that node until the time that it has named.
 """
 
@@ -26,6 +26,8 @@ class RetryBudget:
 
     def __init__(self) -> None:
         self.answers = 0
+        self.failures = 0
+        """The attempts that have failed and are repeated, other than those refused as OVERLOADED."""
         self.held_until: dict[tuple[type, str], float] = {}
         """By type of request and endpoint. Empty unless the budget is exhausted."""
         self._tokens = RETRIES_SAVED_MAX
@@ -51,7 +53,7 @@ class RetryBudget:
         return self.is_exhausted(now) and now < self.held_until.get((kind, address), -inf)
 
     def take_retry(self, now: float) -> bool:
-        """Whether a call that was refused may be sent again now. If not, it asks again after a pause."""
+        """Whether a call that was refused or has timed out may be sent again now. If not, it asks again later."""
         earned = RETRIES_PER_ANSWER * (self.answers - self._answers_when_filled)
         earned += RETRIES_PER_S_MIN * (now - self._filled_at)
         self._tokens = min(RETRIES_SAVED_MAX, self._tokens + earned)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Generic, TypeVar, cast
+from typing import Any, Generic, TypeVar, cast
 
 from opentelemetry import trace
 
@@ -22,6 +22,10 @@ class TracedCall(Generic[Result]):
     def __init__(self, call: Call[Result], span: trace.Span) -> None:
         self._call = call
         self._span = span
+
+    def __getattr__(self, name: str) -> Any:
+        """The wait in the window is a part of the span."""
+        return getattr(self._call, name)
 
     def start(self, now: float) -> Effect[Result]:
         return self._traced(self._call.start(now))

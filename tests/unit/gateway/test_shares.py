@@ -65,6 +65,8 @@ class CoreClient:
         while not isinstance(effect, calls.Finish | calls.Fail):
             if isinstance(effect, calls.SendAll):
                 event = calls.AllEnded(await asyncio.gather(*map(self._send, effect.sends)))
+            elif isinstance(effect, calls.Sleep):
+                event = await asyncio.sleep(effect.seconds, calls.SleepEnded())
             else:
                 event = await self._send(effect)
             effect = call.handle(event, now())
@@ -128,7 +130,7 @@ async def test_a_gateway_continues_a_count_that_the_leaders_have_begun(counted_m
 
 
 def refuse(_response):
-    raise error_for("OVERLOADED", "busy")
+    raise error_for("NO_QUORUM", "alone")
 
 
 FAULTS = {
@@ -138,7 +140,7 @@ FAULTS = {
     "another format": lambda response: setattr(response.stored, "format", 2),
     "out of order": lambda response: response.stored.pairs.reverse(),
     "a whole page": lambda response: response.ClearField("share"),
-    "overloaded": refuse,
+    "failed": refuse,
 }
 
 
@@ -156,8 +158,26 @@ async def test_a_gateway_answers_if_a_share_is_unusual(fault):
 
         client.alter = alter
         assert (await client.first_page(), client.shares) == (client.expected, [3, 3, 3, 0])
-        if fault == "overloaded":
+        if fault == "failed":
             assert (await client.first_page(), client.shares) == (client.expected, [0])
+
+
+@virtual_time
+async def test_only_the_leader_that_has_refused_its_share_is_asked_again():
+    """Neither this page nor the next goes to a gateway, where it would cost more (P13)."""
+    async with small_cluster() as cluster:
+        client = await filled_client(cluster)
+        asked = []
+
+        def alter(address, _request, response):
+            asked.append(address)
+            if address == "b:1" and asked.count(address) < 3:
+                raise error_for("OVERLOADED", "busy")
+            return response
+
+        client.alter = alter
+        assert (await client.first_page(), client.shares, asked[3:]) == (client.expected, [3] * 5, ["b:1"] * 2)
+        assert (await client.first_page(), client.shares) == (client.expected, [3, 3, 3])
 
 
 @virtual_time

@@ -1,0 +1,211 @@
+"""Limits the calls that a client has in flight, so that an excess waits where refusing it wastes nothing (P13). No I/O.
+
+The limit follows the latency, as the window of TCP Vegas does. See docs/internals/network.md.
+
+There is no lock, which a signal handler or a fork could find taken. Each change of a collection is one step, and
+nothing iterates over one. A race between threads can only let one more call run, or lose a sample.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable
+from math import inf
+from typing import Final
+
+LIMITS_BY_LANE: Final = {"queries": (1, 4), "lookups": (8, 64), "writes": (16, 64)}
+"""The lowest and the initial limit. A query asks all leaders, a lookup one. Writes need company to share a sync."""
+
+DELAY_S_MAX = 0.25
+"""The window shrinks if calls take this much, and half of their latency at rest, longer than at rest. It must be below
+the delay at which nodes refuse. Lower: nodes run out of work."""
+GROWING_SHARE = 0.5
+DOUBLING_SHARE = 0.2
+"""Below these shares of that delay, a full window grows by SLOW_GROWTH in each round trip, or doubles."""
+SLOW_GROWTH = 0.2
+SHRINK_MIN = 0.8
+SHRINK_MAX = 0.3
+PLACES_PER_REFUSAL = 2
+ROUND_CALLS_MAX = 16
+"""The median of so many calls decides, so that some which wait for a lock or a leader don't throttle the others."""
+
+INTERVAL_S = 0.5
+REFUSAL_MEMORY_S = 2.0
+"""For so long after a refusal by a node, calls that don't end are taken for overload."""
+OPENING_FACTOR = 1.2
+RATE_SMOOTHING = 0.5
+
+PATIENCE_SHARE = 0.5
+"""A call that has waited for this share of its timeout runs regardless. So no call depends on the end of another."""
+RISES_MAX = 3
+HOPELESS_SHARE = 0.4
+SHEDDING_SHARE = 0.1
+"""If the number of calls has reached a new height in RISES_MAX intervals, and the last would wait for HOPELESS_SHARE
+of the timeout, the load can't be waited out as a burst can. Calls that would wait for SHEDDING_SHARE then fail."""
+
+
+class Place:
+    """That of one call. `wake` is called when it has begun or is refused."""
+
+    began_at: float | None = None
+    is_refused = False
+    has_left = False
+    wake: Callable[[], None]
+
+    def __init__(self, timeout_s: float) -> None:
+        self.timeout_s = timeout_s
+
+
+class Window:
+    """The calls of one lane. Each place must `leave`, whatever has become of it."""
+
+    def __init__(self, lowest: int, initial: int) -> None:
+        self.limit = float(initial)
+        self.running: set[Place] = set()
+        self.waiting: OrderedDict[Place, None] = OrderedDict()
+        self._lowest = lowest
+        self._initial = initial
+        self._rest_s = inf
+        self._latencies: list[float] = []
+        self._shrunk_at = -inf
+        self._moved_at = 0.0
+        """When a call has last begun, or the limit has grown because none has."""
+        self._stall_step = 1
+        self._refused_at = -inf
+        self._failures = 0
+        self._forget_queue(0.0)
+
+    def try_begin(self, place: Place, now: float) -> bool:
+        if self.waiting or len(self.running) >= self.limit:
+            return False
+        self._is_shedding = False
+        place.began_at = self._moved_at = now
+        self.running.add(place)
+        return True
+
+    def queue(self, place: Place, now: float, failures: int) -> None:
+        """`failures` counts the attempts of the client that have failed, but not as OVERLOADED."""
+        if not self.waiting and not self._is_shedding:
+            self._forget_queue(now)
+        self._timeout_s_max = max(self._timeout_s_max, place.timeout_s)
+        if failures != self._failures:  # the queue may grow because a node is lost, which must fail no call (P6)
+            self._failures, self._rises = failures, 0
+        if (passed_s := now - self._interval_at) >= INTERVAL_S:
+            self._end_interval(self._ended / passed_s, now)
+        if self._is_shedding and self._has_no_room_for(place):
+            place.is_refused = True
+            self._shorten_queue()
+        else:
+            self.waiting[place] = None
+        self.advance(now)
+
+    def advance(self, now: float) -> None:
+        """Begins the calls for which there is room. Those that wait must call it in each INTERVAL_S."""
+        is_stalled = now - self._moved_at >= (2 if self._is_shedding else 1) * INTERVAL_S
+        if (
+            is_stalled
+            and self.waiting
+            and len(self.running) >= self.limit
+            and now > self._refused_at + REFUSAL_MEMORY_S
+        ):
+            # Overloaded nodes answer or refuse. These calls wait for something else, which the next may not need.
+            self.limit = len(self.running) + min(self._stall_step, len(self.waiting))
+            self._stall_step = min(4 * self._stall_step, 4 * len(self.running))
+            self._forget_queue(now)
+        while len(self.running) < self.limit and (place := self._take()) is not None:
+            place.began_at = self._moved_at = now
+            self.running.add(place)
+            if place.has_left:  # in another thread, just now
+                self.running.discard(place)
+            place.wake()
+
+    def record_refusal(self, now: float) -> None:
+        """A node has refused an attempt. That shows an overload earlier than the latency of its call does."""
+        self._refused_at = now
+        self.limit = max(self._lowest, min(self.limit, len(self.running)) - PLACES_PER_REFUSAL)
+
+    def stop_waiting(self, place: Place) -> None:
+        """The call has lost its patience. It runs beside the window, unless the load is being shed."""
+        self.waiting.pop(place, None)
+        place.is_refused = self._is_shedding
+
+    def leave(self, place: Place, now: float) -> None:
+        place.has_left = True
+        self.running.discard(place)
+        if place.began_at is not None and not place.is_refused:
+            self._ended += 1
+            self._stall_step = 1
+            if place.began_at >= self._shrunk_at:  # an earlier call says nothing about this limit
+                self._adjust(now - place.began_at, now)
+        if self.waiting:
+            self.waiting.pop(place, None)
+            self.advance(now)
+
+    def _adjust(self, latency_s: float, now: float) -> None:
+        if self._rest_s == inf:
+            self._rest_s = latency_s
+        delay_s_max = DELAY_S_MAX + self._rest_s / 2
+        if self.waiting or self.limit < self._initial:
+            if latency_s - self._rest_s < DOUBLING_SHARE * delay_s_max:
+                self.limit += 1
+            elif latency_s - self._rest_s < GROWING_SHARE * delay_s_max:
+                self.limit += max(SLOW_GROWTH, 1 / self.limit)
+        latencies = self._latencies
+        latencies.append(latency_s)
+        if (calls := len(latencies)) >= ROUND_CALLS_MAX or 2 * calls >= self.limit:
+            self._latencies = []
+            self._end_round(sorted(latencies)[calls // 2], self._rest_s + delay_s_max, now)
+
+    def _end_round(self, median_s: float, slow_s: float, now: float) -> None:
+        used = len(self.running) + 1
+        if median_s <= slow_s:
+            self._rest_s = min(self._rest_s, median_s)
+            if not self.waiting and self.limit > max(self._initial, 2 * used):
+                self.limit -= 1  # room that is not used is not proven
+        elif self.limit <= self._lowest and now > self._refused_at + REFUSAL_MEMORY_S:
+            # This client is not the cause: the nodes are distant, or the calls are large.
+            self._rest_s += (median_s - self._rest_s) / 4
+        else:
+            factor = max(SHRINK_MAX, SHRINK_MIN * slow_s / median_s)
+            self.limit, self._shrunk_at = max(self._lowest, factor * min(self.limit, used)), now
+
+    def _forget_queue(self, now: float) -> None:
+        self._interval_at, self._limit_before = now, self.limit
+        self._ended = self._calls_max = self._rises = 0
+        self._rate = self._timeout_s_max = 0.0
+        self._is_shedding = False
+
+    def _end_interval(self, rate: float, now: float) -> None:
+        self._rate += (RATE_SMOOTHING if self._rate else 1) * (rate - self._rate)
+        self._interval_at, self._ended = now, 0
+        is_opening = self.limit > OPENING_FACTOR * self._limit_before + 1  # then the rate is not yet the capacity
+        self._limit_before = self.limit
+        if is_opening or (calls := len(self.running) + len(self.waiting)) <= self._calls_max:
+            return
+        self._calls_max = calls
+        self._rises += 1
+        if self._rises >= RISES_MAX and len(self.waiting) > HOPELESS_SHARE * self._timeout_s_max * self._rate > 0:
+            self._is_shedding = True
+
+    def _shorten_queue(self) -> None:
+        """Bit by bit: thousands of threads that woke at once would keep the interpreter from those with an answer."""
+        room = 2 * SHEDDING_SHARE * self._timeout_s_max * self._rate
+        if len(self.waiting) > room + 1 and (place := self._take()) is not None:
+            place.is_refused = True
+            place.wake()
+
+    def _has_no_room_for(self, place: Place) -> bool:
+        return len(self.waiting) > SHEDDING_SHARE * place.timeout_s * self._rate
+
+    def _take(self) -> Place | None:
+        """Removes the call that has waited longest."""
+        try:
+            return self.waiting.popitem(last=False)[0]
+        except KeyError:
+            return None
+
+
+class Traffic:
+    """The calls of a client that can wake each other: those of one event loop, or of the threads of one process."""
+
+    def __init__(self, now: Callable[[], float]) -> None:
+        self.now = now
+        self.windows = {lane: Window(*limits) for lane, limits in LIMITS_BY_LANE.items()}
