@@ -13,11 +13,11 @@ from ...api._internal.documents.edits import ZONED_KINDS
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_definitions import IndexDefinition
 from ...api._internal.indexes.time_zones import NAMED_ZONES_LEVEL
-from ...api._internal.values.paths import VALUES_LEVEL, has_escaped_dot
+from ...api._internal.values.paths import VALUES_LEVEL
 from ...api.errors import Reason, RingholdError, error_for
 from ...ring.topology import FEATURE_LEVEL
-from .operations import COMPARE_FIELD, CONDITIONAL, EDIT, OPCODES, PATCH, PATCH_KINDS, parse_operations, split_operation
-from .patches import decode_edited, decode_relation, decode_requested
+from .operations import COMPARE_FIELD, CONDITIONAL, EDIT, OPCODES, parse_operations, split_operation
+from .patches import decode_edited, decode_relation
 
 OWNER_LEVEL = 2
 """From this level on, the commands of clients have an owner."""
@@ -85,7 +85,7 @@ def check_enabled(operations: bytes, feature_level: int) -> None:
 
 def _level_of(kind: int, rest: bytes) -> int:
     opcode = kind & ~CONDITIONAL
-    if kind in PATCH_KINDS and _needs_values_level(opcode, split_operation(kind, rest)[2]):
+    if opcode == EDIT and _needs_values_level(split_operation(kind, rest)[2]):
         return VALUES_LEVEL
     if opcode in (EDIT, COMPARE_FIELD) and b"$zone" in rest and _has_later_zone(opcode, split_operation(kind, rest)[2]):
         return NAMED_ZONES_LEVEL
@@ -101,15 +101,8 @@ def _has_later_zone(opcode: int, requested: bytes) -> bool:
     return any(map(_LATER_ZONE.search, operands))
 
 
-def _needs_values_level(opcode: int, requested: bytes) -> bool:
-    """Whether a leader of version 0.3.0 would compute another result. Replicas would agree, but on a wrong one."""
-    if opcode == EDIT:
-        return any(each.needs_values_level for each in decode_edited(requested)[1].edits)
-    if b"\\" not in requested:
-        return False
-    if opcode == PATCH:
-        return any(map(has_escaped_dot, decode_requested(requested)[1]))
-    return opcode == COMPARE_FIELD and has_escaped_dot(decode_relation(requested)[0])
+def _needs_values_level(requested: bytes) -> bool:
+    return any(each.needs_values_level for each in decode_edited(requested)[1].edits)
 
 
 def check_zones_enabled(asked: Filter | Aggregation | IndexDefinition, feature_level: int) -> None:

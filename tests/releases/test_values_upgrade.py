@@ -1,5 +1,6 @@
 """What 0.3.0 reads in another way waits for feature level 4, and its indexes keep their entries (P14, P15)."""
 
+from contextlib import nullcontext
 from decimal import Decimal
 from uuid import UUID
 
@@ -41,14 +42,23 @@ def assert_released_edits_work(client):
     records.delete("each")
 
 
-def assert_all_are_refused(client):
-    *raising, batch = PATCHES
-    for patch in raising:
-        with pytest.raises(Unsupported, match="feature level 4"):
+def assert_a_name_can_end_in_a_backslash(client, expectation):
+    records = client.with_codec("json")
+    records.set("each", {"a\\": {"b": 0}})
+    for patch in PATCHES:
+        with expectation():
             patch(client, ESCAPED)
-    assert isinstance(batch(client, ESCAPED)[0], Unsupported)
-    with pytest.raises(Unsupported, match="feature level 4"):
-        client.transact().when(CompareField("list", r"a\.b", "==", 1)).commit()
+    with expectation():
+        assert client.transact().when(CompareField("each", r"a\.b", "==", len(PATCHES))).commit().succeeded
+    assert records.get("each").value == {"a\\": {"b": len(PATCHES)}}
+    records.delete("each")
+
+
+def warning_of_escapes():
+    return pytest.warns(UserWarning, match="escaped dot")
+
+
+def assert_all_are_refused(client):
     with pytest.raises(Unsupported, match="feature level 4"):
         client.create_index("third", fields=["laps.0"], rules=3)
     for call in WITH_ZONES:
@@ -67,6 +77,7 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         records.set("list", STORED)
         records.set("object", {"laps": {"0": 7}})
         client.create_index("lap", fields=["laps.0"], unique=True)
+        assert_a_name_can_end_in_a_backslash(client, warning_of_escapes)
         assert_released_edits_work(client)
         for call in WITH_ZONES:
             with pytest.raises(InvalidRequest, match="the zone 'Europe/Berlin"):
@@ -78,6 +89,7 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         node.start()
         node.wait_until_ready()
         assert_all_are_refused(client)
+        assert_a_name_can_end_in_a_backslash(client, warning_of_escapes)
         assert_released_edits_work(client)
         client.patch("list", remove={"prices": [2]}, minimum={"total": Decimal(100)})
         assert records.get("list").value == STORED
@@ -88,6 +100,7 @@ def test_new_meanings_wait_for_the_level(tmp_path):
             call(client)
         assert_released_edits_work(client)
         with Client([node.grpc], timeout=60) as knowing_the_level:
+            assert_a_name_can_end_in_a_backslash(knowing_the_level, nullcontext)
             for edit in EDITS:
                 knowing_the_level.patch("list", **edit)
         assert records.get("list").value == STORED | {"a.b": 2, "prices": []}

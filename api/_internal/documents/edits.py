@@ -24,9 +24,9 @@ from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
 from ..slicing import NEEDS_MEMORY, Sliced
 from ..values.comparisons import converted
-from ..values.paths import VALUES_LEVEL, has_escaped_dot, names_of
+from ..values.paths import VALUES_LEVEL
 from .json_texts import DEPTH_MAX, has_many_values, is_strict, is_too_deep, masked, unmasked
-from .lists import OPERAND_BYTES_MAX, Lists, joined, text_in, type_of
+from .lists import OPERAND_BYTES_MAX, Lists, as_meant_for, joined, text_in, type_of
 from .merge_patch import (
     NUMBER_LIMITS,
     PATH_LIMITS,
@@ -97,7 +97,7 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def needs_values_level(self) -> bool:
-        return has_escaped_dot(self.path) or self.kind not in NAMED_KINDS
+        return self.kind not in NAMED_KINDS
 
     @property
     def label(self) -> str:
@@ -137,6 +137,8 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
             return joined([inner for each in (stored or b"[]", operand) if (inner := each[1:-1].strip())])
         elements = yield from patcher.elements(stored or b"[]")
         values = yield from lists.values(operand, converts=self.kind in PLAIN_KINDS)
+        if self.kind in PLAIN_KINDS:
+            values = as_meant_for(stored or b"", values)
         if self.is_strict and len({*map(type_of, elements), *(type_of(each.text) for each in values)}) > 1:
             raise NotPatchable("the list has elements of another type")
         search = lists.without if self.named_kind is EditKind.REMOVE else lists.with_missing
@@ -151,7 +153,7 @@ def check_edits(edits: Sequence[Edit]) -> None:
         if not is_valid_path(edit.path):
             raise _invalid(f"{format_key(edit.path.encode())} is not a path like tags or cart.items, of {PATH_LIMITS}")
         # The record must stay within the depth that later patches and indexes can read.
-        if is_too_deep(b"[" * (len(names_of(edit.path)) - (edit.kind in PLAIN_KINDS)) + edit.operand):
+        if is_too_deep(b"[" * (edit.path.count(".") + 1 - (edit.kind in PLAIN_KINDS)) + edit.operand):
             raise _invalid(f"{edit.label} would nest the record more than {DEPTH_MAX} levels deep")
         if not is_strict(edit.operand):
             raise _invalid(f"{edit.label}: the operand is not valid JSON in UTF-8")

@@ -50,6 +50,13 @@ def has_converting(text: bytes) -> bool:
     return _CONVERTING.search(text) is not None
 
 
+def as_meant_for(stored: bytes, values: list[Value]) -> list[Value]:
+    """In a list that holds objects such as {"$date": …}, a value that is written so means only such an object."""
+    if not (held := [name for each in CONVERSIONS if (name := b'"%b"' % each.encode()) in stored]):
+        return values
+    return [Value(it.written, None, it.written) if any(each in it.written for each in held) else it for it in values]
+
+
 class Lists:
     """Searches lists in strict JSON, at the expense of a `Patcher`. Its methods raise TooMuchWork."""
 

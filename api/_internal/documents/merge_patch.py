@@ -14,7 +14,7 @@ from msgspec import Raw
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import MIB
 from ..slicing import NEEDS_MEMORY, Result, Sliced, Surcharge, finished
-from ..values.paths import PATH_BYTES_MAX, member_named, names_of, position_of, written_names
+from ..values.paths import PATH_BYTES_MAX, names_of, next_member, position_of
 from .json_texts import (
     DEPTH_MAX,
     BrokenJson,
@@ -103,8 +103,7 @@ def is_valid_path(path: str) -> bool:
     """Unlike a query, a patch can reach a name with any character."""
     if len(path.encode()) > PATH_BYTES_MAX:
         return False
-    names = names_of(path)
-    return len(names) <= DEPTH_MAX and all(names)
+    return path.count(".") < DEPTH_MAX and all(names_of(path))
 
 
 class Patcher:
@@ -153,21 +152,25 @@ class Patcher:
         except NotPatchable:
             return None
         member: Raw | Members | None = yield from self.members(lax or value)
-        for name in written_names(path if lax is None else masked_path(path)):
-            member = yield from self._within(member, name)
+        rest = path if lax is None else masked_path(path)
+        while rest:
+            member, rest = yield from self._within(member, rest)
         if not isinstance(member, Raw):
             return None
         return bytes(member) if lax is None else unmasked(bytes(member))
 
-    def _within(self, member: "Raw | Members | None", name: str) -> "Sliced[Raw | Members | None]":
+    def _within(self, member: "Raw | Members | None", path: str) -> "Sliced[tuple[Raw | Members | None, str]]":
+        """What the first name of a path leads to, and the rest of the path."""
+        name, _, rest = path.partition(".")
         position = position_of(name)
         if position is None or not isinstance(member, Raw) or memoryview(member)[0] != ord("["):
             members = (yield from self._object(member)) or {}
-            return members.get(member_named(name, members))
+            name, rest = next_member(path, members)
+            return members.get(name), rest
         if has_many_values(member):
             yield NEEDS_MEMORY
         elements = yield from self.elements(bytes(member))
-        return Raw(elements[position]) if position < len(elements) else None
+        return Raw(elements[position]) if position < len(elements) else None, rest
 
     def _masked_if_lax(self, value: bytes) -> Sliced[bytes | None]:
         """None if a stored value is an object in strict JSON. Raises NotPatchable if it is no object at all."""
@@ -196,28 +199,26 @@ class Patcher:
                 target[name] = change
 
     def _add(self, target: Members, path: str, number: str) -> Sliced[None]:
-        *outer, last = written_names(path)
-        self.spend((len(outer) + 4) * CHANGE_WORK_BYTES)
-        for written in outer:
-            name = member_named(written, target)
+        self.spend((path.count(".") + 4) * CHANGE_WORK_BYTES)
+        name, rest = next_member(path, target)
+        while rest:
             inner = yield from self._object(target.get(name, {}))
             if inner is None:
                 raise NotPatchable(f"nothing can be added to {_shown(path)}: {_shown(name)} is not an object")
             target[name] = inner
             target = inner
-        last = member_named(last, target)
-        stored, added = target.get(last, _ZERO), exact_number(number)
+            name, rest = next_member(rest, target)
+        stored, added = target.get(name, _ZERO), exact_number(number)
         assert added is not None, "the patch was not checked"
         try:
-            target[last] = Raw(summed(_text_of(stored), added))
+            target[name] = Raw(summed(_text_of(stored), added))
         except NotPatchable as error:
             raise NotPatchable(f"nothing can be added to {_shown(path)}: {error}") from None
 
     def _edit(self, target: Members, edit: FieldEdit, *, is_masked: bool) -> Sliced[None]:
-        *outer, last = written_names(masked_path(edit.path) if is_masked else edit.path)
-        self.spend((len(outer) + 4) * CHANGE_WORK_BYTES)
-        for written in outer:
-            name = member_named(written, target)
+        self.spend((edit.path.count(".") + 4) * CHANGE_WORK_BYTES)
+        name, rest = next_member(masked_path(edit.path) if is_masked else edit.path, target)
+        while rest:
             if name not in target and edit.skips_missing_field:
                 return
             inner = yield from self._object(target.get(name, {}))
@@ -225,19 +226,19 @@ class Patcher:
                 raise NotPatchable(f"{edit.label} is impossible: {_shown(name)} is not an object")
             target[name] = inner
             target = inner
-        last = member_named(last, target)
-        if last not in target and edit.skips_missing_field:
+            name, rest = next_member(rest, target)
+        if name not in target and edit.skips_missing_field:
             return
-        stored = _text_of(target[last]) if last in target else None
+        stored = _text_of(target[name]) if name in target else None
         self.spend(len(stored or b""))
         try:
             edited = yield from edit.edited(stored, self, is_masked=is_masked)
         except NotPatchable as error:
             raise NotPatchable(f"{edit.label} is impossible: {error}") from None
         if edited:
-            target[last] = Raw(edited)
+            target[name] = Raw(edited)
         else:
-            target.pop(last, None)
+            target.pop(name, None)
         yield self.take_work()
 
     def _object(self, member: "Raw | Members | None") -> Sliced[Members | None]:

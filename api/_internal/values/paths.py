@@ -79,8 +79,28 @@ def member_named(written: str, present: Container[str]) -> str:
     return other if other in present and usual not in present else usual
 
 
+def next_member(path: str, present: Container[str]) -> tuple[str, str]:
+    r"""The `member_named` first in the path of a patch, and the rest of the path.
+
+    A name can also end in a backslash, so the object decides about that before a dot too.
+
+    >>> next_member(r"a\.b.c", ()), next_member(r"a\.b.c", ["a\\"]), next_member(r"C:\logs\.size", ())
+    (('a.b', 'c'), ('a\\', 'b.c'), ('C:\\logs\\', 'size'))
+    """
+    first, _, rest = path.partition(".")
+    if "\\" not in first:
+        return first, rest
+    written = written_names(path)[0]
+    name = member_named(written, present)
+    if written != first and name not in present and all(path.split(".")):
+        has_plain_backslash = "\\" in unescaped(first[:-1])
+        if first in present or has_plain_backslash:
+            return first, rest
+    return name, path[len(written) + 1 :]
+
+
 def has_escaped_dot(path: str) -> bool:
-    """A patch or a CompareField with such a path needs VALUES_LEVEL."""
+    """A leader of version 0.3.0 ends a name at such a dot too."""
     return "\\." in path
 
 

@@ -10,10 +10,14 @@ from ....ring.topology import HEALING_LEVEL
 from ..._internal.access_rules import Right
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL, IndexDefinition
 from ..._internal.indexes.selections import selects_whole_index
+from ..._internal.values.paths import VALUES_LEVEL, has_escaped_dot
 from ..._internal.wire.access import RIGHT_NUMBERS
 from ..._internal.wire.changes import HEALING_OPERATIONS
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
+from ...proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
+
+_WITH_PATHS = (kv_pb2.PatchRequest, kv_pb2.TransactRequest, kv_pb2.BatchRequest, PatchMatchesRequest)
 
 LAST_FIELD_OF_FIRST_RELEASE: dict[type[Message], int] = {
     kv_pb2.GetRequest: 2,
@@ -167,21 +171,36 @@ def refused_change(error: RingholdError, request: Message) -> str | None:
     return None
 
 
+def patches_of(request: Message) -> list[kv_pb2.PatchRequest]:
+    if isinstance(request, kv_pb2.TransactRequest):
+        return [each.patch for each in (*request.then, *request.otherwise)]
+    if isinstance(request, kv_pb2.BatchRequest):
+        return [each.patch for each in request.operations if each.HasField("patch")]
+    return [request] if isinstance(request, kv_pb2.PatchRequest) else []
+
+
 def edits_of(request: Message) -> list[kv_pb2.Edits]:
     """Those of a patch, or of the patches in a transaction or a batch."""
-    if isinstance(request, kv_pb2.PatchRequest):
-        patches = [request]
-    elif isinstance(request, kv_pb2.TransactRequest):
-        patches = [each.patch for each in (*request.then, *request.otherwise)]
-    elif isinstance(request, kv_pb2.BatchRequest):
-        patches = [each.patch for each in request.operations if each.HasField("patch")]
-    else:
-        return []
-    return [each.edits for each in patches if each.HasField("edits")]
+    return [each.edits for each in patches_of(request) if each.HasField("edits")]
+
+
+def warn_of_escapes(request: Message) -> None:
+    """Below VALUES_LEVEL. A refusal would stop the programs whose names end in a backslash."""
+    all_edits = [request.edits] if isinstance(request, PatchMatchesRequest) else edits_of(request)
+    paths = [edit.path for each in all_edits for edit in each.fields]
+    paths += [path for each in patches_of(request) for path in each.add]
+    if isinstance(request, kv_pb2.TransactRequest):
+        paths += [each.relation.field for each in request.when]
+    if any(map(has_escaped_dot, paths)):
+        from .hints import warn_program
+
+        warn_program(f"below feature level {VALUES_LEVEL}, a node may end a name at an escaped dot: {HOW_TO_UPGRADE}")
 
 
 def keep_edits_at(feature_level: int, request: Message) -> None:
     """Gateways do the same, but a retry must stay the same request if the level is raised meanwhile (P3)."""
+    if feature_level and type(request) in _WITH_PATHS:
+        warn_of_escapes(request)
     for edits in edits_of(request):
         from ..._internal.documents.edits import fit_to_level  # a program without edits starts faster
 

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
+from types import NoneType
 from typing import Any, TypeAlias
 
 import msgspec
@@ -15,7 +16,7 @@ import msgspec
 from ..._internal.arguments import check_str, to_bytes, wrong_type
 from ..._internal.documents.edit_arguments import add_edit, given_edits
 from ..._internal.documents.edits import EditKind, check_edits, edits_in
-from ..._internal.values.paths import member_named, written_names
+from ..._internal.values.paths import has_escaped_dot, member_named, next_member, written_names
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Patch
@@ -26,7 +27,9 @@ from .model_writes import ModelWriter, has_json_form
 from .models import (
     ModelField,
     ModelMismatch,
+    alternatives,
     element_types,
+    is_mapping,
     is_model,
     path_choices,
     unchecked_json,
@@ -50,6 +53,11 @@ class PreparedPatch(Patch):
     def _fill(self, request: kv_pb2.PatchRequest) -> None:
         request.key = to_bytes("key", self.key)
         request.edits.CopyFrom(self.edits)
+
+
+def new_names(path: str) -> list[str]:
+    """The members that a path creates."""
+    return [member_named(each, ()) for each in written_names(path)]
 
 
 class ModelPatch:
@@ -77,7 +85,8 @@ class ModelPatch:
         edited = [path for _, path, _ in given_others]
         paths = [check_str("the name of a field", each) for each in (*self._changes, *self._amounts, *edited)]
         self.paths = paths
-        all_names = [[member_named(each, ()) for each in written_names(path)] for path in paths]
+        self._unescaped = {path for path in paths if has_escaped_dot(path) and self._fits_only_unescaped(path)}
+        all_names = [path.split(".") if path in self._unescaped else new_names(path) for path in paths]
         choices = {path: path_choices(self._model, path, names) for path, names in zip(paths, all_names, strict=True)}
         self._steps = {path: [each[-1] for each in steps] for path, steps in choices.items()}
         self._kinds = {
@@ -94,6 +103,21 @@ class ModelPatch:
             path: ModelEdit(model=self._model, path=path, field=self._steps[path][-1], kind=kind, operand=operand)
             for kind, path, operand in given_others
         }
+
+    def _fits_only_unescaped(self, path: str) -> bool:
+        """Whether the types of the model say that a key ends in a backslash, where a filter has an escaped dot."""
+        try:
+            path_choices(self._model, path, path.split("."))
+        except ModelMismatch:
+            return False
+        try:
+            fields = path_choices(self._model, path, new_names(path))[-1]
+        except ModelMismatch:
+            return True
+        kinds = [kind for each in fields for kind in alternatives(each.annotation) if kind is not NoneType]
+        given = type(self._changes.get(path, 0))
+        may_be_object = given is NoneType or is_model(given) or is_mapping(given)
+        return not may_be_object and all(is_model(each) or is_mapping(each) for each in kinds)
 
     def _check_amount(self, path: str, amount: Amount) -> None:
         is_number = type(amount) in (int, float, Decimal) and exact(amount).is_finite()
@@ -270,11 +294,13 @@ class ModelPatch:
     def _located(self, value: Any, path: str) -> tuple[Path, Any]:
         """The place of a dotted path in an object, and what is there. It ends early at a parent that is None."""
         place: Path = ()
-        for written in written_names(path):
+        rest = path
+        while len(place) < len(self._steps[path]) or rest:
             if value is None or value is msgspec.UNSET:
                 break
             present = members(value) or {}
-            key = name = member_named(written, present)
+            name, rest = next_member(rest, path.split(".") if path in self._unescaped else present)
+            key = name
             if isinstance(value, Mapping):
                 key = next((each for each in present if key_text(each) == name), name)
             elif not is_model(type(value)) or name not in present:

@@ -220,3 +220,27 @@ def test_no_leader_gets_the_bare_name_of_a_zone() -> None:
     assert request.SerializeToString().count(resolved) == 3
     request.edits.fields.add(kind="EDIT_KIND_MAXIMUM", path="d", operand=json.dumps(noon).replace("/", "\\/").encode())
     assert [each.operand.count(resolved) for each in edits_in(request.edits)] == [1] * 4
+
+
+@pytest.mark.parametrize(
+    ("before", "path", "after"),
+    [
+        ({"a\\": {}}, r"a\.b", {"a\\": {"b": 1}}),
+        ({"a\\": {}, "a.b": 0}, r"a\.b", {"a\\": {}, "a.b": 1}),
+        ({"a\\": {}}, r"a\.", {"a\\": {}, "a.": 1}),
+        ({}, r"a\.b", {"a.b": 1}),
+        ({}, r"C:\logs\.size", {"C:\\logs\\": {"size": 1}}),
+    ],
+)
+def test_a_name_can_end_in_a_backslash(before, path, after) -> None:
+    for patch in (Patch("k", add={path: 1}), Patch("k", maximum={path: 1})):
+        stored = patched_value(json.dumps(before).encode(), patch)
+        assert (json.loads(stored), Patcher().field(stored, path)) == (after, b"1")
+
+
+def test_among_objects_in_its_notation_an_operand_is_such_an_object() -> None:
+    day, other = {"$date": "2026-01-30"}, {"$date": "2026-01-31"}
+    left = field_after(json.dumps([day, "2026-01-30", other]), "remove", [day])
+    assert json.loads(left) == ["2026-01-30", other]
+    assert json.loads(field_after(left, "add_missing", [day])) == ["2026-01-30", other, day]
+    assert json.loads(field_after(left, "remove", [date(2026, 1, 30)])) == [other]

@@ -209,3 +209,14 @@ def test_the_cluster_stores_what_set_would(model, changes, add) -> None:
     before = writer.encode(model({}, 20.0, "a", is_open=False))
     by_set = writer.encode(load_model(model, patch.applied_to(b"k", before)))
     assert json.loads(by_cluster(patch, before), parse_float=str) == json.loads(by_set, parse_float=str)
+
+
+class Drives(msgspec.Struct):
+    typed: dict[str, dict[str, int]]
+    free: dict
+
+
+def test_a_key_can_end_in_a_backslash() -> None:
+    patch = patch_of(Drives, add={r"typed.a\.b": 1, r"typed.c\.d.e": 1, r"free.a\.b": 1})
+    stored = json.loads(patch.applied_to(b"k", rb'{"typed":{},"free":{"a\\":{"b":1}}}'))
+    assert stored == {"typed": {"a\\": {"b": 1}, "c.d": {"e": 1}}, "free": {"a\\": {"b": 2}}}
