@@ -9,7 +9,7 @@ from typing import TypeAlias
 import msgspec
 
 from ...api._internal.access_rules import Permissions
-from ...api._internal.documents.edits import check_added_zones, fit_to_level, work_to_check
+from ...api._internal.documents.edits import ZoneBudget, fit_to_level, work_to_check, zoned_operands
 from ...api._internal.slicing import per_slice
 from ...api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, command_id
 from ...api._internal.wire.status import to_operation_error
@@ -121,7 +121,7 @@ class BatchInProgress:
         self._reads: dict[tuple[int, bool], KeysAt] = {}
         self._bytes_max = limits.batch_bytes_max
         self._response_bytes = 0
-        self._zones_bytes = 0
+        self._zones: ZoneBudget | None = None
         self._is_full = False
         self._gathering: Gathering | None = None
         self._large_read = asyncio.Lock()
@@ -197,15 +197,15 @@ class BatchInProgress:
             raise previous_not_allowed()
         if type(asked) is kv_pb2.PatchRequest:
             fit_to_level(asked.edits, topology.feature_level)
+            if asked.edits.fields:
+                self._zones = self._zones or ZoneBudget()
+                self._zones.spend(zoned_operands(asked.edits))
         encoded = operation_of(asked, self._limits)
         check_enabled(encoded, topology.feature_level)
         work = 0
         if type(asked) is kv_pb2.PatchRequest:
             if asked.return_record:
                 raise record_not_allowed()
-            if b"$zone" in encoded:
-                self._zones_bytes += len(encoded) - asked.ByteSize()
-                check_added_zones(self._zones_bytes)
             command.has_patches = True
             work += work_to_check(asked.edits.fields, len(asked.edits.forms))
         if len(encoded) > LIGHT_OPERATION_BYTES_MAX:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 from ...api._internal.access_rules import Permissions, Right
-from ...api._internal.documents.edits import check_added_zones, edits_in
+from ...api._internal.documents.edits import edits_in
 from ...api._internal.documents.merge_patch import check_patch
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
@@ -133,7 +133,6 @@ def requested_edits(edits: kv_pb2.Edits, limits: Limits, *, upsert: bool = False
     if not (edits.merge or edits.fields or replaces_ttl):
         raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to merge, an edit or a new TTL")
     edited = Edited(edits_in(edits), filter_text)
-    check_added_zones(sum(len(each.operand) for each in edited.edits) - edits.ByteSize())
     operands = [max(each.operand, each.converting_operand, key=len) for each in edits.fields]
     limits.check_value(b"".join([edits.merge, *operands, *(each.omit_default for each in edits.forms)]))
     check_edited(edits.merge, edited)

@@ -6,7 +6,7 @@ They mean what MongoDB's operators do, but a field of another type is an error. 
 import json
 import math
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from enum import IntEnum
 from typing import Any
@@ -41,8 +41,8 @@ EDITS_MAX = 64
 FILTERS_BYTES_MAX = 4 * KIB
 """Of all filters of a patch together. Nodes parse them without a pause."""
 
-ZONES_BYTES_MAX = 512 * KIB
-"""Of the transitions that a gateway adds to one request, after the limits of its size have been checked."""
+ZONE_USES_MAX = 200
+"""So a gateway adds about 500 KB of transitions to a request at most, after its size has been checked."""
 
 EDIT_WORK_BYTES = 2 * KIB
 PARSED_FILTER_WORK_FACTOR = 256
@@ -51,7 +51,9 @@ PARSED_FILTER_WORK_FACTOR = 256
 LOGICAL_OPERATORS = ("$and", "$or", "$nor")
 
 _HEXADECIMAL_NUMBER = re.compile(rb'"[0-9]+[eE][0-9]+"')
-_ZONE_NAME = re.compile(rb'("\$zone"\s*+:\s*+)("(?!UTC")[A-Z<][^",]{0,80}+")')
+_ZONE_KEY = b"".join(rb"(?:[%c]|\\u00(?i:%x))" % (each, each) for each in b"$zone")
+_ZONE_NAME = re.compile(rb'"%b"\s*+:\s*+("(?!UTC")(?:[A-Z<]|\\u00[45])[^",~]{0,400}+(?:~[^",]{8})?")' % _ZONE_KEY)
+"""Also with the escapes of JSON, but not with its transitions."""
 _decode_members = msgspec.json.Decoder(dict[str, Raw]).decode
 
 
@@ -173,6 +175,7 @@ def edits_in(sent: kv_pb2.Edits) -> list[Edit]:
     """Raises InvalidRequest for too many, and for an unknown kind."""
     if (count := len(sent.fields) + len(sent.forms)) > EDITS_MAX:
         raise _invalid(f"a patch has at most {EDITS_MAX} edits and sums, this one has {count}")
+    ZoneBudget().spend(zoned_operands(sent))
     return [*map(_edit_in, sent.fields), *map(_form_in, sent.forms)]
 
 
@@ -197,24 +200,45 @@ def _edit_in(sent: kv_pb2.Edit) -> Edit:
 
 def with_resolved_zones(operand: bytes) -> bytes:
     """Gives each `$zone` its transitions, so that no leader asks its own database. Raises InvalidRequest."""
-    if b"$zone" not in operand:
+    if not _may_name_zone(operand):
         return operand
-    if len(_ZONE_NAME.findall(operand)) > NAMED_ZONES_MAX:
-        raise _invalid(f"an operand names a zone at most {NAMED_ZONES_MAX} times: give the times an offset")
-
-    def resolved(found: re.Match[bytes]) -> bytes:
-        try:
-            return b'%b"%b"' % (found[1], TimeZone.parse(json.loads(found[2])).text.encode())
-        except ValueError:  # whoever reads the operand says what is wrong with it
-            return found[0]
-
-    return _ZONE_NAME.sub(resolved, operand)
+    ZoneBudget().spend([operand])
+    return _ZONE_NAME.sub(_resolved, operand)
 
 
-def check_added_zones(size: int) -> None:
-    """Raises InvalidRequest. Transitions can have a hundred times the size of their zone's name."""
-    if size > ZONES_BYTES_MAX:
-        raise _invalid(f"the zones of a request have at most {ZONES_BYTES_MAX} bytes: give the times an offset")
+def _may_name_zone(operand: bytes) -> bool:
+    return b"$zone" in operand or b"\\u00" in operand
+
+
+def _resolved(found: re.Match[bytes]) -> bytes:
+    try:
+        return b'"$zone":"%b"' % TimeZone.parse(json.loads(found[1])).text.encode()
+    except ValueError:  # whoever reads the operand says what is wrong with it
+        return found[0]
+
+
+def zoned_operands(sent: kv_pb2.Edits) -> list[bytes]:
+    return [
+        each.operand if int(each.kind) in ZONED_KINDS else each.converting_operand for each in sent.fields[:EDITS_MAX]
+    ]
+
+
+class ZoneBudget:
+    """Limits the zones of one request before they are resolved: each reads a file, and grows a hundredfold (P8)."""
+
+    def __init__(self) -> None:
+        self._names: set[bytes] = set()
+        self._uses = 0
+
+    def spend(self, operands: Iterable[bytes]) -> None:
+        """Raises InvalidRequest."""
+        for operand in filter(_may_name_zone, operands):
+            for found in _ZONE_NAME.finditer(operand):
+                self._names.add(found[1])
+                self._uses += 1
+                if len(self._names) > NAMED_ZONES_MAX or self._uses > ZONE_USES_MAX:
+                    limits = f"{NAMED_ZONES_MAX} zones, and at most {ZONE_USES_MAX} times"
+                    raise _invalid(f"a request names at most {limits}: give the times an offset")
 
 
 def fit_to_level(sent: kv_pb2.Edits, feature_level: int) -> None:

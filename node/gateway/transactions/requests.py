@@ -1,7 +1,13 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
 from ....api._internal.access_rules import Permissions
-from ....api._internal.documents.edits import check_added_zones, fit_to_level, with_resolved_zones, work_to_check
+from ....api._internal.documents.edits import (
+    ZoneBudget,
+    fit_to_level,
+    with_resolved_zones,
+    work_to_check,
+    zoned_operands,
+)
 from ....api._internal.documents.relations import check_relation, is_converting
 from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
@@ -47,8 +53,6 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
             when.append(encode_operation(CHECK, each.key, condition=condition_of(each.condition)))
     then = [step_of(each, limits) for each in request.then[:]]
     otherwise = [step_of(each, limits) for each in request.otherwise[:]]
-    if (size := sum(map(len, when + then + otherwise))) > limits.batch_bytes_max:
-        check_added_zones(size - request.ByteSize())
     return when, then, otherwise
 
 
@@ -89,6 +93,9 @@ def check_transaction_size(request: kv_pb2.TransactRequest, limits: Limits) -> N
     if sum(work_to_check(each.fields, len(each.forms)) for each in edits) > EDITS_WORK_MAX:
         message = "the patches of the transaction have too many edits, or too large filters, together"
         raise InvalidRequest(Reason.PATCHES_TOO_LARGE, message)
+    operands = [each.relation.operand.encode() for each in request.when if each.relation.field]
+    if operands or edits:
+        ZoneBudget().spend([*operands, *(operand for each in edits for operand in zoned_operands(each))])
 
 
 def step_of(operation: kv_pb2.Operation, limits: Limits) -> bytes:

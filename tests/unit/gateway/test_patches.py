@@ -3,12 +3,14 @@
 import asyncio
 import json
 from itertools import count
+from zoneinfo import available_timezones
 
 import pytest
 from support.small_cluster import REPLY_LOST, SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.documents.edits import EDITS_MAX, ZONES_BYTES_MAX, with_resolved_zones
+from ringhold.api._internal.documents.edits import EDITS_MAX, ZONE_USES_MAX
+from ringhold.api._internal.indexes import time_zones
 from ringhold.api.errors import ConditionNotMet, Conflict, InvalidRequest, KeyNotFound, RingholdError
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -318,7 +320,7 @@ def test_a_leader_refuses_patches_that_no_gateway_sends(operations: bytes, has_p
 async def test_the_names_of_zones_do_not_grow_a_request_beyond_its_limits() -> None:
     times = json.dumps([{"$date": "2026-01-31T12:00", "$zone": "Asia/Gaza"}] * 8).encode()
     edit = kv_pb2.Edit(kind="EDIT_KIND_REMOVE", path="a", operand=times, converting_operand=times)
-    fitting = ZONES_BYTES_MAX // len(with_resolved_zones(times))
+    fitting = ZONE_USES_MAX // 8
     large = patch(b"k", edits={"fields": [edit] * min(fitting, EDITS_MAX)})
     async with small_cluster() as cluster:
         await mutate(cluster, put(b"k", b"{}"))
@@ -329,3 +331,18 @@ async def test_the_names_of_zones_do_not_grow_a_request_beyond_its_limits() -> N
             await cluster.nodes["a"].gateway.transact(
                 kv_pb2.TransactRequest(then=[operation(large)] * 16), cluster.deadline
             )
+
+
+@pytest.mark.parametrize("key", ["$zone", r"\u0024\u007Aone"])
+@virtual_time
+async def test_many_zones_are_refused_before_their_files_are_read(key) -> None:
+    operands = [f'{{"$date": "2026-01-31", "{key}": "{each}"}}' for each in sorted(available_timezones())[:EDITS_MAX]]
+    edits = [{"kind": "EDIT_KIND_MAXIMUM", "path": "a", "operand": each.encode()} for each in operands]
+    when = [{"key": b"k", "relation": {"field": "a", "operator": "OPERATOR_LESS", "operand": it}} for it in operands]
+    async with small_cluster() as cluster:
+        before = time_zones._resolved.cache_info()
+        with pytest.raises(InvalidRequest, match="at most 8 zones"):
+            await mutate(cluster, patch(b"k", edits={"fields": edits}))
+        with pytest.raises(InvalidRequest, match="at most 8 zones"):
+            await cluster.nodes["a"].gateway.transact(kv_pb2.TransactRequest(when=when), cluster.deadline)
+        assert time_zones._resolved.cache_info() == before
