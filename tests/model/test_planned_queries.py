@@ -3,9 +3,10 @@
 import json
 from collections import Counter
 from dataclasses import dataclass, replace
-from datetime import date, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from functools import partial
+from uuid import UUID
 
 import pytest
 from model.cluster import client_of
@@ -14,7 +15,7 @@ from simulation.loop import simulate
 from support.planner_cases import Cases, entries_of
 from support.virtual_time import virtual_time
 
-from ringhold import Between, Conflict, Index, InvalidRequest, Set
+from ringhold import AnyOf, Between, Conflict, Index, InvalidRequest, Set
 from ringhold.api._internal.indexes.index_derivation import Deriver
 from ringhold.api._internal.indexes.index_values import UntypedText
 
@@ -354,3 +355,20 @@ async def test_a_bound_can_leave_out_its_value():
         assert await keys_of(client.scan(after="r" * 4_096)) == []
         with pytest.raises(InvalidRequest, match="only one of"):
             client.scan(start="a", after="a")
+
+
+@virtual_time
+async def test_a_find_by_a_type_that_the_index_can_not_have_is_refused():
+    """A filter finds the text of such a value. It finds no text by a bool, so there an empty answer is right."""
+    async with client_of() as client:
+        await client.create_index("one", fields=["a"])
+        await client.create_index("two", fields=["b", "a"])
+        for value in (date(2026, 1, 31), datetime(2026, 1, 31, tzinfo=UTC), UUID(int=1)):
+            await client.with_codec("json").set("k", {"a": str(value), "b": "true"})
+            assert await client.count(filter={"a": value}) == 1
+            for wanted in (value, AnyOf(value, value), Between(value), Between(end=value)):
+                for arguments in (("one", wanted), ("two", ("true", wanted))):
+                    with pytest.raises(InvalidRequest, match=f"index a:{type(value).__name__.lower()}"):
+                        await client.find(*arguments, allow_partial=True).exists()
+            assert await client.count_matches("one", AnyOf(value, str(value))) == 1
+        assert await client.count_matches("two", True) == await client.count(filter={"b": True}) == 0

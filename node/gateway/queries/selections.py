@@ -36,6 +36,7 @@ ValueRange: TypeAlias = tuple[bytes | None, bytes | None]
 
 FLOATS_MAX = RANGES_MAX
 JSON_NUMBER = re.compile(rb"-?(0|[1-9][0-9]{0,99})(\.[0-9]{1,100})?([eE][+-]?[0-9]{1,3})?")
+CONVERTED_TAGS = (IndexValueType.DATE, IndexValueType.DATETIME, IndexValueType.UUID)
 BOOLS = {b"false": encode_index_value(False), b"true": encode_index_value(True)}
 
 
@@ -114,6 +115,8 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
         limits.check_index_value(request.equals)
         return [keyspace.equals_bounds(request.equals)]
     if definition is not None and (only := _only_value(request, definition)) is not None:
+        if only >= TYPED_START:
+            _check_can_match([only], definition.fields[0])
         meanings = _meanings(only, definition.fields[0], request.infer_types, limits)
         return sorted([keyspace.equals_bounds(value or b"") for value in meanings])
     given = fields_of(request, definition)
@@ -166,6 +169,7 @@ def _choices(
             values = [each.value if each.HasField("value") else None for each in selection.any_of.values]
             if None in values and not place:
                 raise invalid("the first field of an index is never null: such records have no entry")
+            _check_can_match(values, field)
             values += [in_json[each] for each in values if each in in_json]
             choices.append(
                 [*{each for value in values for each in _meanings(value, field, request.infer_types, limits)}]
@@ -201,6 +205,14 @@ def compound_bounds(leading: Sequence[bytes | None], start: bytes | None, end: b
     low = join_fields([*leading, start or b""])  # null sorts before it, and is in no range
     high = prefix_end(join_fields(leading)) if end is None else join_fields([*leading, end])
     return keyspace.range_bounds(low, high)
+
+
+def _check_can_match(values: Sequence[bytes | None], field: IndexField | None) -> None:
+    """JSON has times and UUIDs only as texts. An empty answer would deny records that a filter finds by such values."""
+    if field is None or field.is_typed or not values or not all(each and each[0] in CONVERTED_TAGS for each in values):
+        return
+    kind = IndexValueType((values[0] or b"")[0]).name.lower()
+    raise invalid(f"the field {field} never has a {kind}: give the stored text, or index {field.path}:{kind}")
 
 
 def _meanings(value: bytes | None, field: IndexField | None, infers: bool, limits: Limits) -> list[bytes | None]:
@@ -244,6 +256,7 @@ def _ranges_from(given: kv_pb2.Range, field: IndexField | None, infers: bool, li
     end = given.end if given.HasField("end") else None
     for bound in (start, end):
         limits.check_index_value(bound or b"")
+    _check_can_match([each for each in (start, end) if each and len(each) > 1], field)  # a bare tag is an open end
     start = start and _folded(start, field)
     end = end and _folded(end, field)
     if field and field.conversion is Conversion.DATETIME:
