@@ -369,44 +369,6 @@ async def test_an_index_of_texts_orders_times_with_a_warning():
 
 
 @virtual_time
-async def test_a_time_with_nanoseconds_counts_as_it_loads():
-    async with client_of() as client:
-        bills = client.collection(Bill, prefix="b/")
-        await client.set("b/1", '{"state": "", "total": 1, "due": "2026-01-01T23:59:59.999999900Z"}')
-        due = (await bills.get("1")).value.due
-        for operand in (due, due.date()):
-            assert await bills.count(filter={"due": operand}) == 1
-            assert await bills.count(filter={"due": {"$lt": operand}}) == 0
-
-
-@dataclass
-class Tick:
-    __indexes__: ClassVar = (Index("by_time", "at"),)
-
-    at: datetime
-
-
-@pytest.mark.parametrize(
-    "call",
-    [
-        lambda ticks: ticks.query({"at": NOON}).count(),
-        lambda ticks: ticks.aggregate({"last": {"$max": "at"}}, allow_scan=True),
-        lambda ticks: ticks.ensure_indexes(),
-    ],
-)
-@virtual_time
-async def test_nanoseconds_that_only_the_nodes_read_get_a_warning_with_a_remedy(call):
-    async with client_of() as client:
-        ticks = client.collection(Tick, prefix="t/")
-        await ticks.ensure_indexes()
-        await client.set("t/1", '{"at": "2026-01-01T11:59:59.999999900Z"}')
-        with pytest.warns(UserWarning, match="migrate"):
-            await call(ticks)
-        await ticks.migrate()
-        assert await ticks.query({"at": NOON}).count() == 1
-
-
-@virtual_time
 async def test_exists_warns_that_it_includes_none():
     async with client_of() as client:
         guests = client.collection(Guest, prefix="g/")
@@ -509,17 +471,6 @@ async def test_the_zone_of_a_call_does_not_replace_that_of_the_stored_times():
         for group in ("start:day:zone=Europe/Berlin", "start:day", "plain:day", "naive:day"):
             (found,) = (await shifts.aggregate({}, group_by=group, allow_scan=True)).groups
             assert found.key == (date(2026, 1, 1) if "Berlin" in group else date(2025, 12, 31))
-
-
-@virtual_time
-async def test_a_time_that_the_clocks_skip_is_listed_and_is_not_the_one_an_hour_later():
-    async with client_of() as client:
-        shifts = client.collection(Shift, prefix="s/")
-        await shifts.batch([Set(hour, Shift(end=f"2026-03-29T0{hour}:30")) for hour in "123"])
-        assert [each.key for each in await shifts.check()] == [b"2"]
-        later = (await shifts.get("3")).value.end
-        assert await shifts.count(filter={"end": {"$lt": later}}) == 2
-        assert await shifts.delete_range(prefix="", filter={"end": later}) == 1
 
 
 @virtual_time

@@ -2,11 +2,12 @@
 
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
-from itertools import count
+from itertools import count, product
 from typing import ClassVar
 
 import pytest
 from model.cluster import client_of, replaced
+from pydantic import BaseModel
 from support.virtual_time import virtual_time
 
 from ringhold import Between, Incomplete, Index, Set
@@ -120,3 +121,38 @@ async def test_without_walks_a_count_of_several_pages_warns():
             assert await accounts.count_matches("by_rank", Between(0, 2), filter={"coins": 1}) == 2
             with pytest.warns(UserWarning, match="below feature level 4"):
                 assert await accounts.count_matches("by_rank", Between(0), filter={"coins": 1}) == ACCOUNTS
+
+
+class Task(BaseModel):
+    __indexes__: ClassVar = (Index("by_list", "list"),)
+
+    list: str
+    done: bool
+
+
+@pytest.mark.parametrize("spellings", [("true", '"yes"'), ("false", '"no"')])
+@virtual_time
+async def test_a_record_counts_as_it_loads_however_it_is_spelled_in_each_pass(spellings):
+    done = {"done": True}
+    async with client_of() as client:
+        tasks = client.collection(Task, prefix="t/")
+        await tasks.ensure_indexes()
+        await tasks.set("other", Task(list="a", done=True))
+        waiting = []
+
+        async def respell():
+            if waiting:
+                await client.set("t/1", f'{{"list": "a", "done": {waiting.pop()}}}')
+
+        calls = (
+            (lambda: tasks.count(filter=done), int),
+            (lambda: tasks.query({"list": "a", **done}).count(), int),
+            (lambda: tasks.count_matches("by_list", "a", filter=done), int),
+            (lambda: tasks.count_by_value("by_list", filter=done), lambda it: it[0].matches),
+            (lambda: tasks.aggregate({}, filter=done, allow_scan=True), lambda it: it.total.count),
+        )
+        between_requests(client, respell)
+        for (call, number_in), sequence in product(calls, product(spellings, repeat=3)):
+            waiting[:] = sequence
+            await client.count()
+            assert number_in(await call()) == 1 + ("true" in spellings), sequence

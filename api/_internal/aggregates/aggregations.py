@@ -10,6 +10,7 @@ from google.protobuf.message import DecodeError
 
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import aggregates_pb2
+from ..filters.parsing import Filter, parse_filter
 from ..indexes.conversions import Conversion
 from ..indexes.index_fields import RESOLVED_FIELD_BYTES_MAX, IndexField
 from ..indexes.time_zones import abbreviated
@@ -89,6 +90,7 @@ class Aggregation:
     group_by: tuple[Field, ...]
     measures: tuple[Measure, ...]
     skip_invalid: bool = False
+    refuse_if: Filter | None = None
 
     def __post_init__(self) -> None:
         check_sizes(len(self.group_by), len(self.measures))
@@ -102,6 +104,8 @@ class Aggregation:
 
     def message(self) -> aggregates_pb2.Aggregation:
         message = aggregates_pb2.Aggregation(group_by=map(str, self.group_by), skip_invalid=self.skip_invalid)
+        if self.refuse_if is not None:
+            message.refuse_if = self.refuse_if.text
         for each in self.measures:
             message.measures.add(function=f"FUNCTION_{each.function.name}", field=str(each.field))
         return message
@@ -117,7 +121,8 @@ def decode_aggregation(encoded: bytes) -> Aggregation:
     if any(int(each.function) not in list(map(int, Function)) for each in message.measures):
         raise invalid_aggregate("a measure has no function, or one that this node does not know")
     measures = [Measure(Function(each.function), Field.parse(each.field)) for each in message.measures]
-    return Aggregation(tuple(map(Field.parse, message.group_by)), tuple(measures), message.skip_invalid)
+    refuse_if = parse_filter(message.refuse_if) if message.refuse_if else None
+    return Aggregation(tuple(map(Field.parse, message.group_by)), tuple(measures), message.skip_invalid, refuse_if)
 
 
 def check_sizes(group_fields: int, measures: int) -> None:

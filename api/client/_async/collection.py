@@ -1,6 +1,7 @@
 """Records as objects of a model. See docs/guide/models.md."""
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from copy import copy, deepcopy
@@ -21,11 +22,12 @@ from ..._internal.arguments import (
     wrong_type,
 )
 from ..._internal.documents.edit_arguments import fill_new_ttl
+from ..._internal.indexes.conversions import Conversion
+from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.indexes.selections import check_whole_index
 from ..._internal.values.paths import VALUES_LEVEL
 from ...errors import (
     ConditionNotMet,
-    Conflict,
     InvalidRequest,
     KeyNotFound,
     Reason,
@@ -35,6 +37,7 @@ from ...errors import (
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
+from .._core.clock_gaps import warn_of_bound, warn_of_skipped
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import values_in, warn_program
@@ -55,6 +58,7 @@ from .._core.model_options import (
 from .._core.model_patches import ModelPatch, PreparedPatch
 from .._core.model_selections import ModelFilter, PlannedSelection
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
+from .._core.model_times import ordering_times, selection_test, warn_of_order
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model
 from .._core.query_pages import criteria_of
@@ -95,9 +99,12 @@ from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
 from .collection_deletes import AsyncDeletion
 from .collection_indexes import AsyncCollectionIndexes, AsyncPlannedPages
 from .collection_matches import (
-    certain_filter,
+    Counts,
+    aggregate_in_nodes,
     count_tested,
     count_values,
+    counted_by_nodes,
+    in_order_of_values,
     pages_of,
     pages_with_warning,
     records_of,
@@ -110,7 +117,6 @@ from .deprecated import add_to_collection
 from .iterators import AsyncResults
 from .match_patches import AsyncMatchPatches
 from .migrations import AsyncPageMigration
-from .probes import warn_of_nanoseconds
 from .queries import AsyncQuery
 from .run import Result
 from .watch import AsyncWatch
@@ -654,7 +660,9 @@ class AsyncCollection(Generic[Model]):
         if index is not None:
             if not isinstance(index, tuple) or len(index) != 2:
                 raise wrong_type("index", 'a pair like ("by_city", "Paris")', index)
-            query, _ = await self._checked_query(*index, {"timeout": options.get("timeout")})
+            query, wanted = await self._checked_query(*index, {"timeout": options.get("timeout")})
+            if not wanted.is_plain:
+                warn_of_bound(self.model.__name__)
             entry = (query["name"], query["value"])
         watch = await self._namespace.watch(key, prefix=prefix, index=entry, **options)
         return watch._converted(lambda change: self._fitting_change(change, on_mismatch))
@@ -704,7 +712,7 @@ class AsyncCollection(Generic[Model]):
         on_mismatch = check_on_mismatch(options.pop("on_mismatch", None))
         token = options.pop("page_token", None)
         wanted = ModelFilter(model=self.model, given=options.pop("filter", None))
-        query, indexes = self._query(name, value, options)
+        query, indexes = self._query(name, value, options, wanted)
 
         def begin(filtered: Mapping[str, Any]) -> AsyncResults[Any]:
             found = self.client.find(limit=limit, with_records=True, **query, **filtered)
@@ -713,6 +721,12 @@ class AsyncCollection(Generic[Model]):
         matches = tested(wanted, lambda: begin(wanted.options()), lambda: begin(wanted.earlier_options()))
         matches._before_each_page(partial(self._indexes.before_query, options.get("timeout")))
         matches._after_empty_page(partial(self._indexes.check_existence, indexes, options.get("timeout")))
+
+        async def check_order(page: list[Any]) -> None:
+            warn_of_order(times, page, has_later=not options.get("descending") and bool(matches.next_page_token))
+
+        if times := ordering_times(self.model, self._indexes.named(name), query["value"]):
+            matches._after_each_page(check_order)
         return matches._converted(lambda match: self._fitting(match.record, on_mismatch, wanted))
 
     def query(
@@ -741,8 +755,16 @@ class AsyncCollection(Generic[Model]):
                 selection.order.check_next(found.value, record.key)
             return found
 
+        async def check_order(page: list[Any]) -> None:
+            if times := await self._indexes.times_of_order(selection, options.get("timeout")):
+                warn_of_order(
+                    times, page, has_later=not selection.order.is_descending and bool(results.next_page_token)
+                )
+
         pages = AsyncPlannedPages(indexes=self._indexes, selection=selection, timeout=options.get("timeout"))
         results._sent_through(pages.fetch)
+        if selection.order.times:
+            results._after_each_page(check_order)
         if not wanted.is_plain:
             results._count = partial(self._count_planned, selection, options)
         return results._of_records(in_order)
@@ -814,20 +836,21 @@ class AsyncCollection(Generic[Model]):
         options = {"allow_scan": allow_scan, "timeout": timeout}
         query = self._unordered(selection, options)
 
+        async def count(text: str) -> int:
+            return await query(text).count()
+
         async def compute(chosen: PlannedSelection) -> "Aggregate":
             wanted = chosen.filter
-            if certain := await certain_filter(wanted.divided(asked.doubts), lambda text: query(text).count()):
-                criteria = criteria_of(certain, selection.prefix, allow_scan=allow_scan)
-                try:
-                    result = await fetch_aggregate(self.client, criteria, asked.stored, groups_max, timeout)
-                    if not has_equal_groups(result):
-                        await warn_of_nanoseconds(self.client, selection.prefix, asked.fields.values())
-                        return result
-                except Conflict as error:
-                    if error.reason != Reason.RECORD_NOT_AGGREGATABLE:  # else the model may still read the value
-                        raise
-            records = self._walked(chosen, options, partial(self._each_once, chosen, options))
-            return await aggregate_in_client(records, wanted.matches, asked.document, asked.loaded, groups_max)
+            criteria = criteria_of(wanted.sent, selection.prefix, allow_scan=allow_scan)
+            fetch = partial(fetch_aggregate, self.client, criteria, groups_max=groups_max, timeout=timeout)
+            result = await aggregate_in_nodes(self.client, wanted, asked, fetch, count)
+            if result is None or has_equal_groups(result):
+                records = self._walked(chosen, options, partial(self._each_once, chosen, options))
+                result = await aggregate_in_client(records, wanted.matches, asked.document, asked.loaded, groups_max)
+            for field, filters in asked.skipped_times(result):
+                if (text := wanted.among(filters)) is None or await count(text):
+                    warn_of_skipped(field.label)
+            return result
 
         return await self._indexes.planned(selection, compute, timeout)
 
@@ -847,12 +870,16 @@ class AsyncCollection(Generic[Model]):
     ) -> list[ValueCount]:
         """Like `AsyncClient.count_by_value`. The values are those of the index, so an enum appears as its value."""
         query, wanted = await self._checked_query(name, value, options)
-        if not wanted.is_plain:
-            count = partial(self.client.count_matches, **query)
-            if (certain := await certain_filter(wanted.divided(), lambda text: count(filter=text))) is None:
-                return await count_values(self.client, self._indexes.named(name), query, wanted)
-            query["filter"] = certain
-        return await self.client.count_by_value(**query)
+        if wanted.is_plain:
+            return await self.client.count_by_value(**query)
+
+        async def count(text: str) -> Counts:
+            found = await self.client.count_by_value(**query | {"filter": text})
+            return Counter({None if it is None else encode_index_value(it): number for it, number in found})
+
+        if (counts := await counted_by_nodes(wanted, count)) is None:
+            return await count_values(self.client, self._indexes.named(name), query, wanted)
+        return in_order_of_values(counts)
 
     async def delete_matches(
         self,
@@ -967,9 +994,12 @@ class AsyncCollection(Generic[Model]):
         return await self.client.explain_query(limit=limit, descending=descending, **query)
 
     def _query(
-        self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions
+        self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions, tests: ModelFilter
     ) -> tuple[dict[str, Any], AbstractSet[ModelIndex]]:
-        """The arguments of the client for a query in the terms of the model, and the indexes that it uses."""
+        """The arguments of the client for a query in the terms of the model, and the indexes that it uses.
+
+        It adds to `tests` what these indexes can't tell.
+        """
         index = self._indexes.named(name)
         if not isinstance(where := options.get("where") or {}, Mapping):
             raise wrong_type("where", "a mapping from the names of indexes", where)
@@ -993,6 +1023,8 @@ class AsyncCollection(Generic[Model]):
         for _, field, wanted in selected:
             if (described := descriptor_at(self._keys.model, field.names)).is_recoded:
                 warn_of_entries(described, [wanted.prefix] if isinstance(wanted, StartsWith) else values_in([wanted]))
+            if field.written.conversion is Conversion.DATETIME and (test := selection_test(self.model, field, wanted)):
+                tests.require(test)
         # A caseless field finds the values of several shards.
         by_path = [(path, wanted) for path, field, wanted in selected if not field.written.is_caseless]
         if (hash_tag := self._keys.hash_tag(options.get("hash_tag"), by_path)) is not None:
@@ -1005,7 +1037,7 @@ class AsyncCollection(Generic[Model]):
         """Checks the definitions first: another index of the same name would count or delete other records."""
         check_options(options, ModelMatchOptions.__optional_keys__)
         wanted = ModelFilter(model=self.model, given=options.get("filter"))
-        query, indexes = self._query(name, value, options)
+        query, indexes = self._query(name, value, options, wanted)
         await self._indexes.before_query(options.get("timeout"))
         await self._indexes.check_existence(indexes, options.get("timeout"))
         return query | wanted.options(), wanted

@@ -1,28 +1,46 @@
 """Reads and counts what a filter selects, where the client must test the loaded objects (P21)."""
 
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 from ..._internal.arguments import Duration
+from ..._internal.filters.parsing import parse_filter
 from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields
-from ...errors import AccessDenied, InvalidRequest, Reason
+from ..._internal.values.paths import VALUES_LEVEL
+from ...errors import AccessDenied, Conflict, InvalidRequest, Reason
+from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.hints import warn_program
+from .._core.model_filters import text_of
 from .._core.model_indexes import ModelIndex
-from .._core.model_selections import ModelFilter
+from .._core.model_selections import ModelFilter, joined
 from ..operations import Between, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import AsyncResults
 
 if TYPE_CHECKING:
+    from ..._internal.aggregates.notation import NamedAggregation
+    from ..._internal.aggregates.results import Aggregate
+    from .._core.model_aggregates import ModelAggregation
     from .client import AsyncClient
 
 Opened = TypeVar("Opened", bound=AsyncResults[Any])
 
 Count: TypeAlias = Callable[[str], Awaitable[int]]
 """Lets the nodes count the records of a call that match a stored filter."""
+
+Counts: TypeAlias = Counter[bytes | None]
+"""By the encoded values of an index."""
+
+COUNT_ROUNDS_MAX = 4
+"""If writes keep the two counts of `counted_by_nodes` apart so often, the client counts."""
+
+DOUBTS_BYTES_MAX = 16 * KIB
+"""Half of what an aggregation may have."""
 
 RECORDS_PER_READ_MAX = 128
 """Their sizes are unknown, so this bounds the memory."""
@@ -87,17 +105,67 @@ async def walked(
         yield records
 
 
-async def certain_filter(divided: tuple[str, str | None] | None, count: Count) -> str | None:
-    """A filter with which the nodes can answer alone, because no record is in doubt. See `ModelFilter.divided`."""
-    if divided is None:
+async def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Awaitable[Counts]]) -> Counts | None:
+    """None if the client must count. A record can come into doubt, or leave it, between any two passes.
+
+    A count of all candidates has each record that matches throughout, and one of the certain ones has none that never
+    matches. So if one of the second kind reaches one of the first, that number is right, whatever was written.
+    """
+    if (divided := wanted.divided()) is None:
         return None
     certain, doubtful = divided
-    return None if doubtful is not None and await count(doubtful) else certain
+    if doubtful is None:
+        return await count(certain)
+    candidates = text_of(wanted.written)
+    at_most = await count(candidates)
+    at_least: Counts = Counter()
+    for attempt in range(COUNT_ROUNDS_MAX):
+        at_least |= await count(certain)
+        if at_least >= at_most:
+            return at_most
+        if not attempt and (await count(doubtful)).total():
+            break
+        at_most &= await count(candidates)
+        if at_least >= at_most:
+            return at_most
+    return None
+
+
+async def aggregate_in_nodes(
+    client: "AsyncClient",
+    wanted: ModelFilter,
+    asked: "ModelAggregation",
+    fetch: Callable[["NamedAggregation"], Awaitable["Aggregate"]],
+    count: Count,
+) -> "Aggregate | None":
+    """None if a candidate is in doubt. The nodes test that as they add it, or below VALUES_LEVEL before and after."""
+    if (doubts := joined([wanted.doubts, *asked.doubts])) is None:
+        return None
+    named = asked.stored
+    doubtful = None
+    if doubts:
+        if (doubtful := wanted.among(doubts)) is None or len(text := text_of({"$or": doubts})) > DOUBTS_BYTES_MAX:
+            return None
+        if client._core.routing.feature_level < VALUES_LEVEL and await count(doubtful):
+            return None
+        if client._core.routing.feature_level >= VALUES_LEVEL:  # a new client has learned it from that count
+            named = replace(named, aggregation=replace(named.aggregation, refuse_if=parse_filter(text)))
+            doubtful = None
+    try:
+        result = await fetch(named)
+    except Conflict as error:
+        if error.reason != Reason.RECORD_NOT_AGGREGATABLE:  # else the model may still read the value
+            raise
+        return None
+    return None if doubtful and await count(doubtful) else result
 
 
 async def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[], AsyncIterator[list[Record]]]) -> int:
-    if (certain := await certain_filter(wanted.divided(), count)) is not None:
-        return await count(certain)
+    async def as_one_value(text: str) -> Counts:
+        return Counter({None: await count(text)})
+
+    if (counts := await counted_by_nodes(wanted, as_one_value)) is not None:
+        return counts.total()
     total = 0
     async for page in candidates():
         total += sum(map(wanted.matches, page))
@@ -166,5 +234,9 @@ async def count_values(
         for whole in (value for value, record in page if wanted.matches(record)):
             value = split_fields(whole)[: leading + 1][-1] if whole.startswith(COMPOUND) else whole
             counts[value] = counts.get(value, 0) + 1
+    return in_order_of_values(counts)
+
+
+def in_order_of_values(counts: Mapping[bytes | None, int]) -> list[ValueCount]:
     ordered = sorted(counts, key=lambda each: (each is not None, each))
     return [ValueCount(None if each is None else decode_index_value(each), counts[each]) for each in ordered]

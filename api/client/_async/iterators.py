@@ -99,16 +99,25 @@ class AsyncResults(AsyncIterator[Item]):
 
         self._fetch = checked_page
 
-    def _after_empty_page(self, check: Callable[[], Awaitable[None]]) -> None:
-        """From now on calls `check` after each page without results. The client uses it."""
+    def _after_each_page(self, check: Callable[[list[Any]], Awaitable[None]]) -> None:
+        """From now on calls `check` with each page that it has fetched. Collections use it."""
         fetch = self._fetch
 
         async def checked_page() -> list[Any] | None:
-            if (page := await fetch()) == []:
-                await check()
+            if (page := await fetch()) is not None:
+                await check(page)
             return page
 
         self._fetch = checked_page
+
+    def _after_empty_page(self, check: Callable[[], Awaitable[None]]) -> None:
+        """From now on calls `check` after each page without results. The client uses it."""
+
+        async def check_if_empty(page: list[Any]) -> None:
+            if not page:
+                await check()
+
+        self._after_each_page(check_if_empty)
 
     async def _next_page(self) -> list[Item] | None:
         """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""

@@ -1,21 +1,15 @@
 """The warnings of a collection that take a request. No call fails because that request does."""
 
-import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from ..._internal.filters.documents import FieldReader
-from ..._internal.values.paths import names_of, values_at
 from ...errors import RingholdError
 from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState
 from .._core.hints import PROBE_TIMEOUT_S, warn_program
-from .._core.model_descriptors import FieldDescriptor
 from .._core.model_indexes import ModelIndex
 
 if TYPE_CHECKING:
     from .client import AsyncClient
-
-_NANOSECONDS = re.compile(r":[0-9]{2}\.[0-9]{6}0*+[1-9]")
 
 
 async def warn_of_missing_unique(client: "AsyncClient", model: type, wanted: Iterable[ModelIndex]) -> None:
@@ -41,16 +35,3 @@ def why_not_unique(wanted: ModelIndex, found: DeclaredIndex | None) -> str | Non
     if not wanted.is_served_by(found):
         return "has another definition"
     return "has failed" if found.state is DeclaredIndexState.FAILED else None
-
-
-async def warn_of_nanoseconds(client: "AsyncClient", prefix: bytes, fields: Iterable[FieldDescriptor]) -> None:
-    """For fields that only the nodes will read. No filter can select such times, so a sample must show them."""
-    for field in fields:
-        if field.rounds_times and client._suspicions.take("nanoseconds", (prefix, field.label)):
-            names = names_of(field.stored)
-            documents = filter(None, map(FieldReader([names]).read_at_once, await client._sample(prefix)))
-            if any(_NANOSECONDS.search(str(value)) for each in documents for value in values_at(each, names)):
-                warn_program(
-                    f"{field.label} is stored with nanoseconds, which the model rounds and the nodes cut off, so "
-                    "indexes and aggregates can be a microsecond early: call migrate() of the collection"
-                )

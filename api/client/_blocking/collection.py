@@ -2,6 +2,7 @@
 """Records as objects of a model. See docs/guide/models.md."""
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from copy import copy, deepcopy
@@ -22,11 +23,12 @@ from ..._internal.arguments import (
     wrong_type,
 )
 from ..._internal.documents.edit_arguments import fill_new_ttl
+from ..._internal.indexes.conversions import Conversion
+from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.indexes.selections import check_whole_index
 from ..._internal.values.paths import VALUES_LEVEL
 from ...errors import (
     ConditionNotMet,
-    Conflict,
     InvalidRequest,
     KeyNotFound,
     Reason,
@@ -36,6 +38,7 @@ from ...errors import (
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
+from .._core.clock_gaps import warn_of_bound, warn_of_skipped
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import values_in, warn_program
@@ -56,6 +59,7 @@ from .._core.model_options import (
 from .._core.model_patches import ModelPatch, PreparedPatch
 from .._core.model_selections import ModelFilter, PlannedSelection
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
+from .._core.model_times import ordering_times, selection_test, warn_of_order
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model, load_model
 from .._core.query_pages import criteria_of
@@ -96,9 +100,12 @@ from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
 from .collection_deletes import Deletion
 from .collection_indexes import CollectionIndexes, PlannedPages
 from .collection_matches import (
-    certain_filter,
+    Counts,
+    aggregate_in_nodes,
     count_tested,
     count_values,
+    counted_by_nodes,
+    in_order_of_values,
     pages_of,
     pages_with_warning,
     records_of,
@@ -111,7 +118,6 @@ from .deprecated import add_to_collection
 from .iterators import Results
 from .match_patches import MatchPatches
 from .migrations import PageMigration
-from .probes import warn_of_nanoseconds
 from .queries import Query
 from .run import Result
 from .watch import Watch
@@ -651,7 +657,9 @@ class Collection(Generic[Model]):
         if index is not None:
             if not isinstance(index, tuple) or len(index) != 2:
                 raise wrong_type("index", 'a pair like ("by_city", "Paris")', index)
-            query, _ = self._checked_query(*index, {"timeout": options.get("timeout")})
+            query, wanted = self._checked_query(*index, {"timeout": options.get("timeout")})
+            if not wanted.is_plain:
+                warn_of_bound(self.model.__name__)
             entry = (query["name"], query["value"])
         watch = self._namespace.watch(key, prefix=prefix, index=entry, **options)
         return watch._converted(lambda change: self._fitting_change(change, on_mismatch))
@@ -701,7 +709,7 @@ class Collection(Generic[Model]):
         on_mismatch = check_on_mismatch(options.pop("on_mismatch", None))
         token = options.pop("page_token", None)
         wanted = ModelFilter(model=self.model, given=options.pop("filter", None))
-        query, indexes = self._query(name, value, options)
+        query, indexes = self._query(name, value, options, wanted)
 
         def begin(filtered: Mapping[str, Any]) -> Results[Any]:
             found = self.client.find(limit=limit, with_records=True, **query, **filtered)
@@ -710,6 +718,12 @@ class Collection(Generic[Model]):
         matches = tested(wanted, lambda: begin(wanted.options()), lambda: begin(wanted.earlier_options()))
         matches._before_each_page(partial(self._indexes.before_query, options.get("timeout")))
         matches._after_empty_page(partial(self._indexes.check_existence, indexes, options.get("timeout")))
+
+        def check_order(page: list[Any]) -> None:
+            warn_of_order(times, page, has_later=not options.get("descending") and bool(matches.next_page_token))
+
+        if times := ordering_times(self.model, self._indexes.named(name), query["value"]):
+            matches._after_each_page(check_order)
         return matches._converted(lambda match: self._fitting(match.record, on_mismatch, wanted))
 
     def query(
@@ -738,8 +752,16 @@ class Collection(Generic[Model]):
                 selection.order.check_next(found.value, record.key)
             return found
 
+        def check_order(page: list[Any]) -> None:
+            if times := self._indexes.times_of_order(selection, options.get("timeout")):
+                warn_of_order(
+                    times, page, has_later=not selection.order.is_descending and bool(results.next_page_token)
+                )
+
         pages = PlannedPages(indexes=self._indexes, selection=selection, timeout=options.get("timeout"))
         results._sent_through(pages.fetch)
+        if selection.order.times:
+            results._after_each_page(check_order)
         if not wanted.is_plain:
             results._count = partial(self._count_planned, selection, options)
         return results._of_records(in_order)
@@ -811,20 +833,21 @@ class Collection(Generic[Model]):
         options = {"allow_scan": allow_scan, "timeout": timeout}
         query = self._unordered(selection, options)
 
+        def count(text: str) -> int:
+            return query(text).count()
+
         def compute(chosen: PlannedSelection) -> "Aggregate":
             wanted = chosen.filter
-            if certain := certain_filter(wanted.divided(asked.doubts), lambda text: query(text).count()):
-                criteria = criteria_of(certain, selection.prefix, allow_scan=allow_scan)
-                try:
-                    result = fetch_aggregate(self.client, criteria, asked.stored, groups_max, timeout)
-                    if not has_equal_groups(result):
-                        warn_of_nanoseconds(self.client, selection.prefix, asked.fields.values())
-                        return result
-                except Conflict as error:
-                    if error.reason != Reason.RECORD_NOT_AGGREGATABLE:  # else the model may still read the value
-                        raise
-            records = self._walked(chosen, options, partial(self._each_once, chosen, options))
-            return aggregate_in_client(records, wanted.matches, asked.document, asked.loaded, groups_max)
+            criteria = criteria_of(wanted.sent, selection.prefix, allow_scan=allow_scan)
+            fetch = partial(fetch_aggregate, self.client, criteria, groups_max=groups_max, timeout=timeout)
+            result = aggregate_in_nodes(self.client, wanted, asked, fetch, count)
+            if result is None or has_equal_groups(result):
+                records = self._walked(chosen, options, partial(self._each_once, chosen, options))
+                result = aggregate_in_client(records, wanted.matches, asked.document, asked.loaded, groups_max)
+            for field, filters in asked.skipped_times(result):
+                if (text := wanted.among(filters)) is None or count(text):
+                    warn_of_skipped(field.label)
+            return result
 
         return self._indexes.planned(selection, compute, timeout)
 
@@ -844,12 +867,16 @@ class Collection(Generic[Model]):
     ) -> list[ValueCount]:
         """Like `Client.count_by_value`. The values are those of the index, so an enum appears as its value."""
         query, wanted = self._checked_query(name, value, options)
-        if not wanted.is_plain:
-            count = partial(self.client.count_matches, **query)
-            if (certain := certain_filter(wanted.divided(), lambda text: count(filter=text))) is None:
-                return count_values(self.client, self._indexes.named(name), query, wanted)
-            query["filter"] = certain
-        return self.client.count_by_value(**query)
+        if wanted.is_plain:
+            return self.client.count_by_value(**query)
+
+        def count(text: str) -> Counts:
+            found = self.client.count_by_value(**query | {"filter": text})
+            return Counter({None if it is None else encode_index_value(it): number for it, number in found})
+
+        if (counts := counted_by_nodes(wanted, count)) is None:
+            return count_values(self.client, self._indexes.named(name), query, wanted)
+        return in_order_of_values(counts)
 
     def delete_matches(
         self,
@@ -964,9 +991,12 @@ class Collection(Generic[Model]):
         return self.client.explain_query(limit=limit, descending=descending, **query)
 
     def _query(
-        self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions
+        self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions, tests: ModelFilter
     ) -> tuple[dict[str, Any], AbstractSet[ModelIndex]]:
-        """The arguments of the client for a query in the terms of the model, and the indexes that it uses."""
+        """The arguments of the client for a query in the terms of the model, and the indexes that it uses.
+
+        It adds to `tests` what these indexes can't tell.
+        """
         index = self._indexes.named(name)
         if not isinstance(where := options.get("where") or {}, Mapping):
             raise wrong_type("where", "a mapping from the names of indexes", where)
@@ -990,6 +1020,8 @@ class Collection(Generic[Model]):
         for _, field, wanted in selected:
             if (described := descriptor_at(self._keys.model, field.names)).is_recoded:
                 warn_of_entries(described, [wanted.prefix] if isinstance(wanted, StartsWith) else values_in([wanted]))
+            if field.written.conversion is Conversion.DATETIME and (test := selection_test(self.model, field, wanted)):
+                tests.require(test)
         # A caseless field finds the values of several shards.
         by_path = [(path, wanted) for path, field, wanted in selected if not field.written.is_caseless]
         if (hash_tag := self._keys.hash_tag(options.get("hash_tag"), by_path)) is not None:
@@ -1002,7 +1034,7 @@ class Collection(Generic[Model]):
         """Checks the definitions first: another index of the same name would count or delete other records."""
         check_options(options, ModelMatchOptions.__optional_keys__)
         wanted = ModelFilter(model=self.model, given=options.get("filter"))
-        query, indexes = self._query(name, value, options)
+        query, indexes = self._query(name, value, options, wanted)
         self._indexes.before_query(options.get("timeout"))
         self._indexes.check_existence(indexes, options.get("timeout"))
         return query | wanted.options(), wanted

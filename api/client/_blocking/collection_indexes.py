@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..._internal.arguments import Duration, check_bool, check_str
 from ..._internal.indexes.index_definitions import LATEST_RULES
+from ..._internal.indexes.index_fields import IndexField
 from ...errors import (
     TRANSIENT_ERRORS,
     AccessDenied,
@@ -21,15 +22,17 @@ from ...errors import (
     format_key,
 )
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from .._core.clock_gaps import has_gaps
 from .._core.declared_indexes import DeclaredIndex, IndexListing
 from .._core.model_checks import MissedRecords, RecordChecker, misplacement
 from .._core.model_declarations import indexes_of_model
 from .._core.model_indexes import ModelIndex
-from .._core.model_selections import PlannedSelection
+from .._core.model_selections import PlannedSelection, indexed_fields
 from .._core.model_shards import CollectionKeys, ShardedKeys
+from .._core.model_times import ZonedField, ordering_times
 from .._core.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
-from .probes import warn_of_missing_unique, warn_of_nanoseconds
+from .probes import warn_of_missing_unique
 from .queries import Send
 from .run import Result
 
@@ -177,6 +180,19 @@ class CollectionIndexes:
                 return self.with_present(selection, timeout_s)
         return selection.served_by(self._undeclared_among(recent.indexes))
 
+    def times_of_order(self, selection: PlannedSelection, timeout: Duration | None) -> list[ZonedField]:
+        """The fields of an order with each zone that an index has for them, if that has gaps."""
+        model = self._keys.model
+        times = selection.order.times
+        found = [each for index in self._indexes.values() for each in ordering_times(model, index, None)]
+        if not all(any(each.path in index.fields for index in self._indexes.values()) for each in times):
+            self._with_recent(selection, timeout)
+            for index in self._undeclared_among(self._client._recent_indexes.indexes):
+                zones = [IndexField.parse(each).zone for each in index.fields]
+                pairs = zip(indexed_fields(model, index), zones, strict=True)
+                found += [(field, zone) for field, zone in pairs if field and zone and has_gaps(zone)]
+        return [(field, zone) for field, zone in found if field.path in {each.path for each in times}]
+
     def planned(
         self,
         selection: PlannedSelection,
@@ -192,7 +208,6 @@ class CollectionIndexes:
         chosen = self._with_recent(selection, timeout) if is_widened else selection
         tried = set()
         while True:
-            warn_of_nanoseconds(self._client, chosen.prefix, chosen.filter.indexed)
             try:
                 return call(chosen)
             except InvalidRequest as error:

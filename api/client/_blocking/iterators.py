@@ -100,16 +100,25 @@ class Results(Iterator[Item]):
 
         self._fetch = checked_page
 
-    def _after_empty_page(self, check: Callable[[], None]) -> None:
-        """From now on calls `check` after each page without results. The client uses it."""
+    def _after_each_page(self, check: Callable[[list[Any]], None]) -> None:
+        """From now on calls `check` with each page that it has fetched. Collections use it."""
         fetch = self._fetch
 
         def checked_page() -> list[Any] | None:
-            if (page := fetch()) == []:
-                check()
+            if (page := fetch()) is not None:
+                check(page)
             return page
 
         self._fetch = checked_page
+
+    def _after_empty_page(self, check: Callable[[], None]) -> None:
+        """From now on calls `check` after each page without results. The client uses it."""
+
+        def check_if_empty(page: list[Any]) -> None:
+            if not page:
+                check()
+
+        self._after_each_page(check_if_empty)
 
     def _next_page(self) -> list[Item] | None:
         """Returns the next results, with one call at most. The list may be empty. Returns None after the last one."""

@@ -18,7 +18,6 @@ Suspicion: TypeAlias = Literal[
     "dotted name",
     "index name",
     "index value",
-    "nanoseconds",
     "numeric text",
     "ordered text",
     "unique index",

@@ -1,10 +1,10 @@
 """Checks the fields of an aggregate against a model, and gives its results the types of the model."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from datetime import date, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -19,17 +19,22 @@ from ..._internal.aggregates.notation import AVERAGE, Load, Measures, NamedAggre
 from ..._internal.aggregates.results import Aggregate, report_of
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_fields import PathStep, parse_zone
+from ..._internal.indexes.time_zones import TimeZone
 from ..._internal.values.paths import escaped_name, names_of
 from ...errors import Reason, error_for
 from ..results import Record
+from .clock_gaps import gap_at, has_gaps
 from .model_conditions import as_json, shown_at
 from .model_descriptors import FieldDescriptor, Written, descriptor_at, is_opaque
 from .model_indexes import NUMBERS, ModelIndexField
+from .model_times import ZonedField
 from .models import ModelMismatch, load_model
 from .plain_models import loaded_as
 
 _WRITTEN = re.compile(rf"((?:[^:\\]|\\.)*)(?::({'|'.join(Period)})|(:caseless))?(?::zone=(.*))?", re.DOTALL)
 _encode = msgspec.json.Encoder(decimal_format="number").encode
+
+GAPS_PER_FILTER = 8
 
 ORDERED = (str, *NUMBERS, date, UUID, Enum)
 """The types whose stored values have the order that a program expects. The text of a timedelta, for one, has not."""
@@ -78,6 +83,7 @@ class ModelAggregation:
         self._model = model
         self.fields: dict[str, FieldDescriptor] = {}
         self._localized: set[FieldDescriptor] = set()
+        self._zoned: list[ZonedField] = []
         self._skip_invalid = skip_invalid
         self.doubts: list[list[Written] | None] = []
         parse = partial(NamedAggregation.parse, measures, group_by, skip_invalid=skip_invalid)
@@ -90,6 +96,8 @@ class ModelAggregation:
         assert found is not None, "it has been resolved"
         described = descriptor_at(self._model, names_of(found[1]))
         self.doubts.append(self._doubts_about(described, field))
+        if (zone := field.stored.zone) and has_gaps(zone) and (described, zone) not in self._zoned:
+            self._zoned.append((described, zone))
         name = ".".join(described.names)
         while self.fields.setdefault(name, described) is not described:
             name += "_"
@@ -105,6 +113,14 @@ class ModelAggregation:
         if field.stored.is_typed and not self._skip_invalid:  # the nodes refuse a value that they can't convert
             return described.with_unknown_default()
         return described.doubts()
+
+    def skipped_times(self, result: Aggregate) -> Iterator[tuple[FieldDescriptor, list[Written]]]:
+        """Filters for the records with a time that the clocks skip, where it can have changed a key or an extreme."""
+        for field, zone in self._zoned:
+            gaps = sorted({gap for each in _times_in(result) if (gap := gap_at(zone, _shown_in(zone, each)))})
+            for start in range(0, len(gaps), GAPS_PER_FILTER):
+                texts = [each for gap in gaps[start : start + GAPS_PER_FILTER] for each in gap.stored_texts()]
+                yield field, [doubt for each in texts for doubt in field.with_value(each)]
 
     def document(self, record: Record) -> bytes:
         """For a record that does not fit and may be skipped it is no object, which the accumulation counts.
@@ -126,6 +142,18 @@ class ModelAggregation:
         """An untyped path may lead through an array, and then has an array of values, as for the nodes."""
         shown = [field.localized(each) if field in self._localized else each for each in shown_at(value, field.names)]
         return as_json(shown[0] if len(shown) == 1 else shown, field.within)
+
+
+def _times_in(result: Aggregate) -> Iterator[date]:
+    for group in (result.total, *result.groups):
+        keys = group.key if isinstance(group.key, tuple) else (group.key,)
+        yield from (each for each in (*keys, *group.values.values()) if isinstance(each, date))
+
+
+def _shown_in(zone: TimeZone, value: date) -> date:
+    if isinstance(value, datetime) and value.tzinfo and date.min.year < value.year < date.max.year:
+        return (value.astimezone(UTC) + zone.offset_at(value)).replace(tzinfo=None)
+    return value
 
 
 def literal_types(kind: Any) -> list[Any]:

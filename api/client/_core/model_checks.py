@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import MAXYEAR, MINYEAR
 from typing import Any
 
 from ..._internal.indexes.conversions import Conversion, convert_text
@@ -17,6 +16,7 @@ from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
 from ..._internal.indexes.index_values import encode_index_value, large_floats, printed
 from ...errors import InvalidRequest, format_key
 from ..results import Record
+from .clock_gaps import gap_at
 from .declared_indexes import DeclaredIndex
 from .hints import warn_program
 from .model_conditions import ObjectTests, decoded_filter
@@ -230,10 +230,8 @@ def missed_field(index: ModelIndex, definition: IndexDefinition, value: Any, tex
 
 
 def has_skipped_time(field: ModelIndexField, value: Any) -> bool:
-    if (zone := field.written.zone) is None:
-        return False
-    moments = [zone.localized(each) for each in values_at(value, field.names) if is_naive(each)]
-    return any(MINYEAR < each.year < MAXYEAR and zone.offset_at(each) != each.utcoffset() for each in moments)
+    times = filter(is_naive, values_at(value, field.names))
+    return any((gap := gap_at(field.written.zone, each)) and gap.has(each) for each in times)
 
 
 def shown_values(field: ModelIndexField, value: Any) -> list[set[bytes]]:

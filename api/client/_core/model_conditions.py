@@ -24,9 +24,19 @@ from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_f
 from ..._internal.values.comparisons import Operator, equality_test, order_test, prefix_test
 from ..._internal.values.paths import MISSING, Path, position_of
 from ..operations import Filter
+from .clock_gaps import has_nanoseconds
 from .model_descriptors import FieldDescriptor, Written, descriptor_at, is_naive
 from .model_objects import SCALARS, SEQUENCES, is_same, key_text, members
-from .model_operands import Notation, Serialized, doubts_about, meant_by, meant_in_filter, meant_prefix, time_operand
+from .model_operands import (
+    Notation,
+    Serialized,
+    doubts_about,
+    meant_by,
+    meant_in_filter,
+    meant_prefix,
+    on_the_clock,
+    time_operand,
+)
 from .models import is_model, is_root_model, model_fields
 from .plain_models import json_form
 
@@ -260,19 +270,28 @@ def check_is_not_shown(field: FieldDescriptor, text: str, value: Any, written: b
 
 
 def _relation_test(field: FieldDescriptor, relation: str, meant: Any) -> Test:
+    """Two times without an offset are compared as they are: in a zone, one that the clocks skip equals a later one."""
+    test = _value_test(field, relation, meant)
+    _, shown = on_the_clock(field, meant)
+
+    def holds(value: Any) -> bool:
+        if not is_naive(value):
+            return test(value)
+        return _is_related(field, relation, shown, value if isinstance(shown, datetime) else value.date())
+
+    return test if shown is None else holds
+
+
+def _value_test(field: FieldDescriptor, relation: str, meant: Any) -> Test:
+    if has_nanoseconds(meant):
+        return lambda value: _is_related(field, relation, field.localized(meant), field.localized(value))
     if isinstance(meant, Notation | Serialized):
         return _notation_test(field, relation, meant)
     if isinstance(meant, list):
         return partial(_is_same_array, [_relation_test(field, relation, each) for each in meant])
     if isinstance(meant, date) and (field.zone or not isinstance(meant, datetime)):
         test = _notation_test(field, relation, Notation(time_operand(field, meant)))
-
-        def holds(value: Any) -> bool:
-            if is_naive(meant) and is_naive(value):  # in a zone, a time that the clocks skip equals a later one
-                return _is_related(field, relation, meant, value)
-            return isinstance(comparable(value), date) and test(value)
-
-        return holds
+        return lambda value: isinstance(comparable(value), date) and test(value)
     return partial(_is_related, field, relation, comparable(meant))
 
 

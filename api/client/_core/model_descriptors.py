@@ -306,11 +306,6 @@ class FieldDescriptor:
         return is_numeric and self.is_recoded and any(as_number(self.written(it)) not in (None, it) for it in (1, 20))
 
     @property
-    def rounds_times(self) -> bool:
-        """msgspec rounds nanoseconds, which pydantic and the nodes cut off."""
-        return self.within is None and datetime in self.kinds
-
-    @property
     def omits_none(self) -> bool:
         """Whether the model writes no null for None, so that `$exists` means the same for its records."""
         owners = [each.owner for each in self._last]

@@ -20,6 +20,7 @@ from ..._internal.values.paths import escaped_name, names_of
 from ...errors import ChangeRefused, InvalidRequest, Reason
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..results import Record, Value
+from .clock_gaps import gap_at, in_zone
 from .declared_indexes import DeclaredIndex, definition_text, has_other_zones, warn_of_other_zones
 from .hints import TypedSelection, warn_program
 from .model_paths import reads_numbers_from_text, with_substitutes
@@ -157,7 +158,6 @@ class ModelIndexField:
 
     def _time_range(self, given: Between) -> Between:
         """Either bound may be a date. A bound then includes or excludes its whole day."""
-        zone = self.written.zone
         try:
             first_day = day_of(given.start)
             last_day = day_of(given.end)
@@ -166,12 +166,17 @@ class ModelIndexField:
         if first_day is None:
             found = replace(given, start=self._index_value(given.start))
         else:
-            start = start_of_day(first_day, zone, days_later=0 if given.include_start else 1)
+            start = self._midnight(first_day, days_later=0 if given.include_start else 1)
             found = replace(given, start=start, include_start=True)
         if last_day is None:
             return replace(found, end=self._index_value(given.end))
-        end = start_of_day(last_day, zone, days_later=1 if given.include_end else 0)
+        end = self._midnight(last_day, days_later=1 if given.include_end else 0)
         return replace(found, end=end, include_end=False)
+
+    def _midnight(self, day: date, *, days_later: int) -> datetime:
+        zone = self.written.zone
+        moment = start_of_day(day, zone, days_later)
+        return in_zone(moment.replace(tzinfo=None), zone) if zone and gap_at(zone, day) else moment
 
     def exact_value(self, given: Any) -> Any:
         """The index value for a test of equality. For bytes, URLs and the like it is the text that the model writes.
@@ -193,11 +198,12 @@ class ModelIndexField:
             return None
         if isinstance(value, str) and self.written.conversion and self.written.is_typed:
             try:
-                return convert_text(value, self.written.conversion, self.written.zone)
+                zone = self.written.zone
+                return in_zone(value, zone) if zone else convert_text(value, self.written.conversion)
             except InvalidRequest as error:
                 raise self._error(f"can't be {value!r}: {error}") from None
         if self.written.zone and isinstance(value, datetime) and value.utcoffset() is None:
-            return self.written.zone.localized(value)
+            return in_zone(value, self.written.zone)
         plain = value.value if isinstance(value, Enum) else value
         if not any(fits(plain, kind) for kind in self._kinds):
             expected = " or ".join(str(each) if get_origin(each) else each.__name__ for each in self._kinds)

@@ -25,6 +25,7 @@ from .models import (
     mismatch,
     model_fields,
 )
+from .nanoseconds import to_microseconds
 
 Path: TypeAlias = tuple[Any, ...]
 """The way into an object: names of fields, keys of dictionaries and positions in arrays."""
@@ -261,7 +262,7 @@ def argument_name(field: ModelField) -> str:
 def converted_by_msgspec(value: object, annotation: Any) -> Any:
     if value is msgspec.UNSET:
         return value
-    return msgspec.convert(value, annotation, str_keys=True, dec_hook=converted_by_hook)
+    return msgspec.convert(to_microseconds(value, annotation), annotation, str_keys=True, dec_hook=converted_by_hook)
 
 
 def converted_by_hook(kind: Any, value: object) -> Any:

@@ -19,18 +19,17 @@ from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
 from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_filter, parse_json
 from ..._internal.indexes.conversions import Conversion, convert_text, day_of, start_of_day
 from ..._internal.indexes.index_fields import parse_zone
+from ..._internal.indexes.time_zones import TimeZone
 from ..._internal.values.comparisons import equality_test
 from ..._internal.values.paths import MISSING
 from ...errors import InvalidRequest
+from .clock_gaps import clock_time, gap_at, has_nanoseconds, in_zone
 from .hints import warn_program
-from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_naive, is_opaque
+from .model_descriptors import FieldDescriptor, Written, has_many_forms, is_opaque
 from .model_indexes import NUMBERS, conversion_of, fits
 from .model_stored_forms import Form, form_of
 from .models import ModelMismatch, is_mapping
 from .plain_models import json_form, loaded_as
-
-SKIPPED_MAX = timedelta(hours=2)
-"""By a change to summer time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,7 +181,9 @@ def _parsed(field: FieldDescriptor, value: Any) -> Any:
         return value
     try:
         day = day_of(value) if conversion is Conversion.DATETIME else None
-        return day or convert_text(value, conversion, parse_zone(field.zone) if field.zone else None)
+        if field.zone and conversion is Conversion.DATETIME:
+            return day or in_zone(value, parse_zone(field.zone))
+        return day or convert_text(value, conversion)
     except InvalidRequest as error:
         raise field.error(f"can't be {value!r}: {error.message}") from None
 
@@ -288,12 +289,8 @@ def doubts_about(field: FieldDescriptor, meant: Any) -> list[Written] | None:
         value = ConditionParser().operand(value).value
     if isinstance(value, date) and field.kinds == [date] and field.within is not None:
         return _midnights_near(field, value)
-    if field.zone and is_naive(value) and date.min.year < value.year < date.max.year:
-        before, after = (field.localized(value + each).utcoffset() for each in (-SKIPPED_MAX, SKIPPED_MAX))
-        if before < after:  # the nodes take a time that the clocks skip for a later one
-            return None
-    if isinstance(value, date) and field.kinds == [datetime]:
-        return _times_near(field, meant) if field.rounds_times or hasattr(value, "nanosecond") else []
+    if isinstance(value, date):
+        return misjudged_times(field, meant)
     if isinstance(value, list | Mapping) and value:
         return [] if field.classes == {str} and not field.is_set else None
     is_rounded = field.is_untyped or float in field.classes or (Decimal in field.classes and field.within is not None)
@@ -306,17 +303,26 @@ def doubts_about(field: FieldDescriptor, meant: Any) -> list[Written] | None:
     return [*field.with_value(near), *(field.with_value({"$elemMatch": near}) if field.is_untyped else ())]
 
 
-def _times_near(field: FieldDescriptor, meant: Notation | date) -> list[Written] | None:
-    """The nodes cut off nanoseconds, and msgspec rounds them. So a time can load as the next microsecond."""
-    operand = ConditionParser().operand(meant.written if isinstance(meant, Notation) else time_operand(field, meant))
-    value = operand.value
-    if value.year in (date.min.year, date.max.year):
-        return []
-    if isinstance(value, datetime):
-        near = [value - timedelta.resolution, value]
-    else:
-        near = [start_of_day(value, operand.zone, days) - timedelta.resolution for days in (0, 1)]
-    return field.with_value({"$in": [time_operand(field, each.astimezone(UTC)) for each in near]})
+def on_the_clock(field: FieldDescriptor, meant: Any) -> tuple[TimeZone | None, date | None]:
+    """The zone of the stored times without an offset, and the `clock_time` of an operand that is in that zone too."""
+    if datetime not in field.kinds:
+        return None, None
+    if not (isinstance(meant, Notation) and isinstance(meant.written, dict) and "$date" in meant.written):
+        return parse_zone(field.zone) if field.zone else None, clock_time(meant)
+    zone = ConditionParser().operand(meant.written).zone
+    if zone is None or field.has_other_zone_than(zone):
+        return None, None
+    text = meant.written["$date"]
+    return zone, day_of(text) or clock_time(in_zone(text, zone))
+
+
+def misjudged_times(field: FieldDescriptor, meant: Any) -> list[Written]:
+    """Filters for the records that the nodes may put on the wrong side of an operand, although the model wrote them."""
+    gap = gap_at(*on_the_clock(field, meant))
+    operators = gap.doubled.stored_texts() if gap else []
+    if has_nanoseconds(meant):
+        operators.append({"$eq": time_operand(field, meant)})
+    return [doubt for each in operators for doubt in field.with_value(each)]
 
 
 def _midnights_near(field: FieldDescriptor, day: date) -> list[Written] | None:

@@ -2,6 +2,7 @@
 
 import re
 from contextlib import suppress
+from datetime import datetime
 from decimal import Decimal
 from typing import Any
 
@@ -29,7 +30,8 @@ class ModelOrder:
         self._is_ordered_as_stored = True
         self._texts: list[FieldDescriptor] = []
         self.condition: Written = {}
-        self._is_descending = any(each.startswith("-") for each in texts)
+        self.is_descending = any(each.startswith("-") for each in texts)
+        self.times: list[FieldDescriptor] = []
         self._checked: list[FieldDescriptor] = []
         self._last: list[tuple[bool, Any]] | None = None
         for place, text in enumerate(texts):
@@ -44,6 +46,7 @@ class ModelOrder:
                 warn_program(f"{field.label} is ordered as its serializer writes it, which may not be its own order")
             conversion = f":{field.order_conversion}" if field.order_conversion and not options else ""
             self.paths.append(path)
+            self.times += [field] if datetime in field.kinds else []
             self.unconverted.append(f"{sign or '+'}{field.stored}{options}")
             self.stored.append(self.unconverted[-1] + conversion)
             if conversion:
@@ -80,7 +83,7 @@ class ModelOrder:
         last = self._last
         self._last = place
         with suppress(TypeError):  # the members of a union are in the order that an index has for types
-            if last is not None and (last < place if self._is_descending else place < last):
+            if last is not None and (last < place if self.is_descending else place < last):
                 problem = f"the index has {format_key(key)} or the record before it under another value"
                 message = f"{problem} than the model shows, so it lacks the order by {', '.join(self.paths)}"
                 raise ModelMismatch(f"{message}: check() lists such records", self.paths[0], key)

@@ -19,6 +19,7 @@ from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest, format_key
 from ..operations import AnyOf, Filter, OrderBy
 from ..results import Record
+from .clock_gaps import warn_of_bound
 from .declared_indexes import DeclaredIndex
 from .hints import warn_program
 from .model_conditions import (
@@ -36,7 +37,15 @@ from .model_conditions import (
 from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
 from .model_indexes import CASELESS
-from .model_operands import Serialized, is_form_unknown, warn_of_entries, warn_of_forms, warn_of_stored_form
+from .model_operands import (
+    Serialized,
+    is_form_unknown,
+    misjudged_times,
+    on_the_clock,
+    warn_of_entries,
+    warn_of_forms,
+    warn_of_stored_form,
+)
 from .model_orders import ModelOrder
 from .model_shards import CollectionKeys, ShardedKeys, tagged
 from .model_stored_forms import Form
@@ -90,8 +99,6 @@ class ModelFilter:
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
         self._unclear: list[ModelMismatch] = []
-        self.indexed: list[FieldDescriptor] = []
-        """The fields for which the nodes do not return the records in doubt."""
         whole = self._of_filter(checked_filter(given))
         self._test = whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
@@ -147,10 +154,13 @@ class ModelFilter:
             test = partial(_holds_with_warning, operands[0][0], test, _test_as_written(written, operands))
         doubts = joined(tests.doubts())
         if doubts == [] or self._is_indexed(name, condition):
-            self.indexed += [field for field, _ in operands if doubts != []]
+            is_equality = not has_operators(condition) or condition.keys() <= {"$eq", "$in"}
             for field, meant in operands:
                 if is_form_unknown(field, meant):
                     warn_of_entries(field, [meant])
+                is_day = type(on_the_clock(field, meant)[1]) is date
+                if (is_day or not is_equality) and misjudged_times(field, meant):
+                    warn_of_bound(field.label)
             return Part(test, written, written, doubts)
         return Part(test, {} if doubts is None else {"$or": [written, *doubts]}, written, doubts)
 
@@ -169,18 +179,28 @@ class ModelFilter:
         """Whether the nodes judge each record that loads as the client would."""
         return self.doubts == []
 
-    def divided(self, further: Sequence[list[Written] | None] = ()) -> tuple[str, str | None] | None:
+    def divided(self) -> tuple[str, str | None] | None:
         """A filter for the records that certainly match, and one for those in doubt, if there can be any.
 
-        None if all are in doubt. `further` has the doubts about other fields that the nodes are to read.
+        None if all are in doubt.
         """
-        if (doubts := joined([self.doubts, *further])) is None:
+        if (doubts := self.doubts) is None:
             return None
         if not doubts:
             return text_of(self.written), None
         certain, doubtful = (all_of([self.written, {name: doubts}]) for name in ("$nor", "$or"))
         fits = all(map(self._is_within_limits, (certain, doubtful)))
         return (text_of(certain), text_of(doubtful)) if fits else None
+
+    def among(self, filters: Sequence[Written]) -> str | None:
+        """`sent` for the records that also match one of these. None if that is beyond the limits."""
+        written = all_of([self.written, {"$or": list(filters)}])
+        return text_of(written) if self._is_within_limits(written) else None
+
+    def require(self, test: Test) -> None:
+        """Adds a test of the objects that the nodes know nothing of."""
+        self._test = partial(all_hold, [self._test, test])
+        self.doubts = None
 
     def _is_within_limits(self, written: Written) -> bool:
         try:

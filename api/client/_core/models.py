@@ -21,6 +21,7 @@ from typing_extensions import is_typeddict
 from ..._internal.documents.json_values import dumped_model
 from ..._internal.values.paths import names_of
 from ...errors import format_key
+from .nanoseconds import json_to_microseconds, rounds_up
 from .value_codecs import validated_model
 
 MODELS_CACHED_MAX = 1_024
@@ -279,6 +280,8 @@ def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
     try:
         if is_pydantic(model):
             return model.model_validate_json(text, by_alias=True, by_name=True)
+        if rounds_up(text):
+            text = json_to_microseconds(text, model)
         loaded = msgspec.json.decode(text, type=model, dec_hook=decoded_by_hook)
         if is_pydantic_dataclass(model):
             fill_defaults(loaded)

@@ -14,12 +14,13 @@ from google.protobuf.message import DecodeError
 from ....api._internal.access_rules import Permissions
 from ....api._internal.aggregates.aggregations import check_sizes, decode_aggregation
 from ....api._internal.filters.parsing import parse_filter
+from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire import page_token
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import KIB, Limits, too_large
 from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.topology import Topology, partition_of_group
-from ...statemachine.levels import check_zones_enabled
+from ...statemachine.levels import check_zones_enabled, not_enabled
 from ...statemachine.queries import GroupCount
 from ...statemachine.query_spec import (
     AggregateSpec,
@@ -101,6 +102,8 @@ class Aggregates:
         encoded = request.aggregation.SerializeToString()
         aggregation = decode_aggregation(encoded)
         check_zones_enabled(aggregation, topology.feature_level)
+        if aggregation.refuse_if is not None and topology.feature_level < VALUES_LEVEL:
+            raise not_enabled(VALUES_LEVEL, topology.feature_level)
         identity = [criteria.prefix, criteria.hash_tag, parse_filter(criteria.filter or "{}").text.encode(), encoded]
         checksum = page_token.query_checksum("", "aggregate", identity, descending=False)
         progress = Progress()

@@ -11,7 +11,7 @@ from ringhold.api._internal.aggregates.results import Report
 from ringhold.api._internal.slicing import finished
 from ringhold.api.errors import Incomplete, InvalidRequest
 from ringhold.api.limits import Limits
-from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
+from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart, Aggregation
 from ringhold.node.gateway.queries.aggregates import Progress
 
 FIXED = NamedAggregation.parse({"a": {"$avg": "n:number"}, "b": {"$max": "t:datetime"}}, "g", skip_invalid=True)
@@ -21,6 +21,8 @@ def check(data: bytes) -> None:
     """Any record can be skipped, and records give the same result together as one by one."""
     with suppress(InvalidRequest):
         decode_aggregation(data)
+    with suppress(InvalidRequest):
+        decode_aggregation(Aggregation(refuse_if=data.decode(errors="replace")).SerializeToString())
     with suppress(InvalidRequest):
         Progress.decode(data, Limits()).left_of(range(1, 33))
     with suppress(DecodeError, Incomplete):

@@ -7,14 +7,16 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Aggregation(_message.Message):
-    __slots__ = ("group_by", "measures", "skip_invalid")
+    __slots__ = ("group_by", "measures", "skip_invalid", "refuse_if")
     GROUP_BY_FIELD_NUMBER: _ClassVar[int]
     MEASURES_FIELD_NUMBER: _ClassVar[int]
     SKIP_INVALID_FIELD_NUMBER: _ClassVar[int]
+    REFUSE_IF_FIELD_NUMBER: _ClassVar[int]
     group_by: _containers.RepeatedScalarFieldContainer[str]
     measures: _containers.RepeatedCompositeFieldContainer[Measure]
     skip_invalid: bool
-    def __init__(self, group_by: _Optional[_Iterable[str]] = ..., measures: _Optional[_Iterable[_Union[Measure, _Mapping]]] = ..., skip_invalid: bool = ...) -> None: ...
+    refuse_if: str
+    def __init__(self, group_by: _Optional[_Iterable[str]] = ..., measures: _Optional[_Iterable[_Union[Measure, _Mapping]]] = ..., skip_invalid: bool = ..., refuse_if: _Optional[str] = ...) -> None: ...
 
 class Measure(_message.Message):
     __slots__ = ("function", "field")

@@ -1,0 +1,111 @@
+"""Times without an offset around the hour that the clocks of their zone skip. See docs/internals/models.md.
+
+Python compares them as a clock shows them. The nodes compare moments, and take a skipped 02:30 for 03:30.
+"""
+
+from bisect import bisect_left
+from datetime import MAXYEAR, MINYEAR, UTC, date, datetime, time, timedelta, timezone
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from ..._internal.indexes.conversions import Conversion, convert_text
+from ..._internal.indexes.time_zones import TimeZone
+from .hints import warn_program
+
+DAYS_CACHED_MAX = 4_096
+
+_NEAR = timedelta(days=3)
+"""Some zones have skipped a whole day."""
+_SECOND = timedelta(seconds=1)
+_ASSUMED = "assumed"
+"""The name of an offset that the program has not given."""
+
+
+class Gap(NamedTuple):
+    """The times of a clock with start <= time < end."""
+
+    start: datetime
+    end: datetime
+
+    def has(self, naive: datetime) -> bool:
+        return self.start <= naive < self.end
+
+    @property
+    def doubled(self) -> "Gap":
+        """With the times that the nodes take the skipped ones for."""
+        return Gap(self.start, self.end + (self.end - self.start))
+
+    def stored_texts(self) -> list[dict[str, Any]]:
+        """Operators of which one holds for each stored time in it that has no offset."""
+        has_offset = {"$gte": {"$date": "0001-01-03T00:00:00Z"}}
+        spellings = [[each.isoformat(separator).removesuffix(":00") for each in self] for separator in "T "]
+        return [{"$gte": start, "$lt": end, "$not": has_offset} for start, end in spellings]
+
+
+def has_gaps(zone: TimeZone | None) -> bool:
+    return zone is not None and bool(zone.changes or zone.history)
+
+
+def gap_at(zone: TimeZone | None, shown: date | None) -> Gap | None:
+    """The gap because of which the nodes may misjudge a stored time against this time of a clock, or this day.
+
+    >>> berlin = TimeZone.parse("CET-1CEST,M3.5.0,M10.5.0/3")
+    >>> [hour for hour in range(24) if gap_at(berlin, datetime(2026, 3, 29, hour))]
+    [2, 3]
+    """
+    if shown is None or not has_gaps(zone) or (gap := _gap_near(zone, shown.toordinal())) is None:
+        return None
+    if isinstance(shown, datetime):
+        return gap if gap.doubled.has(shown) else None
+    midnights = [datetime.combine(shown + timedelta(days), time()) for days in (0, 1)]
+    return gap if any(gap.start < each < gap.doubled.end for each in midnights) else None
+
+
+@lru_cache(DAYS_CACHED_MAX)
+def _gap_near(zone: TimeZone, day: int) -> Gap | None:
+    midnight = datetime.fromordinal(day).replace(tzinfo=UTC)
+    if not MINYEAR < midnight.year < MAXYEAR:
+        return None
+    first = midnight - _NEAR
+    before, after = zone.offset_at(first), zone.offset_at(midnight + _NEAR)
+    if before >= after:
+        return None
+    seconds = bisect_left(range(2 * _NEAR // _SECOND), after, key=lambda it: zone.offset_at(first + it * _SECOND))
+    change = (first + seconds * _SECOND).replace(tzinfo=None)
+    return Gap(change + before, change + after)
+
+
+def in_zone(given: str | datetime, zone: TimeZone) -> datetime:
+    """The moment for the nodes, from which `clock_time` recovers what was given. Raises InvalidRequest."""
+    if isinstance(given, str):
+        convert_text(given, Conversion.DATETIME, zone)  # it takes fewer forms than Python
+        given = datetime.fromisoformat(given)
+    if given.utcoffset() is not None:
+        return given
+    return given.replace(tzinfo=timezone(zone.localized(given).utcoffset() or timedelta(), _ASSUMED))
+
+
+def clock_time(value: object) -> date | None:
+    """A day, or a time that was given without an offset. None for all other values."""
+    if isinstance(value, datetime):
+        return value.replace(tzinfo=None) if value.utcoffset() is None or value.tzname() == _ASSUMED else None
+    return value if isinstance(value, date) else None
+
+
+def has_nanoseconds(value: object) -> bool:
+    """A time of pandas can, and the nodes cut them off."""
+    return bool(getattr(value, "nanosecond", 0))
+
+
+def warn_of_bound(label: str) -> None:
+    warn_program(
+        f"an index can misplace {label} against a time in or just after an hour that the clocks skip, or with "
+        "nanoseconds: give a time with an offset and whole microseconds, or use the filter of a scan"
+    )
+
+
+def warn_of_skipped(label: str) -> None:
+    warn_program(
+        f"this result can depend on a {label} that the clocks skip, which the nodes take for a later time: "
+        "check() lists such records, and a time that is stored with its offset is always right"
+    )

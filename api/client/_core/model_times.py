@@ -1,0 +1,70 @@
+"""Notices where an index has the times of a model in another order than Python has. clock_gaps.py says why."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from itertools import product
+from typing import Any
+
+from ..._internal.filters.documents import FieldReader
+from ..._internal.indexes.time_zones import TimeZone
+from ..._internal.slicing import finished
+from ..._internal.values import paths
+from ..operations import AnyOf, Between
+from ..results import Match, Record
+from .clock_gaps import clock_time, gap_at, has_gaps, has_nanoseconds, warn_of_bound, warn_of_skipped
+from .hints import values_in
+from .model_conditions import ObjectTests, Test
+from .model_descriptors import FieldDescriptor, descriptor_at
+from .model_indexes import ModelIndex, ModelIndexField
+from .model_objects import values_at
+
+ZonedField = tuple[FieldDescriptor, TimeZone]
+
+
+def selection_test(model: type, field: ModelIndexField, selection: Any) -> Test | None:
+    """What the objects must pass if the index may select others by these times. A range can also miss some."""
+    if not any(has_nanoseconds(it) or gap_at(field.written.zone, clock_time(it)) for it in values_in([selection])):
+        return None
+    if isinstance(selection, Between):
+        warn_of_bound(descriptor_at(model, field.names).label)
+        names = "$gte" if selection.include_start else "$gt", "$lte" if selection.include_end else "$lt"
+        bounds = zip(names, (selection.start, selection.end), strict=True)
+        operators: dict[str, Any] = {name: bound for name, bound in bounds if bound is not None}
+    else:
+        operators = {"$in": selection.values if isinstance(selection, AnyOf) else [selection]}
+    test = ObjectTests(model).of_elements(field.names, operators)
+    return lambda value: any(map(test, list(values_at(value, field.names)) or [None]))
+
+
+def ordering_times(model: type, index: ModelIndex, selection: object) -> list[ZonedField]:
+    """The fields with gaps by which the matches of a `find` are ordered."""
+    given = dict(enumerate(selection)) if isinstance(selection, tuple) else {}
+    return [
+        (descriptor_at(model, field.names), zone)
+        for place, field in enumerate(index.fields.values())
+        if (zone := field.written.zone) and has_gaps(zone) and not isinstance(given.get(place), datetime)
+    ]
+
+
+def warn_of_order(fields: Sequence[ZonedField], page: Sequence[Match[Record]], *, has_later: bool) -> None:
+    """A skipped time is misplaced in the page, or belongs into it and stands among the later entries."""
+    for field, zone in fields:
+        for match, shown in _clock_times(field, page):
+            if (gap := gap_at(zone, shown)) and (gap.has(shown) or (has_later and match is page[-1])):
+                warn_of_skipped(field.label)
+                break
+
+
+def _clock_times(field: FieldDescriptor, page: Sequence[Match[Record]]) -> Iterator[tuple[Match[Record], datetime]]:
+    """As they are stored, so that no validator runs twice."""
+    stored = list(product(*(map(paths.unescaped, step.names) for step in field.steps)))
+    reader = FieldReader(stored)
+    for match in page:
+        document = finished(reader.read(match.record.value))
+        for text in (each for path in stored for each in paths.values_at(document, path) if isinstance(each, str)):
+            try:
+                shown = datetime.fromisoformat(text)
+            except ValueError:  # under an earlier name, which the index has not read
+                continue
+            if shown.tzinfo is None:
+                yield match, shown
