@@ -158,7 +158,7 @@ async def test_money_has_its_order_and_times_without_a_zone_match_their_like():
         bills = client.collection(Bill, prefix="b/")
         await bills.batch([Set(str(n), Bill("open", PRICES[n], NAIVE[n])) for n in range(3)])
         await client.create_index("as_text", prefix="b/", fields=["state", "total"])
-        with pytest.raises(InvalidRequest, match="total:number"):
+        with pytest.warns(UserWarning, match="total:number"), pytest.raises(ModelMismatch, match="lacks the order"):
             await keys_of(bills.query({"state": "open"}, order_by="-total"))
         await client.create_index("as_number", prefix="b/", fields=["state", "total:number"])
         assert await keys_of(bills.query({"state": "open"}, order_by="-total")) == b"210"
@@ -250,6 +250,7 @@ RIDES = {
 LOOKALIKES = (
     {"price": {"$lt": 1_000}},
     {"price": 500},
+    {"price": {"$gt": 999.5}},
     {"price": {"$lt": 1_000.0}},
     {"rider": "user:ann"},
     {"rider": {"$in": ["user:ann", "user:bob"]}},
@@ -289,9 +290,9 @@ async def test_an_operand_in_the_stored_form_selects_what_is_stored_so():
         assert await keys_of(rides.query({"rider": "ann"})) == b"1"
         with pytest.warns(UserWarning, match="as its serializer writes it"):
             assert await rides.count(filter={"price": {"$gt": {"$numberDecimal": "0.5"}}}) == 2
-        for unclear in ({"rider": {"$gt": "m"}}, {"rider": {"$prefix": "us"}}, {"price": {"$gt": 9.5}}):
+        for unclear in ({"rider": {"$gt": "m"}}, {"rider": {"$not": {"$prefix": "an"}}}):
             with pytest.warns(UserWarning, match="as its serializer writes it"):
-                assert await keys_of(rides.query(unclear)) == b"12"
+                assert await keys_of(rides.scan(filter=unclear)) == b"12"
             with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="what is stored"):
                 await rides.delete_range(prefix="", filter=unclear)
         with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="form of another"):

@@ -5,6 +5,7 @@ from decimal import Decimal
 from uuid import UUID
 
 import pytest
+from releases import values_program
 from support.nodes import node_processes, run_ringhold, running_nodes
 from support.releases import FORMAT_4
 
@@ -116,3 +117,18 @@ def test_new_meanings_wait_for_the_level(tmp_path):
         assert [each.key for each in client.query({"laps.0": {"$gt": 0}}, order_by="laps.0")] == [b"list", b"object"]
         with pytest.raises(DuplicateValue):
             records.set("again", {"laps": [5, 6]})
+
+
+@pytest.mark.parametrize(
+    "release", [pytest.param(FORMAT_4, marks=pytest.mark.exhaustive), pytest.param(None, marks=pytest.mark.long)]
+)
+def test_what_was_right_in_0_3_works_with_the_clients_and_nodes_of_both(tmp_path, release):
+    (node,) = nodes = node_processes(tmp_path, 1, ["--partitions", "2"])
+    node.release = release
+    with running_nodes(nodes), Client([node.grpc], timeout=60) as client:
+        ended = FORMAT_4.python("-P", values_program.__file__, node.grpc)
+        assert ended.returncode == 0, ended.stderr
+        with pytest.warns(UserWarning, match="what is stored|serializer writes it|index of its texts"):
+            values_program.use_collection(client)
+        with warning_of_escapes() if release else nullcontext():
+            values_program.use_patches(client)

@@ -24,6 +24,7 @@ from ...errors import (
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core.clock_gaps import has_gaps
 from .._core.declared_indexes import DeclaredIndex, IndexListing
+from .._core.hints import warn_program
 from .._core.model_checks import MissedRecords, RecordChecker, misplacement
 from .._core.model_declarations import indexes_of_model
 from .._core.model_indexes import ModelIndex
@@ -47,6 +48,14 @@ LISTING_AGE_S_MAX = 60
 
 LISTING_TIMEOUT_S = 2
 """A listing waits for silent partitions, which the query may not need."""
+
+COMPARED_AS_STORED = "the index of this call compares what is stored, so it can miss objects that match."
+
+
+def _with_advice(error: InvalidRequest, selection: PlannedSelection) -> InvalidRequest:
+    if error.reason == Reason.INDEX_NEEDED:
+        error.add_note(selection.advice())
+    return error
 
 
 class CollectionIndexes:
@@ -206,21 +215,27 @@ class CollectionIndexes:
         self.before_query(timeout)
         is_widened = selection.filter.is_widened
         chosen = self._with_recent(selection, timeout) if is_widened else selection
-        tried = set()
+        refusals: dict[str | None, InvalidRequest] = {}
+        earlier: list[PlannedSelection] = []
         while True:
             try:
-                return call(chosen)
+                result = call(chosen)
             except InvalidRequest as error:
                 if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
                     raise
-                tried.add(chosen.filter.sent)
+                if chosen in earlier:  # the refusal before proposes the better index
+                    raise _with_advice([*refusals.values()][-1], selection) from None
+                refusals[chosen.filter.sent] = error
                 others = [self.with_present(selection, timeout)] if is_widened else []
                 others += [selection] if error.reason == Reason.BAD_PAGE_TOKEN else []
-                if not (others := [each for each in others if each.filter.sent not in tried]):
-                    if error.reason == Reason.INDEX_NEEDED:
-                        error.add_note(selection.advice())
-                    raise
+                earlier = selection.as_in_0_3()
+                if not (others := [each for each in (*others, *earlier) if each.filter.sent not in refusals]):
+                    raise _with_advice(error, selection) from None
                 chosen = others[0]
+            else:
+                if chosen in earlier:
+                    warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
+                return result
 
     def _warn_of_missed_records(
         self, existing: Mapping[str, DeclaredIndex], limit: int | None, timeout: Duration | None

@@ -136,6 +136,11 @@ class ObjectTests:
         with limited_depth():
             return self._compiled(ConditionParser().of_filter(self._outline.of_filter(given)), base)
 
+    def of_values(self, given: Any) -> Test:
+        """Like `of_filter`, but an operand of its field's type is never a stored form."""
+        self._takes_stored_forms = False
+        return self.of_filter(given)
+
     def of_elements(self, names: Path, given: Filter) -> Test:
         """The test of `remove_where`, for an element of the list with these names."""
         self._takes_stored_forms = False

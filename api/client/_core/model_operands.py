@@ -97,9 +97,8 @@ def warn_of_forms(uses: Sequence[tuple[FieldDescriptor, Any]]) -> list[ModelMism
     errors = []
     for field, meant in stored:
         if meant.form is Form.UNCLEAR and field not in clear:
-            remedy = "a Decimal in the unit of the object, or " if field.has_other_unit else ""
             problem = f"has a serializer, so {meant.written} could mean the value or what is stored"
-            errors.append(field.error(f"{problem}: give {remedy}a whole value as the model writes it"))
+            errors.append(field.error(f"{problem}: give a whole value as the model writes it"))
     return errors
 
 

@@ -51,7 +51,7 @@ class ModelOrder:
             self.stored.append(self.unconverted[-1] + conversion)
             if conversion:
                 is_text = any(isinstance(field.written(each), str) for each in field.samples[:1])
-                may_have_one_width = is_text and field.has_serializer and Decimal in field.kinds
+                may_have_one_width = is_text and Decimal in field.kinds
                 self._is_ordered_as_stored &= field.is_ordered_as_stored or may_have_one_width
                 if is_text:
                     self._texts.append(field)

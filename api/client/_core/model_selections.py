@@ -6,6 +6,7 @@ Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import dataclass
 from datetime import date
 from functools import partial
@@ -98,7 +99,7 @@ class ModelFilter:
         self._is_indexed = is_indexed
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
-        self._unclear: list[ModelMismatch] = []
+        self._unclear: list[Test] = []
         whole = self._of_filter(checked_filter(given))
         self._test = whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
@@ -139,7 +140,9 @@ class ModelFilter:
         test = tests.of_filter({name: condition})
         for field, _ in tests.uses:
             field.check_has_name()
-        self._unclear += warn_of_forms(tests.uses)
+        if errors := warn_of_forms(tests.uses):
+            as_shown = ObjectTests(self._model).of_values({name: condition})
+            self._unclear.append(lambda value: _is_clear(errors[0], test(value), as_shown(value)))
         warn_of_existence(tests.tested_for_none, condition)
         warn_of_case(self._model, name, condition)
         try:
@@ -239,8 +242,18 @@ class ModelFilter:
 
     def check_for_changes(self) -> None:
         """A warning comes too late if a fragment, taken for the stored form, deletes every record."""
-        if self._unclear:
-            raise self._unclear[0]
+        for each in self._unclear:
+            self.require(each)
+
+    def as_in_0_3(self) -> "ModelFilter | None":
+        """The same test, of the records that version 0.3.0 has selected. None if that gains nothing."""
+        if self.is_plain or self._given is None or (text := earlier_filter(self._model, self._given)) is None:
+            return None
+        earlier = copy(self)
+        earlier.sent = text
+        earlier.written = dict(decoded_filter(text))
+        earlier.doubts = None
+        return earlier
 
     def options(self) -> dict[str, Any]:
         """For a method of the client. That of a subclass written for 0.2.0 takes no filter."""
@@ -249,6 +262,12 @@ class ModelFilter:
     def earlier_options(self) -> dict[str, Any]:
         """What version 0.3.0 has sent, to which its page tokens belong."""
         return {} if self._given is None else {"filter": earlier_filter(self._model, self._given) or self.sent}
+
+
+def _is_clear(error: ModelMismatch, holds_as_written: bool, holds_as_shown: bool) -> bool:
+    if holds_as_written and not holds_as_shown:
+        raise error
+    return True
 
 
 def _test_as_written(written: Written, operands: Sequence[tuple[FieldDescriptor, Any]]) -> Test:
@@ -373,6 +392,14 @@ class PlannedSelection:
         if not undeclared:
             return self
         return PlannedSelection(keys=self._keys, given=self._given, order_by=self._order_by, undeclared=undeclared)
+
+    def as_in_0_3(self) -> list["PlannedSelection"]:
+        """The last resort, if there is one: a program of that version has only the indexes that served it there."""
+        if (wanted := self.filter.as_in_0_3()) is None:
+            return []
+        earlier = copy(self)
+        earlier.filter = wanted
+        return [earlier]
 
     @property
     def has_one_entry(self) -> bool:

@@ -29,7 +29,7 @@ class Form(Enum):
     OBJECT = "it is compared with the value of the object"
     STORED = "it is compared with what the model writes"
     LOOKALIKE = "the same, although it has the type of the field"
-    UNCLEAR = "the same for a read, but it is no whole stored value, so nothing is changed by it alone"
+    UNCLEAR = "the same for a read, but it does not begin like a stored value, so a change needs both readings"
 
 
 def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
@@ -86,11 +86,11 @@ def _of_text(field: FieldDescriptor, relation: str, given: str) -> Form:
     begins_alike = all(text.startswith(each) for each, text in rewritten)
     if not given or (begins_alike and relation in ("$prefix", "$lt", "$gte")):
         return Form.STORED
-    return Form.UNCLEAR if loaded == given != field.written(given) and not begins_alike else Form.LOOKALIKE
+    is_near = begins_alike or any(text.startswith(given[:-1] or given) for _, text in rewritten)
+    return Form.UNCLEAR if loaded == given != field.written(given) and not is_near else Form.LOOKALIKE
 
 
 def _of_number(field: FieldDescriptor, given: float) -> Form:
-    """If a validator converts only integers, 9.5 is probably in the unit of the object."""
     if isinstance(given, bool):
         return Form.LOOKALIKE if field.written(given) is (not given) else Form.OBJECT
     loaded = field.loaded(given)
@@ -101,5 +101,4 @@ def _of_number(field: FieldDescriptor, given: float) -> Form:
         return Form.LOOKALIKE if is_converted and may_be_scaled and is_single else Form.OBJECT
     if not given and as_number(field.written(given)) == 0:
         return Form.STORED
-    is_kept = isinstance(given, float) and isinstance(loaded, NUMBERS) and float(loaded) == given
-    return Form.UNCLEAR if is_kept and given % 1 else Form.LOOKALIKE
+    return Form.LOOKALIKE
