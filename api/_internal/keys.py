@@ -1,5 +1,7 @@
 """The order of keys, which is that of their bytes."""
 
+from collections.abc import Sequence
+
 from ..limits import Limits
 
 KEY_BYTES_MAX = Limits().key_bytes_max
@@ -22,3 +24,12 @@ def key_after(key: bytes) -> bytes:
     b'user:1\x00'
     """
     return key + b"\x00" if len(key) < KEY_BYTES_MAX else prefix_end(key) or key + b"\x00"
+
+
+def common_prefixes(prefixes: Sequence[bytes], other: bytes) -> tuple[bytes, ...]:
+    """The prefixes of the keys that have `other` and one of `prefixes`.
+
+    >>> common_prefixes([b"a/", b"b/1", b"b"], b"b/")
+    (b'b/1', b'b/')
+    """
+    return tuple(max(each, other) for each in prefixes if each.startswith(other) or other.startswith(each))

@@ -6,21 +6,15 @@ and commands are those of key_pages.py. A key can't move, so the scan misses no 
 
 from ...api._internal.access_rules import Permissions
 from ...api._internal.filters.parsing import Filter
-from ...api._internal.wire import page_token
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.topology import Topology
-from ..statemachine.query_spec import (
-    NO_INDEX,
-    PageLimits,
-    QuerySpec,
-    RecordTest,
-    Source,
-)
-from ..storage.keyspace import Bounds, bounds_after
-from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
-from .queries.coverage import Coverage, reading_of
-from .queries.filters import filter_identity
-from .queries.scan import check_selection, selected_groups, selected_keys
+from ..storage.keyspace import Bounds
+from .key_pages import KeyPages, PendingKeys, Recheck
+from .queries.coverage import Coverage
+from .queries.key_walk import KeyWalk
+from .queries.scan import scanned
+from .queries.selected import plan_checksum
+from .queries.walk_positions import WalkPosition
 
 
 class FilteredDeletes:
@@ -40,33 +34,25 @@ class FilteredDeletes:
     ) -> kv_pb2.DeleteRangeResponse:
         """Raises as a scan. Raises Incomplete if the same request should be repeated."""
         limits = self._coverage.limits
-        check_selection(request, limits)
-        bounds, recheck = selected_keys(request), Recheck.of((), wanted)
-        checksum = page_token.query_checksum(NO_INDEX, "delete", bounds, *filter_identity(wanted), descending=False)
-        count = 0
+        selection = scanned(scan_of(request), topology, limits)
+        bounds, recheck = selection.plan.spec.source.bounds, Recheck.of((), wanted)
+        checksum = plan_checksum(selection.plan, "delete")
+        count, start = 0, None
         if request.page_token:
             position = self._deletes.decode(request.page_token, checksum, lambda key: is_within(key, bounds))
             count = await self._deletes.delete(position, recheck, topology, deadline, user)
             if not position.following:
                 return kv_pb2.DeleteRangeResponse(count=count)
-            bounds = bounds_after(bounds, position.following, descending=False)
-        spec = QuerySpec(
-            source=Source(index=NO_INDEX, bounds=bounds),
-            limits=PageLimits(
-                matches_max=recheck.keys_per_page(limits),
-                bytes_max=TOKEN_KEY_BYTES_MAX,
-                examined_max=limits.page_examined_max,
-            ),
-            test=RecordTest(filter=wanted),
+            start = WalkPosition(0, len(selection.plan.groups), position.following)
+        walk = KeyWalk(
+            coverage=self._coverage, selection=selection, deadline=deadline, limits=recheck.page_limits(limits)
         )
-        scan = scan_of(request)
-        groups = selected_groups(scan, topology)
-        page = (await self._coverage.gather(groups, spec, reading_of(scan), deadline)).merge(spec, groups)
-        if not page.matches and not page.more:
+        found, following = await walk.next_keys(start)
+        if not found and following is None:
             return kv_pb2.DeleteRangeResponse(count=count)
-        following = page.resume if page.more and page.resume else b""
-        keys = await self._deletes.anchored([key for key, _ in page.matches], topology, deadline)
-        pending = PendingKeys(self._deletes.new_request_id(), keys, following)
+        keys = await self._deletes.anchored(found, topology, deadline)
+        # The walk of a scan takes all partitions at once, so a key is its whole position.
+        pending = PendingKeys(self._deletes.new_request_id(), keys, following.last_key if following else b"")
         return kv_pb2.DeleteRangeResponse(count=count, next_page_token=pending.token(checksum))
 
 

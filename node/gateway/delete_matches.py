@@ -4,34 +4,36 @@ As in delete_range.py, the token determines the commands completely. So a repeat
 reports the same number.
 
 The pages follow the order of the index, and a write can move the only matching entry of a record behind the position.
-So a deletion that has taken several reads ends with a sweep (queries/sweep.py). If a rebuild replaces an index of
+So a deletion that has taken several reads ends with a walk (queries/key_walk.py). If a rebuild replaces an index of
 the query, the deletion begins again in the new index, where it finds only what is left.
 """
 
 from collections.abc import Sequence
-from functools import partial
 from itertools import chain, repeat
+
+from msgspec.structs import replace
 
 from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.indexes.selections import SELECTION_LEVEL, check_whole_index
+from ...api._internal.keys import common_prefixes
 from ...api._internal.wire import page_token
 from ...api.proto.ringhold.v1 import kv_pb2
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..statemachine.levels import not_enabled
-from ..statemachine.query_spec import (
-    QuerySpec,
-    selected_entries,
-)
+from ..statemachine.query_spec import QuerySpec, selected_entries
 from ..statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
-from ..storage.keyspace import AFTER_END, END, NOTHING
-from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
-from .queries.coverage import Coverage, Reading
-from .queries.index_query import index_page
-from .queries.key_walk import is_walk, position_in, token_of
+from ..storage.keyspace import END, NOTHING
+from .key_pages import KeyPages, PendingKeys, Recheck
+from .queries.counts import counts_pages
+from .queries.coverage import Reading
+from .queries.index_query import page_spec
+from .queries.key_walk import KeyWalk, is_walk
+from .queries.pipeline import Pipeline
 from .queries.planner import Planner
 from .queries.plans import Plan
-from .queries.sweep import Sweep, SweepPosition, common_prefixes
+from .queries.selected import Asking, Selection, plan_checksum
+from .queries.walk_positions import SweepPosition
 
 
 def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[bytes, ...]:
@@ -39,10 +41,10 @@ def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[byte
     return common_prefixes((b"",) if user is None else user.prefixes[Right.READ], key_prefix)
 
 
-def is_one_value(spec: QuerySpec) -> bool:
-    """Whether all matches have the same index value. Then they are in the order of their keys, and none can move."""
-    start, end = spec.source.bounds
-    return start.endswith(END) and end == start.removesuffix(END) + AFTER_END
+def each_once(plan: Plan) -> Plan:
+    """The plan in which a record matches only with its first entry. Its conditions alone select the records."""
+    spec = plan.spec
+    return plan._replace(spec=spec.with_test(where=[*spec.test.where, selected_entries(spec)], once=True))
 
 
 def found_by(position: PendingKeys, spec: QuerySpec) -> list[tuple[bytes, ...]]:
@@ -53,8 +55,9 @@ def found_by(position: PendingKeys, spec: QuerySpec) -> list[tuple[bytes, ...]]:
 class MatchDeletes:
     """Deletes the records that index queries find."""
 
-    def __init__(self, *, coverage: Coverage, planner: Planner, deletes: KeyPages) -> None:
-        self._coverage = coverage
+    def __init__(self, *, pipeline: Pipeline, planner: Planner, deletes: KeyPages) -> None:
+        self._pipeline = pipeline
+        self._coverage = pipeline.coverage
         self._planner = planner
         self._deletes = deletes
 
@@ -69,93 +72,88 @@ class MatchDeletes:
             self._coverage.limits.check_key(request.key_prefix)
         query = kv_pb2.GetByIndexRequest()
         query.CopyFrom(request.query)
-        for option in ("descending", "page_token", "with_records", "allow_partial", "consistency", "explain"):
+        for option in ("page_token", "allow_partial", "consistency", "explain"):  # the planner would heed them
             query.ClearField(option)
-        query.start_at = b""
-        query.stored_format = query.shares = 0
-        if request.dry_run and is_walk(request, topology):
-            answer = partial(self._swept, request, deadline, user)
-        else:
-            answer = partial(self._page, request, query, topology, deadline, user)
-        return await self._planner.run(query, topology, deadline, answer, user)
-
-    async def _swept(
-        self, request: kv_pb2.DeleteMatchesRequest, deadline: float, user: Permissions | None, plan: Plan
-    ) -> kv_pb2.DeleteMatchesResponse:
-        """The sweep alone, for a client that tests and deletes the records itself."""
-        limits = self._coverage.limits
-        checksum = page_token.query_checksum(
-            plan.index_name, "sweep", *plan.identity(), [request.key_prefix], descending=False
-        )
-        start = SweepPosition(0, len(plan.groups))
-        if request.page_token:
-            start = position_in(request.page_token, checksum, SweepPosition)
-        if len(start.last_key) > limits.key_bytes_max:
-            raise page_token.invalid_token("the page token is damaged")
-        await self._check_indexes(plan, plan.groups[:1], deadline)
-        spec = plan.spec.with_limits(matches_max=limits.page_examined_max, examined_max=limits.page_examined_max)
         prefixes = affected_prefixes(user, request.key_prefix)
-        sweep = Sweep(coverage=self._coverage, plan=plan._replace(spec=spec), prefixes=prefixes, deadline=deadline)
-        keys, following = await sweep.next_keys(start)
-        walked = kv_pb2.WalkedKeys(keys=keys)
-        return kv_pb2.DeleteMatchesResponse(walked=walked, next_page_token=token_of(following, checksum))
+        asking = Asking(topology, deadline, user, Reading())
+
+        async def answer(plan: Plan) -> kv_pb2.DeleteMatchesResponse:
+            if not prefixes:
+                return kv_pb2.DeleteMatchesResponse()
+            spec = plan.spec.with_test(key_prefixes=() if b"" in prefixes else prefixes)
+            spec = spec.with_limits(matches_max=self._coverage.limits.page_examined_max)
+            selection = Selection(plan._replace(spec=spec), bool(query.hash_tag), hides_keys=b"" not in prefixes)
+            if not request.dry_run:
+                return await self._page(request, selection, asking)
+            return await (self._walked if is_walk(request, topology) else self._counted)(request, selection, asking)
+
+        return await self._planner.run(query, topology, deadline, answer, user)
 
     async def _check_indexes(self, plan: Plan, groups: Sequence[int], deadline: float) -> None:
         """Raises CatalogDiffers unless these groups have the indexes of the plan."""
         probe = plan.spec.with_source(bounds=NOTHING, ranges=()).with_limits(matches_max=1)
         await self._coverage.gather(groups, probe, Reading(), deadline)
 
-    async def _page(
-        self,
-        request: kv_pb2.DeleteMatchesRequest,
-        query: kv_pb2.GetByIndexRequest,
-        topology: Topology,
-        deadline: float,
-        user: Permissions | None,
-        plan: Plan,
+    async def _walked(
+        self, request: kv_pb2.DeleteMatchesRequest, selection: Selection, asking: Asking
     ) -> kv_pb2.DeleteMatchesResponse:
-        spec, limits, prefixes = plan.spec, self._coverage.limits, affected_prefixes(user, request.key_prefix)
-        spec = spec.with_limits(matches_max=limits.page_examined_max).with_test(
-            where=[*spec.test.where, selected_entries(spec)], once=True
-        )
-        reader = Permissions("", {Right.READ: prefixes})
-        find = partial(index_page, self._coverage, query, topology, deadline, reader)
-        if request.dry_run:
-            query.page_token, query.limit = request.page_token, limits.page_items_max
-            page = await find(plan._replace(spec=spec))
-            return kv_pb2.DeleteMatchesResponse(count=len(page.matches), next_page_token=page.next_page_token)
-        checksum = page_token.query_checksum(
-            plan.index_name, "delete", *plan.identity(), [request.key_prefix], descending=False
-        )
-        position = PendingKeys(b"", [], b"")
+        """The walk alone, for a client that tests and deletes the records itself."""
+        checksum = plan_checksum(selection.plan, "walk", request.key_prefix)
+        keys, token = await self._pipeline.walk(selection, asking.deadline, request.page_token, checksum)
+        return kv_pb2.DeleteMatchesResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
+
+    async def _counted(
+        self, request: kv_pb2.DeleteMatchesRequest, selection: Selection, asking: Asking
+    ) -> kv_pb2.DeleteMatchesResponse:
+        plan, token = each_once(selection.plan), request.page_token
+        checksum = plan_checksum(plan, "count", request.key_prefix)
+        if counts_pages(selection, asking.topology, token, checksum):
+            checksum = plan_checksum(plan, request.query.WhichOneof("match") or "")
+            spec = page_spec(plan, self._coverage.limits.page_items_max, token, checksum)
+            page = (await self._pipeline.page(selection, spec, asking)).page
+            return kv_pb2.DeleteMatchesResponse(
+                count=len(page.matches), next_page_token=page_token.after_page(page, checksum)
+            )
+        counted = replace(selection, plan=plan, hides_keys=not asking.sees_all)
+        found = await self._pipeline.count(counted, asking, token, checksum)
+        return kv_pb2.DeleteMatchesResponse(count=found.count, next_page_token=found.count_token)
+
+    async def _page(
+        self, request: kv_pb2.DeleteMatchesRequest, selection: Selection, asking: Asking
+    ) -> kv_pb2.DeleteMatchesResponse:
+        plan, topology, deadline = selection.plan, asking.topology, asking.deadline
+        rechecked = each_once(plan)
+        test = rechecked.spec.test
+        checksum = plan_checksum(plan, "delete", request.key_prefix)
+        position = beginning = PendingKeys(b"", [], b"")
         if request.page_token:
+            prefixes = test.key_prefixes or b""
             position = self._deletes.decode(request.page_token, checksum, lambda key: key.startswith(prefixes))
-        count = await self._delete_pending(position, plan._replace(spec=spec), topology, deadline, user)
-        rebuilt_ids = tuple(map(rebuilt_id_in, spec.test.where))
-        is_first = not request.page_token or found_by(position, spec) != list(spec.test.where)
-        if is_first:
-            position = PendingKeys(b"", [], b"")
-        # Every entry of a record must find it: one that is its first by now may lie behind the position.
-        every_entry = spec.with_limits(bytes_max=TOKEN_KEY_BYTES_MAX).with_test(where=plan.spec.test.where, once=False)
-        limit = Recheck.of(spec.test.where, spec.test.filter).keys_per_page(limits)
+        count = await self._delete_pending(position, rechecked, topology, deadline, asking.user)
+        if found_by(position, rechecked.spec) != list(test.where):
+            position = beginning
+        limits = Recheck.of(test.where, test.filter).page_limits(self._coverage.limits)
         keys: list[bytes] = []
         following, sweep = b"", position.sweep
-        if position.following or is_first:
-            query.page_token, query.limit = position.following, limit
-            page = await find(plan._replace(spec=every_entry), identity=plan._replace(spec=spec).identity())
-            keys, following = [match.key for match in page.matches], page.next_page_token
+        if position.following or position is beginning:
+            # Every entry of a record must find it: one that is its first by now may lie behind the position.
+            of_pages = plan_checksum(rechecked, request.query.WhichOneof("match") or "")
+            spec = replace(page_spec(plan, limits.matches_max, position.following, of_pages), limits=limits)
+            page = (await self._pipeline.page(selection, spec, asking)).page
+            keys = [pair.partition(END)[2] for pair, _ in page.matches]
+            following = page_token.after_page(page, of_pages)
             # A page that skips the entries of other keys can consist of several reads.
-            is_one_read = not position.following and b"" in prefixes
-            sweep = None if following or is_one_read or is_one_value(spec) else SweepPosition(0, len(plan.groups))
+            is_one_read = not position.following and not selection.hides_keys
+            can_have_missed = not is_one_read and plan.spec.source.before_keys is None
+            sweep = SweepPosition(0, len(plan.groups)) if can_have_missed and not following else None
         if sweep is not None and not keys:
-            swept = plan._replace(
-                spec=every_entry.with_limits(matches_max=limit, examined_max=limits.page_examined_max)
-            )
-            sweeping = Sweep(coverage=self._coverage, plan=swept, prefixes=prefixes, deadline=deadline)
-            keys, sweep = await sweeping.next_keys(sweep)
+            walk = KeyWalk(coverage=self._coverage, selection=selection, deadline=deadline, limits=limits)
+            keys, reached = await walk.next_keys(sweep.as_walk(walk.prefixes))
+            sweep = None if reached is None else SweepPosition.of(reached, walk.prefixes)
         if not keys and not following and sweep is None:
             return kv_pb2.DeleteMatchesResponse(count=count)
         anchored = await self._deletes.anchored(keys, topology, deadline)
+        rebuilt_ids = tuple(map(rebuilt_id_in, test.where))
         pending = PendingKeys(self._deletes.new_request_id(), anchored, following, sweep, rebuilt_ids)
         return kv_pb2.DeleteMatchesResponse(count=count, next_page_token=pending.token(checksum))
 

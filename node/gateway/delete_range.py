@@ -14,6 +14,7 @@ import msgspec
 from ...api._internal.access_rules import Permissions
 from ...api._internal.wire import page_token
 from ...api._internal.wire.commands import REQUEST_ID_BYTES
+from ...api._internal.wire.positions import position_in, token_of
 from ...api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import kv_pb2
@@ -81,17 +82,13 @@ class RangeDeletes:
         if not cursors:
             return kv_pb2.DeleteRangeResponse(count=count)
         following = Position(self._rng.randbytes(REQUEST_ID_BYTES), cursors, position.next_partition + len(added))
-        token = page_token.encode(msgspec.msgpack.encode(following), checksum)
-        return kv_pb2.DeleteRangeResponse(count=count, next_page_token=token)
+        return kv_pb2.DeleteRangeResponse(count=count, next_page_token=token_of(following, checksum))
 
     def _decode(self, token: bytes, checksum: bytes, topology: Topology) -> Position:
-        try:
-            position = msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=Position)
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise page_token.invalid_token("the page token is damaged") from error
+        position = position_in(token, checksum, Position)
         for cursor in position.cursors:
             if cursor.partition >= topology.partitions or not 0 < len(cursor.key) <= self._limits.key_bytes_max:
-                raise page_token.invalid_token("the page token is damaged")
+                raise page_token.damaged_token()
         return position
 
     async def _first_cursor(self, partition: int, deadline: float) -> Cursor:

@@ -49,16 +49,14 @@ from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_o
 from .outcomes import applied_outcome, check_answered, read_outcome
 from .patch_matches import MatchPatches
 from .queries.aggregates import Aggregates
-from .queries.counts import Counts
 from .queries.coverage import Coverage
 from .queries.filters import filter_of
-from .queries.index_query import index_page
+from .queries.index_query import index_page, index_sizes
+from .queries.pipeline import Pipeline
 from .queries.planner import Planner
 from .queries.query_pages import QueryPages
-from .queries.routes import RouteCounts
 from .queries.scan import scan_page
-from .queries.shares import offers_shares
-from .queries.unique_lookup import UniqueLookups
+from .queries.shares import QUERY_SHARES_LEVEL, offers_shares
 from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
 from .routing.retries import RetryConfig, RetryPolicy
 from .routing.router import Router
@@ -171,9 +169,7 @@ class Gateway:
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
         self._planner = Planner(self._coverage)
         key_pages = KeyPages(submitter=self.submitter, limits=limits, rng=rng)
-        self._match_deletes = MatchDeletes(coverage=self._coverage, planner=self._planner, deletes=key_pages)
         self._filtered_deletes = FilteredDeletes(coverage=self._coverage, deletes=key_pages)
-        self._counts = Counts(self._coverage)
         self.local_claims = LocalClaims(
             router=router,
             local_queries=self.local_queries,
@@ -182,16 +178,11 @@ class Gateway:
             topology=host.topology,
         )
         self.usage = usage_counts(host, router, self.local_queries)
-        self.routes = RouteCounts()
-        self._lookups = UniqueLookups(coverage=self._coverage, local_claims=self.local_claims, routes=self.routes)
-        self._query_pages = QueryPages(
-            coverage=self._coverage,
-            planner=self._planner,
-            lookups=self._lookups,
-            counts=self._counts,
-            routes=self.routes,
-        )
-        self._aggregates = Aggregates(coverage=self._coverage, planner=self._planner, routes=self.routes)
+        self._pipeline = Pipeline(coverage=self._coverage, local_claims=self.local_claims)
+        self.routes = self._pipeline.routes
+        self._match_deletes = MatchDeletes(pipeline=self._pipeline, planner=self._planner, deletes=key_pages)
+        self._query_pages = QueryPages(pipeline=self._pipeline, planner=self._planner)
+        self._aggregates = Aggregates(pipeline=self._pipeline, planner=self._planner)
         self._match_patches = MatchPatches(coverage=self._coverage, planner=self._planner, pages=key_pages)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
@@ -318,12 +309,8 @@ class Gateway:
         """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
         topology = self._topology()
         is_offered = offers_shares(request, topology, user)
-        if request.count_only or request.count_by_value:
-            answer = partial(self._counts.matches, request, topology, deadline)
-        else:
-            answer = partial(index_page, self._coverage, request, topology, deadline, user)
-        routed = partial(self._lookups.answer, request, topology, deadline, user, answer)
-        response = await self._planner.run(request, topology, deadline, routed, user)
+        answer = partial(index_page, self._pipeline, request, topology, deadline, user)
+        response = await self._planner.run(request, topology, deadline, answer, user)
         response.offers_shares = is_offered
         return response
 
@@ -331,7 +318,11 @@ class Gateway:
         self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None = None
     ) -> queries_pb2.QueryResponse:
         """Return one page of the records that match a filter, or their number. Raises as `get_by_index`."""
-        return await self._query_pages.page(request, self._topology(), deadline, user)
+        topology = self._topology()
+        is_offered = offers_shares(request, topology, user, QUERY_SHARES_LEVEL)
+        response = await self._query_pages.page(request, topology, deadline, user)
+        response.offers_shares = is_offered
+        return response
 
     async def aggregate(
         self, request: queries_pb2.AggregateRequest, deadline: float, user: Permissions | None = None
@@ -345,17 +336,13 @@ class Gateway:
         """Return one page of records, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
         topology = self._topology()
         is_offered = offers_shares(request, topology, user)
-        if request.count_only:
-            response = await self._counts.records(request, topology, deadline)
-        else:
-            response = await scan_page(self._coverage, request, topology, deadline)
-        self.routes.add(request)
+        response = await scan_page(self._pipeline, request, topology, deadline)
         response.offers_shares = is_offered
         return response
 
     async def list_indexes(self, request: kv_pb2.ListIndexesRequest, deadline: float) -> kv_pb2.ListIndexesResponse:
         """Count one page of index entries. Raises Incomplete, DataLoss, InvalidRequest."""
-        return await self._counts.indexes(request, self._topology(), deadline)
+        return await index_sizes(self._coverage, request, self._topology(), deadline)
 
     async def delete_range(
         self, request: kv_pb2.DeleteRangeRequest, deadline: float, user: Permissions | None = None

@@ -16,6 +16,7 @@ from ...api._internal.access_rules import Permissions
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.wire import page_token
 from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
+from ...api._internal.wire.positions import position_in, token_of
 from ...api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
 from ...api.limits import KIB, MIB, Limits
 from ...ring.hashing import partition_of
@@ -27,12 +28,10 @@ from ..statemachine.levels import owner_at
 from ..statemachine.operations import DELETE_FILTERED, DELETE_MATCHING, PATCH_KINDS, Command, encode_operation
 from ..statemachine.patches import encode_filtered
 from ..statemachine.queries import FILTERS_MAX
-from ..statemachine.query_spec import (
-    Edges,
-)
+from ..statemachine.query_spec import Edges, PageLimits
 from .mutations import refusal_of
 from .outcomes import applied_outcome
-from .queries.sweep import SweepPosition
+from .queries.walk_positions import SweepPosition
 from .submitter import Submitter
 
 KEYS_PER_PAGE_MAX = 256
@@ -62,7 +61,7 @@ class PendingKeys(msgspec.Struct, array_like=True):
     ] = ()
 
     def token(self, checksum: bytes) -> bytes:
-        return page_token.encode(msgspec.msgpack.encode(self), checksum)
+        return token_of(self, checksum)
 
 
 class Recheck(NamedTuple):
@@ -85,8 +84,10 @@ class Recheck(NamedTuple):
         """The operation of each key carries the operand, and the commands of a page must fit into a frame."""
         return max(1, MIB // len(self.operand))
 
-    def keys_per_page(self, limits: Limits) -> int:
-        return min(KEYS_PER_PAGE_MAX, limits.page_items_max, self.fitting_keys)
+    def page_limits(self, limits: Limits) -> PageLimits:
+        """For the query that finds the keys of a token."""
+        keys_max = min(KEYS_PER_PAGE_MAX, limits.page_items_max, self.fitting_keys)
+        return PageLimits(keys_max, TOKEN_KEY_BYTES_MAX, limits.page_examined_max)
 
 
 class KeysCommand(NamedTuple):
@@ -132,10 +133,7 @@ class KeyPages:
 
     def decode(self, token: bytes, checksum: bytes, may_delete: Callable[[bytes], bool]) -> PendingKeys:
         """Raises InvalidRequest."""
-        try:
-            position = msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=PendingKeys)
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise page_token.invalid_token("the page token is damaged") from error
+        position = position_in(token, checksum, PendingKeys)
         self.check_keys(position, may_delete)
         return position
 

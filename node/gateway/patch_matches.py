@@ -17,6 +17,7 @@ from ...api._internal.filters.parsing import parse_filter
 from ...api._internal.values.paths import VALUES_LEVEL
 from ...api._internal.wire import page_token
 from ...api._internal.wire.commands import REQUEST_ID_BYTES
+from ...api._internal.wire.positions import position_in, token_of
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InvalidRequest, Reason, error_for
 from ...api.proto.ringhold.v1 import queries_pb2
@@ -26,13 +27,15 @@ from ..runtime.slices import with_pauses
 from ..statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
 from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import CHECK, EDIT, Command, encode_operation
-from .key_pages import TOKEN_KEY_BYTES_MAX, KeyPages, PendingKeys, Recheck
+from .key_pages import KeyPages, PendingKeys, Recheck
 from .mutations import checked_ttl, refusal_of, requested_edits
 from .outcomes import applied_outcome, read_outcome
 from .queries.coverage import Coverage
 from .queries.criteria_plans import QueryPlan, asked_groups, check_criteria
-from .queries.key_walk import SORTED_KEYS_MAX, KeyWalk, WalkPosition
+from .queries.key_walk import KeyWalk
 from .queries.planner import Planner
+from .queries.selected import by_criteria
+from .queries.walk_positions import WalkPosition
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
 
@@ -124,8 +127,7 @@ class MatchPatches:
             read = await self._coverage.router.read(asked_groups(criteria, topology)[0], (), deadline)
             turn = Turn(self._pages.new_request_id(), max(1, read.log_time_ms))
         pending = PendingKeys(self._pages.new_request_id(), await self._pages.anchored(keys, topology, deadline), b"")
-        content = msgspec.msgpack.encode(PatchPage(pending, following, turn))
-        response.next_page_token = page_token.encode(content, checksum)
+        response.next_page_token = token_of(PatchPage(pending, following, turn), checksum)
         return response
 
     def _identified(
@@ -154,9 +156,7 @@ class MatchPatches:
         """Raises InvalidRequest. Anybody can make a token (P11), so it must stay within the criteria."""
         prefix, hash_tag = request.criteria.prefix, request.criteria.hash_tag
         try:
-            page = msgspec.msgpack.decode(page_token.decode_position(request.page_token, checksum), type=PatchPage)
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise page_token.invalid_token("the page token is damaged") from error
+            page = position_in(request.page_token, checksum, PatchPage)
         except InvalidRequest as error:
             message = "the page token is damaged, or belongs to other criteria, other edits or another user"
             raise page_token.invalid_token(message) from error
@@ -166,7 +166,7 @@ class MatchPatches:
         last_key = page.following.last_key if page.following else b""
         is_within = last_key.startswith(prefix) and len(last_key) <= self._coverage.limits.key_bytes_max
         if (last_key and not is_within) or (page.turn is None) != request.dry_run:
-            raise page_token.invalid_token("the page token is damaged")
+            raise page_token.damaged_token()
         return page
 
     async def _claim(
@@ -224,13 +224,7 @@ class MatchPatches:
         deadline: float,
         planned: QueryPlan,
     ) -> tuple[list[bytes], WalkPosition | None]:
-        limits = self._coverage.limits
-        walk = KeyWalk(
-            coverage=self._coverage,
-            criteria=request.criteria,
-            planned=planned,
-            limit=min(SORTED_KEYS_MAX, limits.page_examined_max) if request.dry_run else recheck.keys_per_page(limits),
-            bytes_max=limits.page_bytes_max if request.dry_run else TOKEN_KEY_BYTES_MAX,
-            deadline=deadline,
-        )
+        limits = None if request.dry_run else recheck.page_limits(self._coverage.limits)
+        selection = by_criteria(request.criteria, planned)
+        walk = KeyWalk(coverage=self._coverage, selection=selection, deadline=deadline, limits=limits)
         return await walk.next_keys(position)

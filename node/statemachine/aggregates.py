@@ -12,13 +12,13 @@ from typing import NamedTuple
 
 from ...api._internal.aggregates.accumulation import Accumulation
 from ...api._internal.filters.parsing import Filter
+from ...api._internal.keys import prefix_end
 from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
 from ...api.limits import KIB, MIB
 from ...ring.hashing import hashed_part
 from ..storage.checksums import Damaged, verify_checksums
 from ..storage.engine import EngineView, Row
 from ..storage.keyspace import (
-    AFTER_END,
     END,
     PREFIX_BYTES,
     Bounds,
@@ -172,9 +172,9 @@ class AggregatePage:
         """
         spec = self._spec
         ranges = [part.source.bounds for part in spec.parts()]
-        value = _only_value(ranges)
+        value = spec.source.before_keys
         if value is not None:
-            ranges = [Bounds(value + END + bounds.start, value + END + bounds.end if bounds.end else value + AFTER_END)]
+            ranges = [Bounds(value + bounds.start, value + bounds.end if bounds.end else prefix_end(value))]
         skip = spec.source.pair_offset()
         keys: dict[bytes, None] = {}
         entries = size = 0
@@ -255,14 +255,6 @@ def _matching(wanted: Filter, values: Sequence[bytes], chosen: Sequence[bool]) -
                 is_match = yield from wanted.test(document)
         matching.append(is_match)
     return matching
-
-
-def _only_value(ranges: Sequence[Bounds]) -> bytes | None:
-    """The escaped value, if all pairs in the ranges have the same."""
-    if len(ranges) != 1:
-        return None
-    value, end, _ = ranges[0].start.partition(END)
-    return value if end and value + END <= ranges[0].end <= value + AFTER_END else None
 
 
 def _is_within(key: bytes, bounds: Bounds) -> bool:

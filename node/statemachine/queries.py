@@ -88,7 +88,7 @@ ReadTimes: TypeAlias = Mapping[int, ReadTime]
 """The log times of a view, for those groups that have records with a TTL."""
 
 Matching: TypeAlias = Callable[[int, list[bytes], int], Sliced[tuple[list[bytes], list[bytes], int]]]
-"""Tests the records of stored keys in a group, as `_matching` does."""
+"""Tests the records of stored keys in a group, as `matching_entries` does."""
 
 NO_TTL: ReadTimes = MappingProxyType({})
 
@@ -123,6 +123,8 @@ class GroupCount(NamedTuple):
     last: bytes = b""
     indexes: Sequence[IndexCount] = ()
     values: Sequence[tuple[bytes, int]] = ()
+    mark: bytes = b""
+    """See continued_counts.py."""
 
 
 class NodeCounts(NamedTuple):
@@ -289,7 +291,7 @@ def count_in_slices(
     """
     assert spec.limits.matches_max > 0, "a count of nothing"
     assert matching or spec.test.filter is None, "the filter would be ignored"
-    matching = matching or partial(_matching, view, spec, times)
+    matching = matching or partial(matching_entries, view, spec, times)
     skip = spec.source.pair_offset()
     counts: list[GroupCount] = []
     left, names_left, tested_bytes = spec.limits.matches_max, INDEX_NAMES_PER_PAGE_MAX, 0
@@ -311,15 +313,13 @@ def count_in_slices(
                 if spec.source.all_indexes:
                     indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
                 else:
-                    tagged = (
-                        _selected_by_key(keys, skip, spec) if spec.test.hash_tag or spec.test.key_prefixes else keys
-                    )
+                    tagged = selected_by_key(keys, skip, spec) if spec.test.hash_tag or spec.test.key_prefixes else keys
                     tested, live, size = yield from matching(group, tagged, tested_bytes)
                     if is_cut := len(tested) < len(tagged):
                         keys = keys[: keys.index(tested[-1]) + 1]
                     counted, tested_bytes = counted + len(live), tested_bytes + size
                     if spec.result.counted_fields:
-                        values.update(_counted_values(group, live, spec))
+                        values.update(counted_values(group, live, spec))
                 left -= len(keys)
                 has_names_max = len(indexes) + len(values) >= names_left
                 if keys and (not left or is_cut or has_names_max or tested_bytes >= TESTED_BYTES_PER_PAGE_MAX):
@@ -385,11 +385,13 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
             first_scans = None
             for group, scanned in compress(zip(some, scans, strict=True), scans):  # with few matches, most are empty
                 examined += len(scanned)
-                visible = _selected_by_key(scanned, skip, spec) if prefixes or spec.test.hash_tag else scanned
+                visible = selected_by_key(scanned, skip, spec) if prefixes or spec.test.hash_tag else scanned
                 hidden += len(scanned) - len(visible)
                 tested = live = visible
                 if spec.test.where or group in times:
-                    tested, live, size = yield from _matching(view, spec, times, group, visible, spent.tested_bytes)
+                    tested, live, size = yield from matching_entries(
+                        view, spec, times, group, visible, spent.tested_bytes
+                    )
                     spent.tested_bytes += size
                     if _has_expired_rows(group, times):
                         spent.expired += len(tested) - len(live)
@@ -448,7 +450,7 @@ def range_work(groups: Sequence[int], pairs: int) -> int:
     return (len(groups) + 4) * SEEK_WORK + pairs * PAIR_WORK
 
 
-def _selected_by_key(keys: list[bytes], skip: int, spec: QuerySpec) -> list[bytes]:
+def selected_by_key(keys: list[bytes], skip: int, spec: QuerySpec) -> list[bytes]:
     """The stored keys of those records whose own keys have one of the prefixes of the query, and its hash tag."""
     if spec.test.key_prefixes:
         keys = [each for each in keys if has_key_prefix(each[skip:], spec.test.key_prefixes)]
@@ -462,7 +464,7 @@ def has_hash_tag(key: bytes, tag: bytes) -> bool:
     return hashed_part(key) == tag != key
 
 
-def _counted_values(group: int, keys: Sequence[bytes], spec: QuerySpec) -> Iterator[bytes]:
+def counted_values(group: int, keys: Sequence[bytes], spec: QuerySpec) -> Iterator[bytes]:
     """The index values of stored keys, cut after the counted fields."""
     skip = spec.source.pair_offset()
     try:
@@ -484,7 +486,7 @@ def has_key_prefix(pair: bytes, key_prefixes: tuple[bytes, ...]) -> bool:
     return pair.partition(END)[2].startswith(key_prefixes)
 
 
-def _matching(
+def matching_entries(
     view: EngineView, spec: QuerySpec, times: ReadTimes, group: int, keys: list[bytes], tested_bytes: int
 ) -> Sliced[tuple[list[bytes], list[bytes], int]]:
     """Return the tested keys, those whose records meet `where` and have not expired, and the bytes read for that.

@@ -16,10 +16,22 @@ from ...api._internal.aggregates.aggregations import Aggregation
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.slicing import Sliced
 from ..storage.engine import KeyRange
-from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, entry_range, escape, index_ranges, kind_range, row_ranges
+from ..storage.keyspace import (
+    AFTER_END,
+    END,
+    PREFIX_BYTES,
+    Bounds,
+    Kind,
+    entry_range,
+    escape,
+    index_ranges,
+    kind_range,
+    row_ranges,
+)
 
 NO_INDEX = ""
 WHOLE_VALUE = -1
+WHOLE_PAIR = -2
 
 Edges: TypeAlias = Sequence[bytes]
 """The starts and ends of ranges, in ascending order. `Bounds` are those of one range."""
@@ -48,6 +60,14 @@ class Source(Struct, frozen=True):
             ranges = [kind_range(Kind.INDEX, group) for group in groups]
             return [(start + self.bounds.start, end) for start, end in ranges]
         return index_ranges(groups, self.index, self.bounds) if self.index else row_ranges(groups, self.bounds)
+
+    @property
+    def before_keys(self) -> bytes | None:
+        """What all pairs have before their keys. None if that differs, so that a write can move a record among them."""
+        if not self.index:
+            return b""
+        value, end, _ = self.bounds.start.partition(END)
+        return value + END if end and value + END <= self.bounds.end <= value + AFTER_END else None
 
     def pair_offset(self) -> int:
         """The position of the pair in a stored key."""
@@ -79,6 +99,14 @@ class AggregateSpec(NamedTuple):
     after: Mapping[int, bytes]
 
 
+class CountProgress(NamedTuple):
+    """How far one group is counted (continued_counts.py). The keys of all matches have the `prefix`."""
+
+    mark: bytes
+    last: bytes
+    prefix: bytes
+
+
 class Output(Struct, frozen=True):
     """What is returned of the matches: their pairs, also their records, their number, or an aggregate."""
 
@@ -87,7 +115,8 @@ class Output(Struct, frozen=True):
     """If there are any, records are cut to them."""
     count_only: bool = False
     counted_fields: int = 0
-    """Makes a count by that many leading fields, or by the WHOLE_VALUE."""
+    """Makes a count by that many leading fields, by the WHOLE_VALUE, or in the order of keys by the WHOLE_PAIR."""
+    progress: CountProgress | None = None
     aggregate: AggregateSpec | None = None
 
 

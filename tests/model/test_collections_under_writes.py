@@ -95,7 +95,7 @@ async def test_a_delete_that_other_writes_always_precede_is_incomplete():
             await accounts.delete_range(prefix="", filter={"rank": {"$lt": 3}})
 
 
-@pytest.mark.parametrize("examined_max", [ACCOUNTS - 4, 2], ids=["under writes", "partitions in parts"])
+@pytest.mark.parametrize("examined_max", [ACCOUNTS - 4, 2], ids=["whole partitions", "partitions in parts"])
 @virtual_time
 async def test_the_counts_of_an_index_have_each_record_once(examined_max):
     async with ranked_accounts(page_examined_max=examined_max, page_bytes_max=400) as accounts:
@@ -105,8 +105,7 @@ async def test_the_counts_of_an_index_have_each_record_once(examined_max):
             rank = next(ranks)
             await accounts.set(str(rank % ACCOUNTS), Account(rank))
 
-        if examined_max > 2:
-            between_requests(accounts.client, move_first_to_the_end)
+        between_requests(accounts.client, move_first_to_the_end)
         selection = {"name": "by_rank", "value": Between(0), "filter": {"coins": 1}}
         assert await accounts.count_matches(**selection) == ACCOUNTS
         by_value = await accounts.count_by_value(**selection)

@@ -22,7 +22,9 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway import delete_matches, key_pages
 from ringhold.node.gateway.leader import local_query
-from ringhold.node.gateway.queries.sweep import Sweep, SweepPosition
+from ringhold.node.gateway.queries.key_walk import KeyWalk
+from ringhold.node.gateway.queries.selected import Selection
+from ringhold.node.gateway.queries.walk_positions import WalkPosition
 from ringhold.node.indexes import builder, coordinator, rights, service
 from ringhold.node.indexes.successors import successor_entry, switch_to
 from ringhold.node.statemachine.assumed_indexes import CatalogDiffers
@@ -219,9 +221,9 @@ async def test_the_scan_of_a_sweep_notices_the_switch():
         query = kv_pb2.GetByIndexRequest(index="i", range={})
         plan = await gateway._planner.run(query, gateway._topology(), soon(node), lambda plan: asyncio.sleep(0, plan))
         await rebuilt(node)
-        sweep = Sweep(coverage=gateway._coverage, plan=plan, prefixes=[b""], deadline=soon(node))
+        sweep = KeyWalk(coverage=gateway._coverage, selection=Selection(plan), deadline=soon(node))
         with pytest.raises(CatalogDiffers):
-            await sweep.next_keys(SweepPosition(done=len(plan.groups) - 1, span=0))
+            await sweep.next_keys(WalkPosition(done=len(plan.groups) - 1, span=1, must_scan=True))
 
 
 @pytest.mark.usefixtures("no_switch")

@@ -3,7 +3,7 @@
 from copy import copy
 
 from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ...proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from .index_values import TYPED_START
 
 SELECTION_LEVEL = 2
@@ -55,12 +55,14 @@ def check_whole_index(query: kv_pb2.GetByIndexRequest, whole_index: bool) -> Non
         raise InvalidRequest(Reason.QUERY_INVALID, message)
 
 
-def has_shares(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bool:
+def has_shares(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest | queries_pb2.QueryRequest) -> bool:
     """Whether the page can be merged from the shares of all leaders. Of a count only the first page can."""
-    if request.allow_partial or request.consistency == kv_pb2.CONSISTENCY_STALE:
+    if request.consistency == kv_pb2.CONSISTENCY_STALE:
         return False
     if request.count_only and request.page_token:
         return False
+    if isinstance(request, kv_pb2.GetByIndexRequest):
+        return not (request.allow_partial or request.hash_tag or request.count_by_value or request.explain)
     if isinstance(request, kv_pb2.ScanRequest):
-        return not request.HasField("segment")
-    return not (request.hash_tag or request.count_by_value or request.explain)
+        return not (request.allow_partial or request.HasField("segment"))
+    return not (request.criteria.hash_tag or request.explain or request.walk)

@@ -3,7 +3,7 @@
     format (1 byte) | checksum of the query (8 bytes) | position | xxh3_64 of all before (8 bytes, big-endian)
 
 The position is the last pair of the page (node/storage/keyspace.py). That of a count is the next group (4 bytes), and
-the last pair that was counted there, if there is one.
+the last pair that was counted there, if there is one. All others are structs (positions.py).
 
 The checksums detect damage and mistakes, not forgery. That is sufficient: a forged token can only change where a page
 starts within the bounds of the query.
@@ -75,7 +75,7 @@ def decode_position(token: bytes, checksum: bytes) -> bytes:
     """Return the end of the previous page. Raises InvalidRequest if the token is damaged or of another query."""
     body, end = token[:-CHECKSUM_BYTES], token[-CHECKSUM_BYTES:]
     if len(body) <= HEADER_BYTES or end != xxh3_64_digest(body):
-        raise invalid_token("the page token is damaged")
+        raise damaged_token()
     if body[0] != FORMAT:
         raise invalid_token(f"the page token has the unknown format {body[0]}")
     if not belongs_to(token, checksum):
@@ -90,9 +90,13 @@ def decode(token: bytes, checksum: bytes) -> bytes:
     """Return the last pair of the previous page of an index query. Raises InvalidRequest like `decode_position`."""
     pair = decode_position(token, checksum)
     if VALUE_END not in pair:
-        raise invalid_token("the page token is damaged")
+        raise damaged_token()
     return pair
 
 
 def invalid_token(message: str) -> InvalidRequest:
     return InvalidRequest(Reason.BAD_PAGE_TOKEN, message)
+
+
+def damaged_token() -> InvalidRequest:
+    return invalid_token("the page token is damaged")

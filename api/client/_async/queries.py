@@ -12,7 +12,7 @@ from .iterators import AsyncResults, Item
 if TYPE_CHECKING:
     from .._core.query_pages import QueryPages
 
-Send: TypeAlias = Callable[[QueryRequest, Callable[[Any], Any]], Awaitable[Any]]
+Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
 """Sends a request, and returns what a function makes of the response."""
 
 
@@ -40,7 +40,7 @@ class AsyncQuery(AsyncResults[Item]):
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
         count = 0
         while True:
-            page: QueryResponse = await self._send(request, lambda response: response)
+            page: QueryResponse = await self._send(request, lambda response, _matches=(): response)
             count += page.count
             if not page.next_page_token:
                 if not count:

@@ -13,7 +13,7 @@ from .iterators import Item, Results
 if TYPE_CHECKING:
     from .._core.query_pages import QueryPages
 
-Send: TypeAlias = Callable[[QueryRequest, Callable[[Any], Any]], Any]
+Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Any]
 """Sends a request, and returns what a function makes of the response."""
 
 
@@ -41,7 +41,7 @@ class Query(Results[Item]):
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
         count = 0
         while True:
-            page: QueryResponse = self._send(request, lambda response: response)
+            page: QueryResponse = self._send(request, lambda response, _matches=(): response)
             count += page.count
             if not page.next_page_token:
                 if not count:

@@ -145,6 +145,8 @@ class ShareOffer:
     """Whether the last gateway has offered shares to this client, and the time before which it asks for none."""
 
     is_made: bool = False
+    is_made_for_criteria: bool = False
+    """`query` has shares only at a later feature level than `find` and `scan`."""
     paused_until: float = -inf
 
 
@@ -183,6 +185,8 @@ class CallContext:
     queued_keys: QueuedKeys = field(default_factory=QueuedKeys)
     claimed_indexes: dict[str, tuple[bytes, int]] = field(default_factory=dict)
     """For each unique index that is looked up through claims: the start of its entries, and its number of fields."""
+    claimed_paths: dict[bytes, dict[tuple[tuple[str, ...], ...], bytes]] = field(default_factory=dict)
+    """The same for queries by criteria: the start of the entries, by the query's prefix and the index's paths."""
     without_turns_until: dict[str, float] = field(default_factory=dict)
     """By the address of a node that does not know the service Turns: when to ask it again."""
 

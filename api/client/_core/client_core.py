@@ -76,7 +76,7 @@ def find_tracer() -> "CallTracer | None":
 
 
 @cache
-def _page_call_maker() -> Callable[[CallContext, wire.PageRequest, float, Callable[..., Any]], Call[Any]]:
+def _page_call_maker() -> Callable[[CallContext, Any, float, Callable[..., Any]], Call[Any]]:
     """A program that makes no query starts faster without this module, and an import in each query is slow."""
     from .page_calls import page_call
 
@@ -229,11 +229,7 @@ class ClientCore:
 
     def query(self, request: queries_pb2.QueryRequest, timeout_s: float, accept: Callable[..., Any]) -> Call[Any]:
         """The call that fetches one page of a query by a filter."""
-        from .page_routes import query_call
-
-        call = query_call(self._context, request, timeout_s, accept)
-        call.lane = call.lane or "queries"
-        return call
+        return _page_call_maker()(self._context, request, timeout_s, accept)
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
         return _page_call_maker()(self._context, request, self.call_timeout_s(timeout), accept)

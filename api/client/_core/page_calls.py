@@ -11,10 +11,12 @@ from typing import Any, TypeAlias
 from ....ring.topology import group_of_partition
 from ..._internal.indexes.selections import has_shares
 from ..._internal.wire import page_token
-from ..._internal.wire.merge import InvalidAnswer, Match, NodeMatches, merge_page
+from ..._internal.wire.merge import VALUE_END, InvalidAnswer, Match, NodeMatches, merge_page
+from ..._internal.wire.positions import Cursor, edge_after, is_descending, token_of
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, Reason, RingholdError
 from ...proto.ringhold.v1 import kv_pb2
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .calls import (
     ATTEMPT_S_MIN,
     UNANSWERED,
@@ -32,9 +34,9 @@ from .calls import (
     SendAll,
     SendRequest,
 )
-from .page_routes import DirectedPageCall, directing_key, observe_claims
+from .page_routes import AnyPageRequest, DirectedPageCall, directing_key, observe_claims
 from .stored_pages import matches_in
-from .wire import PageRequest, PageResponse
+from .wire import PageResponse
 
 LEADERS_MAX = 16
 """With more leaders the client asks a gateway, which has connections to all of them anyway."""
@@ -47,7 +49,7 @@ MergedPage: TypeAlias = tuple[PageResponse, Sequence[Match]]
 
 
 def page_call(
-    context: CallContext, request: PageRequest, timeout_s: float, accept: Callable[..., Result]
+    context: CallContext, request: AnyPageRequest, timeout_s: float, accept: Callable[..., Result]
 ) -> Call[Result]:
     """The call that fetches a page from as few nodes as it needs."""
     request.stored_format = STORED_FORMAT
@@ -65,7 +67,7 @@ class PageCall(ReadCall[Result]):
     lane = "queries"
 
     def __init__(
-        self, *, context: CallContext, request: PageRequest, timeout_s: float, accept: Callable[..., Result]
+        self, *, context: CallContext, request: AnyPageRequest, timeout_s: float, accept: Callable[..., Result]
     ) -> None:
         attempt_timeout_s = context.config.bulk_attempt_timeout_s
         super().__init__(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
@@ -78,7 +80,8 @@ class PageCall(ReadCall[Result]):
 
     def start(self, now: float) -> Effect[Result]:
         context, offer = self._context, self._context.share_offer
-        is_wanted = offer.is_made and now >= offer.paused_until
+        is_made = offer.is_made_for_criteria if type(self._query) is QueryRequest else offer.is_made
+        is_wanted = is_made and now >= offer.paused_until
         leaders = context.routing.settled_leaders(now) if is_wanted and has_shares(self._query) else ()
         if not 1 < len(leaders) <= LEADERS_MAX or self._timeout_s < ATTEMPT_S_MIN:
             return super().start(now)
@@ -115,7 +118,8 @@ class PageCall(ReadCall[Result]):
             return self._after_failed_shares(errors, now)
         self._context.retry_budget.answers += 1
         if not has_each_partition_once(shares, routing.partition_count):
-            routing.observe_moved_leader()
+            if any(each.share.partitions for each in shares):  # else the query is one for a claim
+                routing.observe_moved_leader()
         elif (merged := merge_shares(self._query, shares)) is not None:
             routing.observe_epoch(merged[0].topology_epoch)
             observe_claims(self._context, self._query, shares[0])
@@ -147,7 +151,11 @@ class PageCall(ReadCall[Result]):
             self._context.share_offer.paused_until = now + PAUSE_S
 
     def _handle_response(self, response: Any, now: float) -> Effect[Result]:
-        self._context.share_offer.is_made = response.offers_shares and self._context.config.ask_leaders
+        offer, is_made = self._context.share_offer, response.offers_shares and self._context.config.ask_leaders
+        if type(self._query) is QueryRequest:
+            offer.is_made_for_criteria = is_made
+        else:
+            offer.is_made = is_made
         observe_claims(self._context, self._query, response)
         return super()._handle_response(response, now)
 
@@ -160,7 +168,7 @@ def has_each_partition_once(shares: Sequence[PageResponse], partitions: int) -> 
     return named == list(range(partitions))
 
 
-def merge_shares(query: PageRequest, shares: Sequence[Any]) -> MergedPage | None:
+def merge_shares(query: AnyPageRequest, shares: Sequence[Any]) -> MergedPage | None:
     """None if the nodes have understood the query differently, or if a share is invalid."""
     first = shares[0]
     checksum = first.share.query_checksum  # it covers the ids of declared indexes
@@ -181,6 +189,8 @@ def merge_shares(query: PageRequest, shares: Sequence[Any]) -> MergedPage | None
     response.examined = examined
     if is_of_index:
         response.is_compound = first.is_compound
+    if isinstance(query, QueryRequest):
+        return _merge_planned(query, shares, answers, min(page_sizes), response)
     if query.count_only:
         response.count, position = sum_counts([each.share for each in shares])
         response.next_page_token = page_token.encode(position, checksum) if position else b""
@@ -192,6 +202,32 @@ def merge_shares(query: PageRequest, shares: Sequence[Any]) -> MergedPage | None
     if page.more:
         response.next_page_token = page_token.after_page(page, checksum)
     return response, page.matches
+
+
+def _merge_planned(
+    query: QueryRequest, shares: Sequence[Any], answers: Sequence[NodeMatches], bytes_max: int, response: Any
+) -> MergedPage | None:
+    """Each leader has planned for itself, so they may have chosen different indexes while one is built."""
+    first = shares[0].share
+    if any(each.share.choice != first.choice for each in shares[1:]):
+        return None
+    response.first_page_token = shares[0].first_page_token
+    matches: Sequence[Match] = ()
+    if query.count_only:
+        response.count, position = sum_counts([each.share for each in shares])
+        edge = position and page_token.encode(position, first.count_checksum)
+    else:
+        descending = is_descending(query)
+        try:
+            page = merge_page(answers, limit=query.limit, bytes_max=bytes_max, descending=descending)
+        except InvalidAnswer:
+            return None
+        matches, edge = page.matches, edge_after(page, descending=descending)
+        if not first.choice:  # the edge of a scan is a key
+            edge = edge.removeprefix(VALUE_END)
+    if edge:
+        response.next_page_token = token_of(Cursor(first.choice, edge), first.query_checksum)
+    return response, matches
 
 
 def sum_counts(shares: Sequence[kv_pb2.PageShare]) -> tuple[int, bytes]:

@@ -4,24 +4,33 @@ Any node can answer any query, so a wrong choice costs a hop and never gives a w
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
 
-from ..._internal.indexes.index_values import join_fields
+from ..._internal.filters.conditions import And, Compare, OneOf, Or
+from ..._internal.filters.parsing import parse_filter
+from ..._internal.indexes.index_values import encode_index_value, join_fields
+from ..._internal.values.comparisons import Operand, Operator
+from ..._internal.values.paths import Path, names_of
 from ..._internal.wire.claims import key_of_claim, whole_values
 from ..._internal.wire.hash_tags import tag_of, tagged_key
 from ..._internal.wire.merge import VALUE_END
+from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
-from .calls import Call, CallContext, Effect, Finish, ReadCall, Result
+from .calls import CallContext, Effect, Finish, ReadCall, Result
 from .wire import PageRequest
+
+AnyPageRequest: TypeAlias = PageRequest | queries_pb2.QueryRequest
 
 CLAIMED_INDEXES_MAX = 1_024
 """With more, all are forgotten. That costs each of them one lookup by a longer way."""
 
 
-def directing_key(context: CallContext, request: PageRequest) -> bytes | None:
+def directing_key(context: CallContext, request: AnyPageRequest) -> bytes | None:
     """A key of the partition whose leader can answer alone: that of the hash tag, or of the claim of a unique value."""
+    if isinstance(request, queries_pb2.QueryRequest):
+        return tag_of(request.criteria) or _claim_of(context, request)
     if isinstance(request, kv_pb2.GetByIndexRequest) and (claims := context.claimed_indexes.get(request.index)):
         name, fields = claims
         if (values := whole_values(request, fields)) is not None:
@@ -30,18 +39,57 @@ def directing_key(context: CallContext, request: PageRequest) -> bytes | None:
     return tagged_key(request)
 
 
-def query_call(
-    context: CallContext, request: queries_pb2.QueryRequest, timeout_s: float, accept: Callable[..., Result]
-) -> Call[Result]:
-    """A gateway plans the query, so the client can only choose one that leads the partition of a hash tag."""
-    if (key := tag_of(request.criteria)) is not None:
-        return DirectedPageCall(context=context, key=key, timeout_s=timeout_s, request=request, accept=accept)
-    return ReadCall(context, None, timeout_s, request, accept, attempt_timeout_s=context.config.bulk_attempt_timeout_s)
+def _claim_of(context: CallContext, request: queries_pb2.QueryRequest) -> bytes | None:
+    """A guess, from the unique indexes that have served queries of this prefix."""
+    known = context.claimed_paths.get(request.criteria.prefix)
+    if not known or request.consistency == kv_pb2.CONSISTENCY_STALE:
+        return None
+    given = equalities_in(request.criteria.filter)
+    for paths, name in list(known.items()):
+        if all(path in given for path in paths):
+            try:
+                values = [None if given[path] is None else encode_index_value(given[path]) for path in paths]
+            except InvalidRequest:  # no index has such a value
+                return None
+            return key_of_claim(name + escaped(join_fields(values) if len(paths) > 1 else values[0] or b""))
+    return None
+
+
+def equalities_in(text: str) -> dict[Path, Any]:
+    """The paths that a filter compares with only one value. A model's filter has that within an `$or`.
+
+    >>> equalities_in('{"a": 1, "b": {"$gt": 2}, "$or": [{"c": 3}, {"c": 4}, {"d": {"$in": [5]}}]}')
+    {('a',): 1, ('d',): 5}
+    """
+    found: dict[Path, list[Operand]] = {}
+    left = [parse_filter(text or "{}").root]
+    for each in left:
+        if isinstance(each, And | Or):
+            left += each.parts
+        elif isinstance(each, OneOf):
+            found.setdefault(each.path, []).extend(each.operands)
+        elif isinstance(each, Compare) and each.operator is Operator.EQUAL:
+            found.setdefault(each.path, []).append(each.operand)
+    return {path: some[0].value for path, some in found.items() if len(some) == 1 and not some[0].is_composite}
+
+
+def _observe_claimed_paths(context: CallContext, criteria: queries_pb2.Criteria, response: Any) -> None:
+    known = context.claimed_paths
+    if response.HasField("claims"):
+        if len(known) >= CLAIMED_INDEXES_MAX:
+            known.clear()
+        paths = tuple(map(names_of, response.claims.paths))
+        known.setdefault(criteria.prefix, {})[paths] = escaped(response.claims.name.encode())
+    elif indexes := known.get(criteria.prefix):
+        given = equalities_in(criteria.filter).keys()
+        known[criteria.prefix] = {paths: name for paths, name in list(indexes.items()) if not given >= set(paths)}
 
 
 def observe_claims(context: CallContext, request: Message, response: Any) -> None:
     """Records whether the index of a query has claims for lookups. Each response says so, also a page share."""
     if not isinstance(request, kv_pb2.GetByIndexRequest):
+        if isinstance(request, queries_pb2.QueryRequest):
+            _observe_claimed_paths(context, request.criteria, response)
         return
     known = context.claimed_indexes
     if response.HasField("claims"):

@@ -8,6 +8,7 @@ from xxhash import xxh32_digest
 
 from ..._internal.arguments import Text, check_bool, check_str, to_bytes, wrong_type
 from ..._internal.filters.parsing import filter_text, parse_filter
+from ..._internal.wire.positions import is_descending
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
@@ -82,7 +83,7 @@ class QueryPages(Pages):
         return items
 
     def _is_descending(self) -> bool:
-        return any(each.startswith("-") for each in self.request.order_by) != self.request.reversed
+        return is_descending(self.request)
 
     def _turn(self) -> None:
         self.request.reversed = not self.request.reversed

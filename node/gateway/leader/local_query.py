@@ -26,14 +26,14 @@ from ...runtime.slices import with_pauses
 from ...statemachine.aggregates import NodeAggregate, aggregate_in_slices
 from ...statemachine.assumed_indexes import check_assumed, is_as_assumed, with_public_names
 from ...statemachine.catalog import Outline
+from ...statemachine.continued_counts import BY_INDEX, count_index
 from ...statemachine.filtered_queries import filtered_count, filtered_query
 from ...statemachine.queries import GroupCount, NodeCounts, ReadTimes, RowsDamaged, count_in_slices, query_in_slices
-from ...statemachine.query_spec import (
-    QuerySpec,
-)
+from ...statemachine.query_spec import QuerySpec
 from ...statemachine.records import RecordStateMachine
 from ...storage.checksums import Damaged
 from ...storage.engine import EngineView, ViewClosed
+from .kept_views import KeptViews
 from .narrowing import narrowed
 from .page_warming import PageWarming
 from .passes import Passes
@@ -125,6 +125,7 @@ class LocalQueries:
         self._backlog_limit = BacklogLimit(QUERIES_AT_ONCE_MAX)
         self._led: tuple[int, ...] = ()
         self._passes = Passes(open_view=self._open_view, check=self._check_for_pass)
+        self._kept_views: KeptViews[ViewedGroups] = KeptViews()
         self.refused = 0
 
     @property
@@ -179,7 +180,7 @@ class LocalQueries:
         self._backlog += 1
         matches_max = per_slice(MATCH_WORK if len(groups) > 1 else MATCH_WORK // 2)
         needs_turn = spec.limits.matches_max > matches_max and not spec.result.count_only
-        may_share = not needs_turn
+        may_share = not needs_turn and spec.result.progress is None
         slots = self._query_slots
         try:
             if (spec.source.index or spec.source.all_indexes) and self._groups.writes_index_rows(groups):
@@ -222,8 +223,7 @@ class LocalQueries:
                 unfinished = await wait_until(until, self._groups.wait_for_index_rows(usable))
             viewed = self._viewed(select(without(unfinished, usable)))
             try:
-                with closing(self._open_view()) as view:
-                    answer = await self._query(view, viewed, spec, until)
+                answer = await self._query_in_own_view(viewed, spec, until)
             except ViewClosed:
                 views_closed += 1
             except RowsDamaged as error:  # the other groups are read again without it
@@ -232,6 +232,23 @@ class LocalQueries:
                 return answer._replace(refused=[*answer.refused, *unfinished, *damaged], lost=[*answer.lost, *damaged])
             await asyncio.sleep(0)
         raise Overloaded(Reason.OVERLOADED, "too many concurrent queries on this node", {"retry_after_ms": "100"})
+
+    async def _query_in_own_view(self, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
+        """A count that continues in the order of an index hands its view on from page to page."""
+        groups, progress = viewed.selected.groups, spec.result.progress
+        if progress is None or not groups or not progress.mark.startswith(BY_INDEX):
+            with closing(self._open_view()) as view:
+                return await self._query(view, viewed, spec, until)
+        view, viewed = self._kept_views.take(groups[0], progress.mark) or (self._open_view(), viewed)
+        is_kept = False
+        try:
+            answer = await self._query(view, viewed, spec, until)
+            (count,) = answer.counts
+            is_kept = bool(count.last) and self._kept_views.keep(count.group, count.mark, view, viewed)
+        finally:
+            if not is_kept:
+                view.close()
+        return answer
 
     def _open_view(self) -> EngineView:
         return self._groups.view()
@@ -371,6 +388,8 @@ def steps_of(
         now = asyncio.get_running_loop().time
         ends_at = now() + min(AGGREGATE_S_MAX, (until - now()) / 2)
         return aggregate_in_slices(view, groups, spec, times, lambda: now() >= ends_at)
+    if spec.result.count_only and spec.source.index:
+        return count_index(view, groups, spec, times)
     if spec.test.filter is not None:
         return (filtered_count if spec.result.count_only else filtered_query)(view, groups, spec, times)
     if not spec.result.count_only:

@@ -49,14 +49,7 @@ from ...statemachine.operations import (
 from ...statemachine.patches import check_requested, decode_edited, decode_filtered, decode_relation
 from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
-from ...statemachine.query_spec import (
-    AggregateSpec,
-    Output,
-    PageLimits,
-    QuerySpec,
-    RecordTest,
-    Source,
-)
+from ...statemachine.query_spec import AggregateSpec, CountProgress, Output, PageLimits, QuerySpec, RecordTest, Source
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
 from ..routing.commit_timer import time_out
@@ -228,12 +221,13 @@ class LeaderService:
             examined=answer.examined,
             read_until=answer.read_until,
         )
-        for group, pairs, last, indexes, values in counts:
+        for group, pairs, last, indexes, values, mark in counts:
             sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]
             reply.counts.add(
                 group=group,
                 pairs=pairs,
                 last=last,
+                mark=mark,
                 indexes=sizes,
                 values=[value for value, _ in values],
                 value_counts=[count for _, count in values],
@@ -247,7 +241,7 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         raise RingholdError("UNKNOWN_REQUEST", "the query has an invalid limit")
     if len(set(groups := request.groups[:])) < len(groups):
         raise RingholdError("UNKNOWN_REQUEST", "the query names a group twice")
-    if not request.once <= len(request.where) <= FILTERS_MAX + request.once or (
+    if not request.once <= len(request.where) <= FILTERS_MAX + 1 or (
         request.all_indexes and (request.index or request.filter or not request.count_only)
     ):
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
@@ -287,10 +281,19 @@ def query_spec(request: QueryRequest) -> QuerySpec:
             with_records=request.with_records,
             count_only=request.count_only,
             counted_fields=request.counted_fields,
+            progress=count_progress(request) if request.count_mark else None,
             fields=tuple(request.fields),
             aggregate=aggregate_spec(request) if request.HasField("aggregate") else None,
         ),
     )
+
+
+def count_progress(request: QueryRequest) -> CountProgress:
+    """Raises RingholdError for a count that no gateway sends."""
+    is_count = request.count_only and not request.descending and not request.HasField("aggregate")
+    if not is_count or not request.index or len(request.groups) != 1:
+        raise RingholdError("UNKNOWN_REQUEST", "only the count of an index in one group can be continued")
+    return CountProgress(request.count_mark, request.count_last, request.count_prefix)
 
 
 def aggregate_spec(request: QueryRequest) -> AggregateSpec:

@@ -16,26 +16,22 @@ from ....api._internal.aggregates.aggregations import check_sizes, decode_aggreg
 from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire import page_token
-from ....api.errors import InvalidRequest, Reason
+from ....api._internal.wire.positions import position_in, token_of
+from ....api.errors import Reason
 from ....api.limits import KIB, Limits, too_large
 from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.topology import Topology, partition_of_group
 from ...statemachine.levels import check_zones_enabled, not_enabled
 from ...statemachine.queries import GroupCount
-from ...statemachine.query_spec import (
-    AggregateSpec,
-)
+from ...statemachine.query_spec import AggregateSpec
 from ..records import incomplete_error
-from .coverage import PAGES_GATHERED_MAX, Coverage, Reading
+from .coverage import PAGES_GATHERED_MAX, Reading
 from .criteria_plans import QueryPlan, check_criteria
+from .pipeline import Pipeline
 from .planner import Planner
-from .routes import RouteCounts
 
 AGGREGATION_BYTES_MAX = 32 * KIB
 """More than the most fields have. It bounds what the cache of aggregations keeps."""
-
-TOKEN_BYTES_MAX = 1024 * KIB
-"""Room for the longest key from each of 250 nodes. A larger token is not decoded (P8)."""
 
 
 class Progress(msgspec.Struct, array_like=True):
@@ -45,16 +41,11 @@ class Progress(msgspec.Struct, array_like=True):
     after: dict[int, bytes] = {}
 
     @classmethod
-    def decode(cls, position: bytes, limits: Limits) -> Self:
+    def decode(cls, token: bytes, checksum: bytes, limits: Limits) -> Self:
         """Raises InvalidRequest."""
-        if len(position) > TOKEN_BYTES_MAX:
-            raise damaged_token()
-        try:
-            progress = msgspec.msgpack.decode(position, type=cls)
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise damaged_token() from error
+        progress = position_in(token, checksum, cls)
         if not all(0 < len(key) <= limits.key_bytes_max for key in progress.after.values()):
-            raise damaged_token()
+            raise page_token.damaged_token()
         return progress
 
     def left_of(self, groups: Sequence[int]) -> list[int]:
@@ -84,10 +75,10 @@ def check_aggregation_lists(request: queries_pb2.AggregateRequest, _limits: Limi
 
 
 class Aggregates:
-    def __init__(self, *, coverage: Coverage, planner: Planner, routes: RouteCounts) -> None:
-        self._coverage = coverage
+    def __init__(self, *, pipeline: Pipeline, planner: Planner) -> None:
+        self._coverage = pipeline.coverage
         self._planner = planner
-        self._routes = routes
+        self._routes = pipeline.routes
 
     async def page(
         self, request: queries_pb2.AggregateRequest, topology: Topology, deadline: float, user: Permissions | None
@@ -108,7 +99,7 @@ class Aggregates:
         checksum = page_token.query_checksum("", "aggregate", identity, descending=False)
         progress = Progress()
         if request.page_token:
-            progress = Progress.decode(page_token.decode_position(request.page_token, checksum), limits)
+            progress = Progress.decode(request.page_token, checksum, limits)
         aggregate = AggregateSpec(aggregation, criteria.prefix, criteria.hash_tag, progress.after)
         answer = partial(self._answer, aggregate, progress, checksum, deadline)
         return await self._planner.run_criteria(criteria, topology, deadline, user, answer)
@@ -119,7 +110,7 @@ class Aggregates:
         limits = self._coverage.limits
         left = progress.left_of(planned.plan.groups)
         if not left:
-            raise damaged_token()
+            raise page_token.damaged_token()
         # The ranges of the index include all matches. The leaders apply the rest of the criteria to keys and values.
         spec = (
             planned.plan.spec.with_limits(
@@ -141,9 +132,5 @@ class Aggregates:
         self._routes.add_read(has_tag=len(planned.plan.groups) == 1)
         reached = progress.advanced(gathered.counts.values())
         if reached.left_of(left):
-            response.next_page_token = page_token.encode(msgspec.msgpack.encode(reached), checksum)
+            response.next_page_token = token_of(reached, checksum)
         return response
-
-
-def damaged_token() -> InvalidRequest:
-    return page_token.invalid_token("the page token is damaged")

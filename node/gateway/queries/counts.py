@@ -1,198 +1,194 @@
-"""Counts records, the matches of an index query, and the entries of all indexes.
+"""Counts the matches of a selection, so that each record that matches throughout counts exactly once.
 
 A count needs no order. It covers one partition after the other, so that nodes return numbers instead of keys. Its page
 token has the next group (4 bytes), and the last pair that was counted there, if there is one.
+
+That suffices unless a page ends within a partition whose records can move in the index. Then the token has a `Begun`,
+and holds the partition's numbers back until it is known that none has moved. See docs/internals/pages.md.
 """
 
 from collections import Counter
 from collections.abc import Sequence
+from typing import Annotated, TypeAlias
 
+import msgspec
 from msgspec.structs import replace
 
-from ....api._internal.indexes.index_values import split_fields
 from ....api._internal.wire import page_token
-from ....api._internal.wire.hash_tags import tagged_key
+from ....api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ....api._internal.wire.page_token import GROUP_BYTES
-from ....api.proto.ringhold.v1 import kv_pb2
+from ....api._internal.wire.positions import Natural, position_in, token_of
+from ....api.limits import KIB
 from ....ring.topology import Topology
-from ...statemachine.queries import sum_indexes
-from ...statemachine.query_spec import (
-    NO_INDEX,
-    WHOLE_VALUE,
-    Output,
-    PageLimits,
-    QuerySpec,
-    Source,
-)
-from ...storage.keyspace import Bounds, bounds_after, split_pair
+from ...statemachine.continued_counts import BY_INDEX, BY_SORTING, have_same_records
+from ...statemachine.queries import GroupCount
+from ...statemachine.query_spec import CountProgress, QuerySpec
+from ...storage.keyspace import bounds_after
+from ..leader.local_query import max_behind_ms
 from ..records import incomplete_error
-from .coverage import Coverage, GatheredPage, PageRequest, Reading, reading_of
-from .filters import filter_identity, filter_of
-from .index_query import groups_of
-from .key_walk import WalkPosition, is_walk, position_in, token_of
-from .plans import Plan
-from .scan import check_selection, segment_name, selected_groups, selected_keys
-from .selections import fields_of
-from .shares import fill_share
+from .coverage import Coverage, GatheredPage
+from .key_walk import WALKS_LEVEL
+from .selected import Asking, Found, Selection
+from .visible_matches import skipping_until
+
+WITHHELD_BYTES_MAX = 16 * KIB
+"""A token must fit into a URL. With more values, a partition is counted in the order of keys, which holds none back."""
+
+PADDED_BYTES = 8 * KIB
+"""An encrypted token is filled up to this size, or its length would tell that of a hidden pair."""
+
+BEGINNINGS_MAX = 3
+"""Then a partition is counted in the order of keys. Under writes the first is in vain, because it keeps no view."""
+
+Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
 
 
-class Counts:
-    """Each method returns one page. They raise InvalidRequest; Incomplete and DataLoss unless `allow_partial`."""
+class Begun(msgspec.Struct, array_like=True, frozen=True):
+    """The position within a group (statemachine/continued_counts.py), and the numbers that no page has had yet."""
 
-    def __init__(self, coverage: Coverage) -> None:
-        self._coverage = coverage
-        self._limits = limits = coverage.limits
-        self._all_records = QuerySpec(
-            source=Source(index=NO_INDEX, bounds=Bounds(b"", b"")),
-            limits=PageLimits(matches_max=limits.page_counted_max, bytes_max=limits.page_bytes_max),
-            result=Output(count_only=True),
-        )
-
-    async def records(self, request: kv_pb2.ScanRequest, topology: Topology, deadline: float) -> kv_pb2.ScanResponse:
-        check_selection(request, self._limits)
-        spec = self._all_records.with_source(bounds=selected_keys(request)).with_test(
-            filter=filter_of(request, topology)
-        )
-        if request.shares:
-            share, checksum = kv_pb2.ScanResponse(), count_checksum(spec, request, None)
-            return await fill_share(share, self._coverage, topology, spec, request.shares, checksum, deadline)
-        count, gathered, token = await self._page(spec, request, topology, deadline)
-        response = kv_pb2.ScanResponse(count=count, next_page_token=token)
-        if request.filter:
-            response.examined = gathered.examined
-        gathered.describe(response, topology)
-        return response
-
-    async def matches(
-        self, request: kv_pb2.GetByIndexRequest, topology: Topology, deadline: float, plan: Plan
-    ) -> kv_pb2.GetByIndexResponse:
-        """Their number, or their numbers by value."""
-        if is_walk(request, topology):
-            return await self._entries(request, deadline, plan)
-        spec = plan.spec.with_result(count_only=True)
-        if request.shares:
-            share = kv_pb2.GetByIndexResponse()
-            checksum = page_token.share_checksum(count_checksum(spec, request, plan), plan.rebuilds)
-            return await fill_share(share, self._coverage, topology, spec, request.shares, checksum, deadline)
-        leading: list[int] = []
-        if request.count_by_value:
-            given = fields_of(request, plan.definition)
-            leading = [len(each.any_of.values) for each in given if each.HasField("any_of")]
-            fields = len(plan.definition.fields) if plan.definition else 1
-            spec = spec.with_result(counted_fields=min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE)
-        count, gathered, token = await self._page(spec, request, topology, deadline, plan)
-        response = kv_pb2.GetByIndexResponse(count=count, next_page_token=token, examined=gathered.examined)
-        gathered.describe(response, topology)
-        sums: Counter[bytes] = Counter()
-        for each in gathered.counts.values():
-            sums.update(dict(each.values))
-        is_one_field = spec.result.counted_fields > 0 and all(
-            size == 1 for size in leading[: spec.result.counted_fields - 1]
-        )
-        try:
-            for value in sorted(sums):
-                response.value_counts.add(value=split_fields(value)[-1] if is_one_field else value, count=sums[value])
-        except ValueError as error:  # a value that another node has sent
-            raise incomplete_error(plan.groups) from error
-        return response
-
-    async def _entries(
-        self, request: kv_pb2.GetByIndexRequest, deadline: float, plan: Plan
-    ) -> kv_pb2.GetByIndexResponse:
-        """What a count would count, for a client that tests the records. It asks as many partitions as fit in a page.
-
-        Only a partition that fills a page alone is read in parts. `last_key` of the position is then a pair.
-        """
-        checksum = page_token.query_checksum(plan.index_name, "entries", *plan.identity(), descending=False)
-        position = WalkPosition(0, len(plan.groups))
-        if request.page_token:
-            position = position_in(request.page_token, checksum, WalkPosition)
-        if not (groups := plan.groups[position.done : position.done + position.span]):
-            raise page_token.invalid_token("the page token is damaged")
-        limit = self._limits.page_examined_max
-        spec = (
-            plan.spec.with_source(descending=False)
-            .with_limits(matches_max=limit)
-            .with_result(count_only=False, with_records=False)
-        )
-        if position.last_key:
-            spec = spec.with_source(bounds=bounds_after(spec.source.bounds, position.last_key, descending=False))
-        page = (await self._coverage.gather(groups, spec, Reading(), deadline)).merge(spec, groups)
-        entries = []
-        if page.more and len(groups) > 1:
-            position = replace(position, span=len(groups) // 2)
-        else:
-            entries = [split_pair(pair) for pair, _ in page.matches]
-            position = replace(position, last_key=page.resume) if page.more else position.after_groups()
-        walked = kv_pb2.WalkedKeys(values=[value for value, _ in entries], keys=[key for _, key in entries])
-        token = token_of(position if position.done < len(plan.groups) else None, checksum)
-        return kv_pb2.GetByIndexResponse(walked=walked, next_page_token=token)
-
-    async def indexes(
-        self, request: kv_pb2.ListIndexesRequest, topology: Topology, deadline: float
-    ) -> kv_pb2.ListIndexesResponse:
-        spec = self._all_records.with_source(all_indexes=True)
-        _, gathered, token = await self._page(
-            spec, kv_pb2.ScanRequest(page_token=request.page_token), topology, deadline
-        )
-        response = kv_pb2.ListIndexesResponse(next_page_token=token)
-        for name, entries, size in sum_indexes(each for count in gathered.counts.values() for each in count.indexes):
-            response.indexes.add(name=name, entries=entries, bytes=size)
-        return response
-
-    async def _page(
-        self, spec: QuerySpec, request: PageRequest, topology: Topology, deadline: float, plan: Plan | None = None
-    ) -> tuple[int, GatheredPage, bytes]:
-        """Count in the next partitions, or in a part of the next one. Returns the sum, their answers, and the token."""
-        checksum = count_checksum(spec, request, plan)
-        groups, last = plan.groups if plan else selected_groups(request, topology), b""
-        if request.page_token:
-            position = page_token.decode_position(request.page_token, checksum)
-            if plan is None and tagged_key(request) and int.from_bytes(position[:GROUP_BYTES]) != groups[0]:
-                groups = groups_of(topology)  # the token is from an earlier release, which counts in all partitions
-            groups, last = decode_count_position(position, groups)
-        if last:
-            spec = spec.with_source(bounds=bounds_after(spec.source.bounds, last, descending=False))
-        asked = groups[:1] if last else groups  # the narrowed bounds hold only for this group
-        gathered = await self._coverage.gather(asked, spec, reading_of(request), deadline)
-        # The token can name only one position, so the page ends in the first group that was not counted completely.
-        total, complete, last = 0, 0, b""
-        for group in asked:
-            if group not in gathered.missing:  # else the page is partial, and the group counts as empty
-                if (count := gathered.counts.get(group)) is None:
-                    break
-                total, last = total + count.pairs, count.last
-                if last:
-                    break
-            complete += 1
-        if not complete and not last:  # only an invalid answer of a node has no count for its groups
-            raise incomplete_error(asked[:1])
-        covered = set(asked[: complete + bool(last)])
-        gathered.missing = [group for group in gathered.missing if group in covered]
-        gathered.counts = {group: count for group, count in gathered.counts.items() if group in covered}
-        left = groups[complete:]
-        token = page_token.encode(page_token.count_position(left[0], last), checksum) if left else b""
-        return total, gathered, token
+    group: Natural
+    mark: Annotated[bytes, msgspec.Meta(min_length=1, max_length=32)] = BY_INDEX
+    last: bytes = b""
+    pairs: Number = 0
+    values: Annotated[dict[bytes, Number], msgspec.Meta(max_length=KIB)] = {}
+    rebuilds: Natural = 0
+    """Of the plan: the successor of an index may have other entries."""
+    beginnings: Number = 0
+    is_large: bool = False
+    """The group has filled a page alone."""
+    padding: bytes = b""
 
 
-def count_checksum(spec: QuerySpec, request: PageRequest, plan: Plan | None) -> bytes:
-    kind = (
-        "indexes"
-        if spec.source.all_indexes
-        else "values"
-        if spec.result.counted_fields
-        else "count" + segment_name(request)
-    )
-    if plan is None:
-        return page_token.query_checksum(
-            spec.source.index, kind, spec.source.bounds, *filter_identity(spec.test.filter), descending=False
-        )
-    return page_token.query_checksum(plan.index_name, kind, *plan.identity(), descending=False)
+def must_be_continued(spec: QuerySpec, topology: Topology) -> bool:
+    """Whether a count that ends within a group needs a `Begun`. Below the level, not all nodes would understand it."""
+    return spec.source.before_keys is None and topology.feature_level >= WALKS_LEVEL
+
+
+def counts_pages(selection: Selection, topology: Topology, token: bytes, checksum: bytes) -> bool:
+    """Whether a count that release 0.3.0 makes of pages of matches does so. Else its tokens have the `checksum`."""
+    if token:
+        return not page_token.belongs_to(token, checksum)
+    return not must_be_continued(selection.plan.spec, topology)
+
+
+async def count_page(
+    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, token: bytes, checksum: bytes
+) -> Found:
+    """Count in the next partitions, or in a part of the next one. Raises InvalidRequest, and as `Coverage.gather`."""
+    groups, after = selection.plan.groups, b""
+    if token:
+        position = page_token.decode_position(token, checksum)
+        if spec.source.index and _is_begun(position):
+            return await _continued(coverage, selection, spec, asking, position_in(token, checksum, Begun), checksum)
+        groups, after = decode_count_position(position, groups)
+    if after:
+        spec = spec.with_source(bounds=bounds_after(spec.source.bounds, after, descending=False))
+    asked = groups[:1] if after else groups  # the narrowed bounds hold only for this group
+    gathered = await coverage.gather(asked, spec, asking.reading, asking.deadline)
+    # The token can name only one position, so the page ends in the first group that was not counted completely.
+    missing = set(gathered.missing)
+    counts: list[GroupCount] = []
+    for group in asked:
+        count = GroupCount(group, 0) if group in missing else gathered.counts.get(group)
+        if count is None or (counts and counts[-1].last):
+            break
+        counts.append(count)
+    if not counts:  # only an invalid answer of a node has no count for its groups
+        raise incomplete_error(asked[:1])
+    end = counts[-1]
+    if not end.last:
+        token = _token_at(groups[len(counts) :], checksum)
+    elif end.mark and not after and must_be_continued(spec, asking.topology):
+        token = token_of(_holding(counts.pop(), selection, beginnings=1, is_large=False), checksum)
+    else:
+        token = page_token.encode(page_token.count_position(end.group, end.last), checksum)
+    gathered.counts = {count.group: count for count in counts}
+    gathered.missing = [group for group in gathered.missing if group in gathered.counts]
+    total, values = _sums(counts)
+    return Found(examined=gathered.examined, gathered=gathered, count=total, values=values, count_token=token)
+
+
+async def visible_count(
+    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, token: bytes, checksum: bytes
+) -> Found:
+    """Joins the pages of a count, whose number would show how many entries are hidden. See visible_matches.py."""
+    stop_at = skipping_until(coverage.router.clock, asking.deadline)
+    whole = GatheredPage(asking.reading.is_stale)
+    total = 0
+    while True:
+        found = await count_page(coverage, selection, spec, asking, token, checksum)
+        assert found.gathered is not None
+        whole.behind_ms = max_behind_ms((whole.behind_ms, found.gathered.behind_ms))
+        total, token = total + found.count, found.count_token
+        if not token or coverage.router.clock.now() >= stop_at:
+            break
+    if token and _is_begun(page_token.decode_position(token, checksum)):
+        begun = position_in(token, checksum, Begun)
+        token = token_of(replace(begun, padding=bytes(-len(token) % PADDED_BYTES)), checksum)
+    return Found(gathered=whole, count=total, count_token=token)
+
+
+def _is_begun(position: bytes) -> bool:
+    """The number of a group begins with a zero, and no array does."""
+    return position[0] != 0
+
+
+async def _continued(
+    coverage: Coverage, selection: Selection, spec: QuerySpec, asking: Asking, begun: Begun, checksum: bytes
+) -> Found:
+    group, groups = begun.group, selection.plan.groups
+    if group not in groups:
+        raise page_token.damaged_token()
+    later = groups[groups.index(group) + 1 :]
+    is_by_index = begun.mark.startswith(BY_INDEX)
+    if is_by_index and begun.rebuilds != selection.plan.rebuilds:
+        begun = Begun(group, beginnings=begun.beginnings)
+    spec = spec.with_result(progress=CountProgress(begun.mark, begun.last, selection.key_prefix))
+    gathered = await coverage.gather([group], spec, asking.reading, asking.deadline)
+    found = Found(examined=gathered.examined, gathered=gathered, count_token=_token_at(later, checksum))
+    if gathered.missing:
+        return found
+    if (count := gathered.counts.get(group)) is None or not count.mark:  # an invalid answer of a node
+        raise incomplete_error([group])
+    beginnings = begun.beginnings + 1
+    if is_by_index and have_same_records(begun.mark, count.mark):
+        pairs, values = _sums([count, GroupCount(group, begun.pairs, values=list(begun.values.items()))])
+        count, beginnings = count._replace(pairs=pairs, values=list(values.items())), begun.beginnings
+    if is_by_index and count.last:
+        found.count_token = token_of(_holding(count, selection, beginnings=beginnings, is_large=True), checksum)
+        return found
+    found.count, found.values = _sums([count])
+    if count.last:
+        found.count_token = token_of(Begun(group, count.mark, count.last), checksum)
+    elif later and begun.is_large:  # the next is as large, so the other nodes would count in vain
+        found.count_token = token_of(Begun(later[0]), checksum)
+    return found
+
+
+def _holding(count: GroupCount, selection: Selection, *, beginnings: int, is_large: bool) -> Begun:
+    """The position after a count in the order of the index, which has the numbers from the group's beginning on."""
+    size = sum([len(value) + MATCH_OVERHEAD_BYTES for value, _ in count.values])
+    if beginnings > BEGINNINGS_MAX or size > WITHHELD_BYTES_MAX:
+        return Begun(count.group, BY_SORTING)
+    rebuilds = selection.plan.rebuilds
+    return Begun(count.group, count.mark, count.last, count.pairs, dict(count.values), rebuilds, beginnings, is_large)
+
+
+def _sums(counts: Sequence[GroupCount]) -> tuple[int, Counter[bytes]]:
+    values: Counter[bytes] = Counter()
+    for each in counts:
+        if each.values:
+            values.update(dict(each.values))
+    return sum([each.pairs for each in counts]), values
+
+
+def _token_at(left: Sequence[int], checksum: bytes) -> bytes:
+    return page_token.encode(page_token.count_position(left[0], b""), checksum) if left else b""
 
 
 def decode_count_position(position: bytes, groups: Sequence[int]) -> tuple[Sequence[int], bytes]:
     """Return the groups that are left, and the last key that was counted in the first one. Raises InvalidRequest."""
     group = int.from_bytes(position[:GROUP_BYTES], "big")
     if len(position) < GROUP_BYTES or group not in groups:
-        raise page_token.invalid_token("the page token is damaged")
+        raise page_token.damaged_token()
     return groups[groups.index(group) :], position[GROUP_BYTES:]

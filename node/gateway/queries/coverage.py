@@ -22,14 +22,12 @@ from ....api.errors import InvalidRequest
 from ....api.limits import Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.topology import Topology, partition_of_group
+from ....ring.topology import Topology, group_of_partition
 from ...runtime.event_loop import next_slice
 from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.catalog import decode_catalog
 from ...statemachine.queries import GroupCount, IndexCount
-from ...statemachine.query_spec import (
-    QuerySpec,
-)
+from ...statemachine.query_spec import QuerySpec
 from ..gathering import Gathering, GatheringRoom
 from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
 from ..records import incomplete_error, is_stale
@@ -51,7 +49,6 @@ LIMITS_CACHED_MAX = 1024
 """Cached results of `node_limit`: queries are alike, and nodes lead only a few different numbers of groups."""
 
 PageRequest: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest
-PageResponse: TypeAlias = kv_pb2.GetByIndexResponse | kv_pb2.ScanResponse
 
 
 class Reading(Struct):
@@ -94,14 +91,6 @@ class GatheredPage:
             )
         except InvalidAnswer as error:
             raise incomplete_error(groups) from error
-
-    def describe(self, response: PageResponse, topology: Topology) -> None:
-        """Set the fields of a response that say which partitions it includes, and how old it may be."""
-        response.missing_partitions.extend(map(partition_of_group, self.missing))
-        response.topology_epoch = topology.epoch
-        response.stale = self.is_stale
-        if self.is_stale and self.behind_ms is not None:
-            response.behind_ms = self.behind_ms
 
 
 class Coverage:
@@ -239,6 +228,8 @@ class PageQuestion(Question):
             query.merged_fields = spec.source.merged_fields
         if spec.source.outdated_from:
             query.outdated_from = spec.source.outdated_from
+        if spec.result.progress is not None:
+            query.count_mark, query.count_last, query.count_prefix = spec.result.progress
         if (aggregate := spec.result.aggregate) is not None:
             query.aggregate.aggregation = aggregate.aggregation.message().SerializeToString()
             query.aggregate.prefix = aggregate.prefix
@@ -264,7 +255,7 @@ class PageQuestion(Question):
         for count in sent.counts:
             indexes = [IndexCount(each.name, each.entries, each.bytes) for each in count.indexes]
             values = list(zip(count.values, count.value_counts, strict=False))
-            counts.append(GroupCount(count.group, count.pairs, count.last, indexes, values))
+            counts.append(GroupCount(count.group, count.pairs, count.last, indexes, values, count.mark))
         found = NodeMatches(matches, sent.has_more, sent.examined, sent.read_until)
         behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
         answer = NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts)
@@ -300,6 +291,11 @@ class PageQuestion(Question):
         if lost := [group for group in missing if self._lost_replicas.is_group_lost(group)]:
             raise no_healthy_replica(lost)
         return self.router.is_isolated
+
+
+def groups_of(topology: Topology) -> Sequence[int]:
+    """The groups of all partitions, in order."""
+    return [group_of_partition(partition) for partition in range(topology.partitions)]
 
 
 def node_spec(

@@ -34,12 +34,11 @@ from ...statemachine.query_spec import (
     selected_entries,
 )
 from ...storage.keyspace import NOTHING, Bounds, equals_bounds, keys_with_prefix
-from .coverage import Reading
+from .coverage import Reading, groups_of
 from .field_bounds import Scope
 from .filter_shapes import ranked
 from .index_advice import needs_index
 from .index_choice import NO_ORDER, Access, Order
-from .index_query import groups_of
 from .plans import EDGE_BYTES_MAX, KnownCatalog, KnownIndex, Plan, Probe, assumed_ids, not_ready
 from .selections import invalid
 from .visible_matches import bounds_of_keys

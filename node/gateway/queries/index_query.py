@@ -1,140 +1,173 @@
-"""Answers GetByIndex: checks the query, gathers the matches of all partitions (coverage.py), and builds a page."""
+"""The edge of the pipeline for GetByIndex, which names its index and selects values in it, and for ListIndexes."""
 
 from collections.abc import Sequence
+from functools import partial
+
+from msgspec.structs import replace
 
 from ....api._internal.access_rules import Permissions, Right
-from ....api._internal.indexes.time_zones import abbreviated
+from ....api._internal.indexes.index_values import split_fields
 from ....api._internal.wire import page_token
-from ....api._internal.wire.merge import Match, Page
-from ....api.errors import InvalidRequest, Reason
-from ....api.limits import Limits
+from ....api._internal.wire.claims import whole_values
+from ....api._internal.wire.merge import Match
+from ....api._internal.wire.positions import position_in, token_of
 from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.topology import Topology, group_of_partition
-from ...runtime.slices import in_portions
+from ....ring.topology import Topology
 from ...statemachine.encoding import decode_row
-from ...statemachine.query_spec import (
-    Edges,
-    QuerySpec,
-)
-from ...storage import keyspace
-from ..leader.local_query import max_behind_ms
-from ..records import fill_record, incomplete_error, is_stale
-from .coverage import Coverage, GatheredPage, reading_of
+from ...statemachine.queries import sum_indexes
+from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
+from ...storage.keyspace import Bounds, bounds_after, bounds_from, split_pair
+from ..records import fill_record
+from .counts import count_page
+from .coverage import Coverage, Reading, groups_of, reading_of
+from .key_walk import is_walk
+from .pipeline import Pipeline
 from .plans import Plan
-from .shares import fill_share, fill_stored
-from .visible_matches import bounds_of_keys, visible_page
-
-PAGE_ITEMS_DEFAULT = 100
+from .responses import describe, fill_messages, fill_stored
+from .selected import Asking, Selection, has_claims, page_limit, plan_checksum
+from .selections import fields_of
+from .visible_matches import bounds_of_keys
+from .walk_positions import WalkPosition
+from .walked_entries import next_entries
 
 
 async def index_page(
-    coverage: Coverage,
+    pipeline: Pipeline,
     request: kv_pb2.GetByIndexRequest,
     topology: Topology,
     deadline: float,
     user: Permissions | None,
     plan: Plan,
-    *,
-    identity: Sequence[Edges] = (),
 ) -> kv_pb2.GetByIndexResponse:
-    """Return one page of the matches that the user may read. Raises InvalidRequest, and as `Coverage.gather`.
-
-    Its tokens are bound to `identity`, or else to that of the plan.
-    """
-    limits, bounds, groups = coverage.limits, plan.spec.source.bounds, plan.groups
-    checksum = page_token.query_checksum(
-        request.index, request.WhichOneof("match") or "", *(identity or plan.identity()), descending=request.descending
+    """One page of the matches that the user may read, or of their count. Raises InvalidRequest, and as `Pipeline`."""
+    response = kv_pb2.GetByIndexResponse()
+    fields = len(plan.definition.fields) if plan.definition else 1
+    claimed_by: Sequence[str] = ()
+    if has_claims(plan, topology):
+        if not plan.spec.source.ranges and whole_values(request, fields) is not None:
+            claimed_by = [request.index, *(each.index for each in request.where)]
+        if request.stored_format:
+            response.claims.name = plan.spec.source.index
+            response.claims.fields = fields
+    hides_keys = False
+    if user is not None and not user.allows(Right.READ):
+        plan = plan._replace(spec=plan.spec.with_test(key_prefixes=tuple(user.prefixes[Right.READ])))
+        hides_keys = True
+    selection = Selection(plan, bool(request.hash_tag), hides_keys, claimed_by)
+    is_count = request.count_only or request.count_by_value
+    asking = Asking(topology, deadline, user, reading_of(request), request.shares, request.explain and not is_count)
+    if is_count:
+        await (_list_entries if is_walk(request, topology) else _count)(pipeline, request, selection, asking, response)
+        return response
+    checksum = plan_checksum(plan, request.WhichOneof("match") or "", descending=request.descending)
+    limit = page_limit(request.limit, pipeline.coverage.limits)
+    spec = page_spec(
+        plan, limit, request.page_token, checksum, descending=request.descending, with_records=request.with_records
     )
-    prefixes = None if user is None or user.allows(Right.READ) else user.prefixes[Right.READ]
-    if prefixes and request.HasField("equals") and plan.definition is None:
-        bounds = bounds_of_keys(bounds, prefixes)
-    if request.page_token:
-        last = page_token.decode(request.page_token, checksum)
-        bounds = keyspace.bounds_after(bounds, last, descending=request.descending)
     if request.start_at:
-        bounds = keyspace.bounds_from(bounds, request.start_at, descending=request.descending)
-    spec = (
-        plan.spec.with_source(bounds=bounds, descending=request.descending)
-        .with_limits(matches_max=page_limit(request.limit, limits), examined_max=plan.spec.limits.matches_max)
-        .with_test(key_prefixes=prefixes or ())
-        .with_result(with_records=request.with_records)
-    )
-    response = kv_pb2.GetByIndexResponse(is_compound=plan.definition is not None and len(plan.definition.fields) > 1)
-    if request.shares:
-        checksum = page_token.share_checksum(checksum, plan.rebuilds)
-        return await fill_share(response, coverage, topology, spec, request.shares, checksum, deadline)
-    whole = GatheredPage(is_stale(request.consistency))
-    now = coverage.router.clock.now
-    began_at = now()
-
-    async def read(part: QuerySpec) -> Page:
-        gathered = await coverage.gather(groups, part, reading_of(request), deadline)
-        whole.missing = sorted({*whole.missing, *gathered.missing})
-        whole.behind_ms = max_behind_ms((whole.behind_ms, gathered.behind_ms))
-        response.examined = gathered.examined if prefixes is None else 0  # it would count the entries of hidden keys
-        if request.explain and prefixes is None:
-            explain_gathering(response.explanation, gathered, topology, now() - began_at)
-        return gathered.merge(part, groups)
-
-    if prefixes is None:
-        page = await read(spec)
-    else:
-        page = await visible_page(spec, read, coverage.router.clock, deadline) if prefixes else Page([], False, None)
+        spec = spec.with_source(bounds=bounds_from(spec.source.bounds, request.start_at, descending=request.descending))
+    found = await pipeline.page(selection, spec, asking)
+    describe(response, found, plan, topology, checksum)
+    response.is_compound = fields > 1
+    if found.page.more:
+        response.next_page_token = page_token.after_page(found.page, checksum)
     if request.stored_format:
-        fill_stored(response.stored, page.matches, with_records=spec.result.with_records)
+        fill_stored(response.stored, found.page.matches, with_records=request.with_records)
     else:
-        await fill_matches(response, page, groups, with_records=spec.result.with_records)
-    response.next_page_token = page_token.after_page(page, checksum)
-    whole.describe(response, topology)
-    if request.explain:
-        explain_plan(response.explanation, plan, now() - began_at if prefixes is None else 0)
+        await fill_messages(partial(_add_matches, request, response), found.page.matches, plan)
     return response
 
 
-async def fill_matches(
-    response: kv_pb2.GetByIndexResponse, page: Page, groups: Sequence[int], *, with_records: bool
+def page_spec(
+    plan: Plan, limit: int, token: bytes, checksum: bytes, *, descending: bool = False, with_records: bool = False
+) -> QuerySpec:
+    """The query for the matches after a token. Raises InvalidRequest."""
+    spec = plan.spec
+    source = spec.source
+    bounds = source.bounds
+    if spec.test.key_prefixes and source.before_keys == bounds.start:
+        bounds = bounds_of_keys(bounds, spec.test.key_prefixes)
+    if token:
+        bounds = bounds_after(bounds, page_token.decode(token, checksum), descending=descending)
+    if descending or bounds is not source.bounds:
+        source = replace(source, bounds=bounds, descending=descending)
+    limits = PageLimits(limit, spec.limits.bytes_max, examined_max=spec.limits.matches_max)
+    return QuerySpec(source, limits, spec.test, Output(with_records, spec.result.fields))
+
+
+def _add_matches(
+    request: kv_pb2.GetByIndexRequest, response: kv_pb2.GetByIndexResponse, matches: Sequence[Match]
 ) -> None:
-    add = response.matches.add
-
-    def fill(matches: Sequence[Match]) -> None:
-        for pair, row in matches:
-            value, key = keyspace.split_pair(pair)
-            match = add(key=key, index_value=value)  # in place: protobuf copies a message that is added to another
-            if with_records:
-                fill_record(match.record, key, decode_row(row))
-
-    try:
-        await in_portions(fill, page.matches)
-    except ValueError as error:  # a pair or a row that another node has sent
-        raise incomplete_error(groups) from error
+    add, with_records = response.matches.add, request.with_records
+    for pair, row in matches:
+        value, key = split_pair(pair)
+        match = add(key=key, index_value=value)  # in place: protobuf copies a message that is added to another
+        if with_records:
+            fill_record(match.record, key, decode_row(row))
 
 
-def explain_gathering(
-    explanation: kv_pb2.QueryExplanation, gathered: GatheredPage, topology: Topology, elapsed_s: float
+async def _count(
+    pipeline: Pipeline,
+    request: kv_pb2.GetByIndexRequest,
+    selection: Selection,
+    asking: Asking,
+    response: kv_pb2.GetByIndexResponse,
 ) -> None:
-    explanation.gather_ms = 1000 * elapsed_s
-    for answer, (node_id, groups, seconds) in zip(gathered.answers, gathered.sources, strict=True):
-        node = topology.node(node_id)
-        work = explanation.nodes.add(node=node.name if node else node_id, partitions=groups, elapsed_ms=1000 * seconds)
-        work.examined, work.matches = answer.examined, len(answer.matches)
+    plan = selection.plan
+    leading: list[int] = []
+    counted = 0
+    if request.count_by_value:
+        leading = [len(each.any_of.values) for each in fields_of(request, plan.definition) if each.HasField("any_of")]
+        fields = len(plan.definition.fields) if plan.definition else 1
+        counted = min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE
+    checksum = plan_checksum(plan, "values" if counted else "count")
+    found = await pipeline.count(selection, asking, request.page_token, checksum, fields=counted)
+    describe(response, found, plan, asking.topology, checksum)
+    response.next_page_token = found.count_token
+    is_one_field = counted > 0 and all(size == 1 for size in leading[: counted - 1])
+
+    def fill(values: Sequence[bytes]) -> None:
+        for value in values:
+            response.value_counts.add(
+                value=split_fields(value)[-1] if is_one_field else value, count=found.values[value]
+            )
+
+    await fill_messages(fill, sorted(found.values), plan)
 
 
-def explain_plan(explanation: kv_pb2.QueryExplanation, plan: Plan, elapsed_s: float) -> None:
-    explanation.fields.extend([abbreviated(str(each)) for each in plan.definition.fields] if plan.definition else ())
-    explanation.ranges, explanation.partitions = len(plan.spec.source.ranges) or 1, len(plan.groups)
-    explanation.route = explanation.ROUTE_ONE_PARTITION if plan.spec.test.hash_tag else explanation.ROUTE_ALL_PARTITIONS
-    explanation.merge_ms = max(0, 1000 * elapsed_s - explanation.gather_ms)
+async def _list_entries(
+    pipeline: Pipeline,
+    request: kv_pb2.GetByIndexRequest,
+    selection: Selection,
+    asking: Asking,
+    response: kv_pb2.GetByIndexResponse,
+) -> None:
+    checksum = plan_checksum(selection.plan, "entries")
+    start = position_in(request.page_token, checksum, WalkPosition) if request.page_token else None
+    pairs, following = await next_entries(pipeline.coverage, selection, asking, start)
+    pipeline.routes.add_read(has_tag=selection.has_tag)
+    response.next_page_token = token_of(following, checksum)
+    response.walked.SetInParent()
+
+    def fill(some: Sequence[bytes]) -> None:
+        entries = list(map(split_pair, some))
+        response.walked.values.extend([value for value, _ in entries])
+        response.walked.keys.extend([key for _, key in entries])
+
+    await fill_messages(fill, pairs, selection.plan)
 
 
-def groups_of(topology: Topology) -> Sequence[int]:
-    """The groups of all partitions, in order."""
-    return [group_of_partition(partition) for partition in range(topology.partitions)]
-
-
-def page_limit(asked: int, limits: Limits) -> int:
-    """The number of items in a page, if `asked` were requested; 0 means the default. Raises InvalidRequest."""
-    items_max = limits.page_items_max
-    if asked > items_max:
-        message = f"a page has at most {items_max} items, {asked} were requested"
-        raise InvalidRequest(Reason.PAGE_LIMIT_TOO_LARGE, message, {"limit": str(items_max), "asked": str(asked)})
-    return asked or min(PAGE_ITEMS_DEFAULT, items_max)
+async def index_sizes(
+    coverage: Coverage, request: kv_pb2.ListIndexesRequest, topology: Topology, deadline: float
+) -> kv_pb2.ListIndexesResponse:
+    """One page of the count of all indexes. Raises as `count_page`."""
+    source = Source(NO_INDEX, Bounds(b"", b""), all_indexes=True)
+    limits = PageLimits(coverage.limits.page_counted_max, coverage.limits.page_bytes_max)
+    plan = Plan(QuerySpec(source, limits, result=Output(count_only=True)), groups_of(topology), None, {})
+    asking, checksum = Asking(topology, deadline, None, Reading()), plan_checksum(plan, "indexes")
+    found = await count_page(coverage, Selection(plan), plan.spec, asking, request.page_token, checksum)
+    assert found.gathered is not None
+    response = kv_pb2.ListIndexesResponse(next_page_token=found.count_token)
+    for name, entries, size in sum_indexes(each for count in found.gathered.counts.values() for each in count.indexes):
+        response.indexes.add(name=name, entries=entries, bytes=size)
+    return response

@@ -6,50 +6,28 @@ See docs/internals/patches.md.
 """
 
 from collections.abc import Sequence
-from typing import Annotated, TypeVar
 
-import msgspec
 from msgspec.structs import replace
 
+from ....api._internal.keys import common_prefixes
 from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import Page, truncate_to_bytes
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
-from ...statemachine.query_spec import (
-    NO_INDEX,
-    PageLimits,
-    QuerySpec,
-    RecordTest,
-    Source,
-)
+from ...statemachine.queries import FILTERS_MAX, has_hash_tag
+from ...statemachine.query_spec import NO_INDEX, Edges, PageLimits, QuerySpec, RecordTest, Source, selected_entries
 from ...storage.keyspace import END, bounds_after, keys_with_prefix
 from .coverage import Coverage, Reading
-from .criteria_plans import QueryPlan
-from .visible_matches import SKIPPING_S_MAX
-
-Position = TypeVar("Position")
+from .selected import Selection
+from .visible_matches import skipping_until
+from .walk_positions import WalkPosition
 
 WALKS_LEVEL = 4
-"""From this feature level on every gateway can continue a walk that a client has begun."""
+"""From this feature level on every gateway can continue a walk that a client has begun, and a count."""
 
 SORTED_KEYS_MAX = 4_096
 """So many matches of an index are read at one moment and sorted, for each page again. Raising it makes pages dearer,
 and lowering it has more partitions scanned."""
-
-
-class WalkPosition(msgspec.Struct, array_like=True, frozen=True):
-    """The first `done` groups of a plan have been passed, and in the next `span` the keys up to `last_key`.
-
-    `must_scan`: these groups have more matches in the index than one read returns.
-    """
-
-    done: Annotated[int, msgspec.Meta(ge=0)]
-    span: Annotated[int, msgspec.Meta(ge=1)]
-    last_key: bytes = b""
-    must_scan: bool = False
-
-    def after_groups(self) -> "WalkPosition":
-        return WalkPosition(self.done + self.span, self.span)
 
 
 def is_walk(
@@ -59,47 +37,32 @@ def is_walk(
     return request.walk and (topology.feature_level >= WALKS_LEVEL or bool(request.page_token))
 
 
-def position_in(token: bytes, checksum: bytes, kind: type[Position]) -> Position:
-    """Raises InvalidRequest."""
-    try:
-        return msgspec.msgpack.decode(page_token.decode_position(token, checksum), type=kind)
-    except (msgspec.DecodeError, RecursionError) as error:
-        raise page_token.invalid_token("the page token is damaged") from error
-
-
-def token_of(position: msgspec.Struct | None, checksum: bytes) -> bytes:
-    return b"" if position is None else page_token.encode(msgspec.msgpack.encode(position), checksum)
-
-
 class KeyWalk:
-    """One call's part of a walk. A page has at most `limit` keys, of about `bytes_max` bytes."""
+    """One call's part of a walk. A page has as many keys as `limits` allow, by default as many as fit a response."""
 
     def __init__(
-        self,
-        *,
-        coverage: Coverage,
-        criteria: queries_pb2.Criteria,
-        planned: QueryPlan,
-        limit: int,
-        bytes_max: int,
-        deadline: float,
+        self, *, coverage: Coverage, selection: Selection, deadline: float, limits: PageLimits | None = None
     ) -> None:
+        examined_max = coverage.limits.page_examined_max
         self._coverage = coverage
-        self._criteria = criteria
-        self._planned = planned
-        self._limit = limit
-        self._bytes_max = bytes_max
+        self._selection = selection
         self._deadline = deadline
+        self._sorted = PageLimits(min(SORTED_KEYS_MAX, examined_max), coverage.limits.page_bytes_max, examined_max)
+        self._spec = replace(selection.plan.spec, limits=limits or self._sorted)
+        self.prefixes = common_prefixes(self._spec.test.key_prefixes or [b""], selection.key_prefix)
+        """Those of the keys that an index can have for the selection."""
 
     async def next_keys(self, start: WalkPosition | None) -> tuple[list[bytes], WalkPosition | None]:
         """Keys that have matched, and the position after them. None is the beginning, and in the result the end.
 
         It reads on while it finds nothing, so that the number of pages does not show how many entries are hidden.
-        Raises as `Coverage.gather`.
+        Raises InvalidRequest, and as `Coverage.gather`.
         """
-        clock, groups = self._coverage.router.clock, self._planned.plan.groups
-        stop_at = clock.now() + min(SKIPPING_S_MAX, (self._deadline - clock.now()) / 2)
+        clock, groups = self._coverage.router.clock, self._selection.plan.groups
+        stop_at = skipping_until(clock, self._deadline)
         position = start or WalkPosition(0, len(groups))
+        if len(position.last_key) > self._coverage.limits.key_bytes_max:
+            raise page_token.damaged_token()
         while some := groups[position.done : position.done + position.span]:
             keys, position = await self._step(some, position)
             if keys or clock.now() >= stop_at:
@@ -107,53 +70,65 @@ class KeyWalk:
         return [], None
 
     async def _step(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
-        spec, access = self._planned.plan.spec, self._planned.access
-        if access is None:
-            return await self._read_by_key(groups, spec, b"", position)
-        if position.must_scan:
-            return await self._read_by_key(groups, self._scan(), b"", position)
-        value, end, _ = spec.source.bounds.start.partition(END)
-        # The entries of one value are in the order of their keys. Those of a unique one may lack the prefix.
-        if access.whole_value is not None and end and not access.definition.unique:
-            return await self._read_by_key(groups, spec, value + end, position)
-        return await self._read_at_once(groups, position)
+        spec = self._spec
+        if position.must_scan and spec.source.index:
+            return await self._scan(groups, position)
+        before_keys = spec.source.before_keys
+        if before_keys is None or len(spec.test.key_prefixes) > 1:
+            return await self._read_at_once(groups, position)
+        if spec.test.key_prefixes:  # so that no position is a hidden key
+            spec = spec.with_source(bounds=keys_with_prefix(before_keys + spec.test.key_prefixes[0]))
+        return await self._read_by_key(groups, spec, before_keys, position)
 
-    def _scan(self) -> QuerySpec:
-        return QuerySpec(
-            source=Source(index=NO_INDEX, bounds=keys_with_prefix(self._criteria.prefix)),
-            limits=PageLimits(
-                matches_max=self._limit, bytes_max=self._bytes_max, examined_max=self._coverage.limits.page_examined_max
-            ),
-            test=RecordTest(hash_tag=self._criteria.hash_tag, filter=self._planned.filter),
-        )
+    async def _scan(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
+        """Finds the matches of an index among the records, under one prefix after the other."""
+        spec, passed = self._spec, position.last_key
+        tag = spec.test.hash_tag
+        scan = QuerySpec(Source(NO_INDEX, spec.source.bounds), spec.limits, RecordTest(filter=spec.test.filter))
+        if self._selection.criteria_prefix is None:
+            scan = scan.with_source(declared=spec.source.declared).with_test(where=self._entry_conditions())
+        left = sorted(each for each in self.prefixes if each >= passed[: len(each)])
+        for prefix in left:
+            part = scan.with_source(bounds=keys_with_prefix(prefix))
+            keys, following = await self._read_by_key(groups, part, b"", position)
+            if keys and following.done > position.done and prefix != left[-1]:
+                following = replace(position, last_key=keys[-1])
+            if keys or following.done == position.done:
+                return [key for key in keys if not tag or has_hash_tag(key, tag)], following
+        return [], position.after_groups()
+
+    def _entry_conditions(self) -> Sequence[Edges]:
+        test = self._spec.test
+        if test.once:  # then they end with the selection itself
+            return test.where
+        # Release 0.3.0 takes no more. That only lets more keys through to a deletion, which tests all conditions.
+        return [selected_entries(self._spec), *test.where][:FILTERS_MAX]
 
     async def _read_by_key(
-        self, groups: Sequence[int], spec: QuerySpec, before_key: bytes, position: WalkPosition
+        self, groups: Sequence[int], spec: QuerySpec, before_keys: bytes, position: WalkPosition
     ) -> tuple[list[bytes], WalkPosition]:
-        """For a query each of whose pairs is `before_key` and a key."""
-        spec = spec.with_limits(matches_max=self._limit, bytes_max=self._bytes_max)
+        """For a query each of whose pairs is `before_keys` and a key."""
         if position.last_key:
-            spec = spec.with_source(
-                bounds=bounds_after(spec.source.bounds, before_key + position.last_key, descending=False)
-            )
+            last = before_keys + position.last_key
+            spec = spec.with_source(bounds=bounds_after(spec.source.bounds, last, descending=False))
         page = await self._read(groups, spec)
-        keys = [pair.removeprefix(before_key) for pair, _ in page.matches]
+        keys = [pair.removeprefix(before_keys) for pair, _ in page.matches]
         if not page.more:
             return keys, position.after_groups()
         assert page.resume is not None, "a page that is not the last one has an end"
-        return keys, replace(position, last_key=page.resume.removeprefix(before_key))
+        return keys, replace(position, last_key=page.resume.removeprefix(before_keys))
 
     async def _read_at_once(self, groups: Sequence[int], position: WalkPosition) -> tuple[list[bytes], WalkPosition]:
         """Only a read that has all matches of a partition, at one moment (P4), can be sorted by key."""
-        spec = self._planned.plan.spec
-        page = await self._read(groups, spec.with_limits(matches_max=min(spec.limits.matches_max, SORTED_KEYS_MAX)))
+        limits = self._spec.limits
+        page = await self._read(groups, replace(self._spec, limits=self._sorted))
         if page.more and (len(groups) == 1 or position.last_key):
             return [], replace(position, must_scan=True)
         if page.more:
             return [], replace(position, span=len(groups) // 2)
         found = {pair.partition(END)[2] for pair, _ in page.matches}
         left = [(key, b"") for key in sorted(found) if key > position.last_key]
-        keys = [key for key, _ in truncate_to_bytes(left[: self._limit], self._bytes_max)]
+        keys = [key for key, _ in truncate_to_bytes(left[: limits.matches_max], limits.bytes_max)]
         return keys, position.after_groups() if len(keys) == len(left) else replace(position, last_key=keys[-1])
 
     async def _read(self, groups: Sequence[int], spec: QuerySpec) -> Page:

@@ -1,11 +1,12 @@
-"""Answers Scan: pages of records in the order of their keys.
+"""The edge of the pipeline for Scan: a query whose pairs are the keys of records.
 
-A scan is a query whose pairs are keys. Nodes are queried, and their answers merged, as for an index query
-(coverage.py). A scan of a segment asks only the partitions of that segment, and one of a hash tag only its partition.
+A scan of a segment asks only the partitions of that segment, and one of a hash tag only its partition.
 """
 
 from collections.abc import Sequence
 from typing import TypeAlias
+
+from msgspec.structs import replace
 
 from ....api._internal.wire import page_token
 from ....api._internal.wire.hash_tags import tagged_key
@@ -15,80 +16,85 @@ from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
-from ...runtime.slices import ITEM_WORK, in_portions
+from ...runtime.slices import ITEM_WORK
 from ...statemachine.encoding import decode_row
-from ...statemachine.query_spec import (
-    NO_INDEX,
-    Output,
-    PageLimits,
-    QuerySpec,
-    RecordTest,
-    Source,
-)
+from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Source
 from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_between, keys_with_prefix
-from ..records import fill_record, incomplete_error
-from .coverage import Coverage, PageRequest, reading_of
-from .filters import filter_identity, filter_of
-from .index_query import groups_of, page_limit
-from .shares import fill_share, fill_stored
+from ..records import fill_record
+from .coverage import groups_of, reading_of
+from .filters import filter_of
+from .pipeline import Pipeline
+from .plans import Plan
+from .responses import describe, fill_messages, fill_stored
+from .selected import Asking, Selection, page_limit, plan_checksum
 
 RangeRequest: TypeAlias = kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
 
 
 async def scan_page(
-    coverage: Coverage, request: kv_pb2.ScanRequest, topology: Topology, deadline: float
+    pipeline: Pipeline, request: kv_pb2.ScanRequest, topology: Topology, deadline: float
 ) -> kv_pb2.ScanResponse:
-    """Return one page of records. Raises InvalidRequest; Incomplete and DataLoss unless `allow_partial`."""
-    limits = coverage.limits
+    """One page of records, or of their count. Raises InvalidRequest, and as `Pipeline`."""
+    selection = scanned(request, topology, pipeline.coverage.limits)
+    asking = Asking(topology, deadline, None, reading_of(request), request.shares)
+    response = await (_count if request.count_only else _records)(pipeline, request, selection, asking)
+    if not request.filter:
+        response.examined = 0
+    return response
+
+
+def scanned(request: kv_pb2.ScanRequest, topology: Topology, limits: Limits) -> Selection:
+    """Raises InvalidRequest."""
     check_selection(request, limits)
-    bounds = selected_keys(request)
-    groups = selected_groups(request, topology)
-    kind = (request.WhichOneof("match") or "") + segment_name(request)
-    wanted = filter_of(request, topology)
-    checksum = page_token.query_checksum(
-        NO_INDEX, kind, bounds, *filter_identity(wanted), descending=request.descending
-    )
-    if request.page_token:
-        last = page_token.decode_position(request.page_token, checksum)
-        bounds = bounds_after(bounds, last, descending=request.descending)
     spec = QuerySpec(
-        source=Source(
-            index=NO_INDEX,
-            bounds=bounds_from(bounds, request.start_at, descending=request.descending),
-            descending=request.descending,
-        ),
-        limits=PageLimits(
-            matches_max=page_limit(request.limit, limits),
-            bytes_max=limits.page_bytes_max,
-            examined_max=limits.page_examined_max,
-        ),
-        test=RecordTest(filter=wanted),
-        result=Output(with_records=not request.keys_only),
+        source=Source(NO_INDEX, selected_keys(request)),
+        limits=PageLimits(limits.page_counted_max, limits.page_bytes_max, limits.page_examined_max),
+        test=RecordTest(filter=filter_of(request, topology)),
     )
-    if request.shares:
-        return await fill_share(kv_pb2.ScanResponse(), coverage, topology, spec, request.shares, checksum, deadline)
-    gathered = await coverage.gather(groups, spec, reading_of(request), deadline)
-    page = gathered.merge(spec, groups)
-    response = kv_pb2.ScanResponse(next_page_token=page_token.after_page(page, checksum))
-    gathered.describe(response, topology)
-    if request.filter:
-        response.examined = gathered.examined
+    return Selection(Plan(spec, selected_groups(request, topology), None, {}), has_tag=tagged_key(request) is not None)
+
+
+async def _count(
+    pipeline: Pipeline, request: kv_pb2.ScanRequest, selection: Selection, asking: Asking
+) -> kv_pb2.ScanResponse:
+    plan, token = selection.plan, request.page_token
+    checksum = plan_checksum(plan, "count" + segment_name(request))
+    if token and selection.has_tag:
+        group = int.from_bytes(page_token.decode_position(token, checksum)[: page_token.GROUP_BYTES])
+        if group not in plan.groups:  # the token is from an earlier release, which counts in all partitions
+            selection = Selection(plan._replace(groups=groups_of(asking.topology)))
+    found = await pipeline.count(selection, asking, token, checksum)
+    response = kv_pb2.ScanResponse(next_page_token=found.count_token)
+    describe(response, found, plan, asking.topology, checksum)
+    return response
+
+
+async def _records(
+    pipeline: Pipeline, request: kv_pb2.ScanRequest, selection: Selection, asking: Asking
+) -> kv_pb2.ScanResponse:
+    plan, descending, with_records = selection.plan, request.descending, not request.keys_only
+    checksum = plan_checksum(plan, (request.WhichOneof("match") or "") + segment_name(request), descending=descending)
+    bounds = bounds_from(plan.spec.source.bounds, request.start_at, descending=descending)
+    if request.page_token:
+        bounds = bounds_after(bounds, page_token.decode_position(request.page_token, checksum), descending=descending)
+    limits = replace(plan.spec.limits, matches_max=page_limit(request.limit, pipeline.coverage.limits))
+    spec = QuerySpec(Source(NO_INDEX, bounds, descending), limits, plan.spec.test, Output(with_records))
+    found = await pipeline.page(selection, spec, asking)
+    response = kv_pb2.ScanResponse(next_page_token=page_token.after_page(found.page, checksum))
+    describe(response, found, plan, asking.topology, checksum)
     if request.stored_format:
-        fill_stored(response.stored, page.matches, with_records=spec.result.with_records)
+        fill_stored(response.stored, found.page.matches, with_records=with_records)
         return response
     add = response.records.add
 
     def fill(matches: Sequence[Match]) -> None:
         for key, row in matches:
-            if spec.result.with_records:
+            if with_records:
                 fill_record(add(), key, decode_row(row))
             else:
                 add(key=key)
 
-    try:
-        await in_portions(fill, page.matches, ITEM_WORK // 2)
-    except ValueError as error:  # a row that another node has sent
-        raise incomplete_error(groups) from error
+    await fill_messages(fill, found.page.matches, plan, ITEM_WORK // 2)
     return response
 
 
@@ -110,11 +116,11 @@ def selected_keys(request: RangeRequest) -> Bounds:
     return keys_between(request.range.start, request.range.end if request.range.HasField("end") else None)
 
 
-def selected_groups(request: PageRequest, topology: Topology) -> Sequence[int]:
+def selected_groups(request: kv_pb2.ScanRequest, topology: Topology) -> Sequence[int]:
     """The group of the request's hash tag, those of its segment, or all. Raises InvalidRequest."""
     if (key := tagged_key(request)) is not None:
         return [group_of_partition(partition_of(key, topology.partitions))]
-    if not isinstance(request, kv_pb2.ScanRequest) or not request.HasField("segment"):
+    if not request.HasField("segment"):
         return groups_of(topology)
     number, total, partitions = request.segment.number, request.segment.total, topology.partitions
     if not number < total <= partitions or total.bit_count() != 1:
@@ -127,8 +133,8 @@ def selected_groups(request: PageRequest, topology: Topology) -> Sequence[int]:
     return [group_of_partition(partition) for partition in range(number * size, (number + 1) * size)]
 
 
-def segment_name(request: PageRequest) -> str:
+def segment_name(request: kv_pb2.ScanRequest) -> str:
     """The request's segment for the checksum of its page tokens; empty if it has none."""
-    if not isinstance(request, kv_pb2.ScanRequest) or not request.HasField("segment"):
+    if not request.HasField("segment"):
         return ""
     return f" {request.segment.number}/{request.segment.total}"

@@ -10,28 +10,25 @@ from contextlib import nullcontext
 from functools import partial
 from typing import TypeAlias
 
-from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.access_rules import Right
 from ....api._internal.documents.json_texts import has_many_values
 from ....api._internal.indexes.index_definitions import DEFINITIONS_MAX
-from ....api._internal.wire.claims import whole_values
-from ....api._internal.wire.merge import Match, Page
+from ....api._internal.wire.merge import NodeMatches, Page
 from ....api.errors import Overloaded, Reason, RingholdError, Unavailable, error_for
 from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupRequest, Request
-from ....api.proto.ringhold.v1 import kv_pb2
-from ....ring.topology import Topology
 from ...peers.exchange import RequestLost
 from ...replication.pending import NotLeader, keys_locked
 from ...runtime.slices import with_pauses
 from ...statemachine.queries import RowsDamaged, meets, projected
+from ...statemachine.query_spec import QuerySpec
 from ...storage.keyspace import END, escape
 from ..leader.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
 from ..transactions.claims import group_of_claim
-from .coverage import Coverage, reading_of
+from .coverage import Coverage, GatheredPage, Reading
+from .explanations import explain_gathering, explained
 from .filters import row_matches
-from .index_query import explain_plan, fill_matches, page_limit
 from .plans import Plan, probe_of
-from .routes import RouteCounts
-from .shares import fill_stored
+from .selected import Asking, Found, Selection
 
 COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
 """With more, most are those of dropped indexes, and all are forgotten."""
@@ -39,15 +36,14 @@ COMPLETE_IDS_MAX = 4 * DEFINITIONS_MAX
 UNANSWERED_MAX = 3
 """Then the only copy of the claim is damaged, or its leader is of version 0.3.0, which gives no reason."""
 
-Found: TypeAlias = Holder | RingholdError | None
+Told: TypeAlias = Holder | RingholdError | None
 """What the leader of a claim says: the holder, an error that may pass, or nothing."""
 
 
 class UniqueLookups:
     """The lookups of one gateway."""
 
-    def __init__(self, *, coverage: Coverage, local_claims: LocalClaims, routes: RouteCounts) -> None:
-        self._routes = routes
+    def __init__(self, *, coverage: Coverage, local_claims: LocalClaims) -> None:
         self._coverage = coverage
         self._router = coverage.router
         self._local_claims = local_claims
@@ -55,97 +51,46 @@ class UniqueLookups:
         self._complete_ids: set[int] = set()
         """The indexes that were ready everywhere at once. Only a drop ends that, which the claim's leader checks."""
 
-    async def answer(
-        self,
-        request: kv_pb2.GetByIndexRequest,
-        topology: Topology,
-        deadline: float,
-        user: Permissions | None,
-        ask_partitions: Callable[[Plan], Awaitable[kv_pb2.GetByIndexResponse]],
-        plan: Plan,
-    ) -> kv_pb2.GetByIndexResponse:
-        """The response to any query: by its claim if possible, otherwise that of `ask_partitions`. Raises as that."""
-        known = plan.declared.get(request.index)
-        has_claims = known is not None and known.claims_cluster_id == topology.cluster_id
-        fields = len(plan.definition.fields) if plan.definition else 1
-        response = None
-        if (
-            has_claims
-            and not request.shares
-            and not plan.spec.source.ranges
-            and whole_values(request, fields) is not None
-        ):
-            response = await self.look_up(request, topology, deadline, user, plan)
-        if response is None:
-            response = await ask_partitions(plan)
-            self._routes.add(request)
-        else:
-            self._routes.add_lookup()
-        if has_claims and request.stored_format:
-            response.claims.name = plan.spec.source.index
-            response.claims.fields = fields
-        return response
-
-    async def look_up(
-        self,
-        request: kv_pb2.GetByIndexRequest,
-        topology: Topology,
-        deadline: float,
-        user: Permissions | None,
-        plan: Plan,
-    ) -> kv_pb2.GetByIndexResponse | None:
+    async def look_up(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found | None:
         """None if all partitions must be asked. They also give the error, if there is one."""
-        sees_all = user is None or user.allows(Right.READ)
+        plan, test, user, sees_all = selection.plan, spec.test, asking.user, asking.sees_all
         prefixes = () if user is None or sees_all else tuple(user.prefixes[Right.READ])
         if not sees_all and not prefixes:
             return None
-        if not request.count_only:
-            page_limit(request.limit, self._coverage.limits)
-        spec = plan.spec
         value = stored_value(plan)
-        lookup = Lookup(escape(spec.source.index.encode()) + value, assumed_ids(request, plan), prefixes)
-        group = group_of_claim(lookup.entry, topology.partitions)
+        ids = {name: plan.declared[name].id if name in plan.declared else NOT_DECLARED for name in selection.claimed_by}
+        lookup = Lookup(escape(spec.source.index.encode()) + value, ids, prefixes)
+        group = group_of_claim(lookup.entry, asking.topology.partitions)
         began_at = self._router.clock.now()
-        holder = await self._holder(group, lookup, request, plan, deadline)
+        holder = await self._holder(group, lookup, selection.claimed_by, plan, asking.deadline)
         if holder is None:
             return None
+        is_match = holder.key and holder.key.startswith(test.key_prefixes or b"")
         try:
-            is_match = holder.key and (not spec.test.where or meets(group, holder.row, spec.test.where))
+            is_match = is_match and (not test.where or meets(group, holder.row, test.where))
         except RowsDamaged:  # a row that another node has sent
             return None
-        needs_memory = (spec.test.filter is not None or spec.result.fields) and has_many_values(holder.row)
+        needs_memory = (test.filter is not None or spec.result.fields) and has_many_values(holder.row)
         async with self._large_turn if needs_memory else nullcontext():  # one at a time (P12)
-            if is_match and spec.test.filter is not None:
-                is_match = await row_matches(spec.test.filter, holder.row)
-            response = await page_of(request, plan, [(value + holder.key, holder.row)] if is_match else [], group)
-        response.topology_epoch = topology.epoch
-        if sees_all and holder.key:
-            response.examined = 1
-        if request.explain and not request.count_only:
-            explained = response.explanation
-            explain_plan(explained, plan, 0)
-            explained.route = explained.ROUTE_CLAIM
-            explained.partitions = holder.partitions
-            if sees_all:
-                self._explain_work(response, topology, group, began_at)
-        return response
-
-    def _explain_work(self, response: kv_pb2.GetByIndexResponse, topology: Topology, group: int, began: float) -> None:
-        """The leader of the claim has done all of it."""
-        explained = response.explanation
-        explained.gather_ms = 1000 * (self._router.clock.now() - began)
-        leader = self._router.pick_target(group)
-        node = topology.node(leader)
-        explained.nodes.add(
-            node=node.name if node else leader,
-            partitions=explained.partitions,
-            examined=response.examined,
-            matches=len(response.matches) + len(response.stored.pairs),
-            elapsed_ms=explained.gather_ms,
-        )
+            if is_match and test.filter is not None:
+                is_match = await row_matches(test.filter, holder.row)
+            matches = [(value + holder.key, holder.row)] if is_match else []
+            if spec.result.fields and spec.result.with_records:
+                matches = await with_pauses(projected(matches, spec.result.fields))
+        found = Found(Page(matches, False, None), examined=1 if sees_all and holder.key else 0)
+        if asking.explains:
+            found.explanation = explained(selection)
+            found.explanation.route = found.explanation.ROUTE_CLAIM
+            found.explanation.partitions = holder.partitions
+            if sees_all:  # the leader of the claim has done all the work
+                elapsed_s = self._router.clock.now() - began_at
+                work = GatheredPage(is_stale=False, answers=[NodeMatches(matches, False, found.examined)])
+                work.sources = [(self._router.pick_target(group), holder.partitions, elapsed_s)]
+                explain_gathering(found.explanation, work, asking.topology, elapsed_s)
+        return found
 
     async def _holder(
-        self, group: int, lookup: Lookup, request: kv_pb2.GetByIndexRequest, plan: Plan, deadline: float
+        self, group: int, lookup: Lookup, names: Sequence[str], plan: Plan, deadline: float
     ) -> Holder | None:
         """None if the claim can't be read. Raises as `Coverage.gather`, and KeysLocked.
 
@@ -155,8 +100,7 @@ class UniqueLookups:
 
         async def confirm() -> None:
             """Raises unless each partition has the indexes of the query ready."""
-            names = [request.index, *(each.index for each in request.where)]
-            await self._coverage.gather(plan.groups, probe_of(names, plan.declared), reading_of(request), deadline)
+            await self._coverage.gather(plan.groups, probe_of(names, plan.declared), Reading(), deadline)
 
         failures = unanswered = 0
         while True:
@@ -184,7 +128,7 @@ class UniqueLookups:
 
     async def _learn_complete(
         self, group: int, lookup: Lookup, ids: Sequence[int], confirm: Callable[[], Awaitable[None]], deadline: float
-    ) -> Found:
+    ) -> Told:
         """Note the indexes as complete if they are. Returns the last answer of the leader, and raises as `confirm`.
 
         The partition of a claim may have finished its build while another has not yet claimed the value.
@@ -204,7 +148,7 @@ class UniqueLookups:
             self._complete_ids.update(ids)
         return after
 
-    async def _find(self, group: int, lookup: Lookup, deadline: float) -> Found:
+    async def _find(self, group: int, lookup: Lookup, deadline: float) -> Told:
         """It gets the time of one attempt, and leaves at least half the time."""
         router = self._router
         now = router.clock.now()
@@ -230,13 +174,6 @@ class UniqueLookups:
         return Holder(found.key, found.row, found.partitions, found.catalog_version) if found.partitions else None
 
 
-def assumed_ids(request: kv_pb2.GetByIndexRequest, plan: Plan) -> dict[str, int]:
-    ids = {name: each.id for name, each in plan.declared.items()}
-    for condition in request.where:
-        ids.setdefault(condition.index, NOT_DECLARED)
-    return ids
-
-
 def is_compound(plan: Plan) -> bool:
     return plan.definition is not None and len(plan.definition.fields) > 1
 
@@ -245,21 +182,3 @@ def stored_value(plan: Plan) -> bytes:
     """The one value of a query as a pair begins with it. The range of a compound one is that of a prefix."""
     start = plan.spec.source.bounds.start
     return start + END if is_compound(plan) else start
-
-
-async def page_of(
-    request: kv_pb2.GetByIndexRequest, plan: Plan, matches: list[Match], group: int
-) -> kv_pb2.GetByIndexResponse:
-    """The last page of a query or a count that has these matches."""
-    response = kv_pb2.GetByIndexResponse()
-    if request.count_only:
-        response.count = len(matches)
-        return response
-    response.is_compound = is_compound(plan)
-    if plan.spec.result.fields and request.with_records:
-        matches = await with_pauses(projected(matches, plan.spec.result.fields))
-    if request.stored_format:
-        fill_stored(response.stored, matches, with_records=request.with_records)
-    else:
-        await fill_matches(response, Page(matches, False, None), [group], with_records=request.with_records)
-    return response

@@ -11,13 +11,16 @@ from ....api._internal.keys import prefix_end
 from ....api._internal.wire.merge import Match, Page, response_bytes, truncate_to_bytes
 from ...runtime.clock import Clock
 from ...statemachine.queries import has_key_prefix
-from ...statemachine.query_spec import (
-    QuerySpec,
-)
+from ...statemachine.query_spec import QuerySpec
 from ...storage.keyspace import END, Bounds, bounds_after, make_pair, split_pair
 
 SKIPPING_S_MAX = 1.0
 """Then a page ends, full or not (P12). Lowering it lets users see smaller numbers of hidden entries as short pages."""
+
+
+def skipping_until(clock: Clock, deadline: float) -> float:
+    """The time after which a call begins no further read for its page."""
+    return clock.now() + min(SKIPPING_S_MAX, (deadline - clock.now()) / 2)
 
 
 async def visible_page(
@@ -27,7 +30,7 @@ async def visible_page(
 
     One match more than the page has room for shows that there is a next page.
     """
-    stop_at = clock.now() + min(SKIPPING_S_MAX, (deadline - clock.now()) / 2)
+    stop_at = skipping_until(clock, deadline)
     rest = spec.with_limits(matches_max=spec.limits.matches_max + 1)
     matches: list[Match] = []
     passed = b""

@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 
 from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.keys import common_prefixes
 from ....api.errors import Incomplete, InvalidRequest, Overloaded, Reason, RingholdError, error_for, format_key
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1.kv_pb2 import ScanRequest
@@ -13,7 +14,6 @@ from ....api.proto.ringhold.v1.usage_pb2 import CountUsageRequest, CountUsageRes
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.supervisor import Supervisor
 from ..queries.scan import check_selection, selected_groups
-from ..queries.sweep import common_prefixes
 from ..records import incomplete_error
 from ..routing.router import Router
 from .counting import Count, TreeSpec

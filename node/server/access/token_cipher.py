@@ -14,6 +14,7 @@ from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.wire.page_token import check_intact, invalid_token
 from ....api.errors import InvalidRequest
 from ....api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest
+from ....api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ....gossip.cluster_secrets import ClusterSecrets, prove
 
 if TYPE_CHECKING:
@@ -42,7 +43,7 @@ def with_encrypted_tokens(
 
 def is_made_by_client(request: Any, user: Permissions) -> bool:
     """A client that has merged a page itself makes a plain token. Its user may read all keys anyway."""
-    if not isinstance(request, GetByIndexRequest) or not user.allows(Right.READ):
+    if not isinstance(request, GetByIndexRequest | QueryRequest) or not user.allows(Right.READ):
         return False
     try:
         check_intact(request.page_token)

@@ -9,6 +9,7 @@ from ringhold.api._internal.aggregates.aggregations import decode_aggregation
 from ringhold.api._internal.aggregates.notation import NamedAggregation
 from ringhold.api._internal.aggregates.results import Report
 from ringhold.api._internal.slicing import finished
+from ringhold.api._internal.wire import page_token
 from ringhold.api.errors import Incomplete, InvalidRequest
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart, Aggregation
@@ -24,7 +25,7 @@ def check(data: bytes) -> None:
     with suppress(InvalidRequest):
         decode_aggregation(Aggregation(refuse_if=data.decode(errors="replace")).SerializeToString())
     with suppress(InvalidRequest):
-        Progress.decode(data, Limits()).left_of(range(1, 33))
+        Progress.decode(page_token.encode(data, bytes(8)), bytes(8), Limits()).left_of(range(1, 33))
     with suppress(DecodeError, Incomplete):
         report_of(FIXED, [AggregatePart.FromString(data)])
     field, *values = data.split(b"\n")

@@ -7,19 +7,19 @@ from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire import page_token
+from ringhold.api._internal.wire.positions import Cursor, position_in
 from ringhold.api.errors import InvalidRequest
+from ringhold.node.gateway.queries.counts import Begun
 from ringhold.node.gateway.queries.field_bounds import Scope
 from ringhold.node.gateway.queries.index_advice import advice_on, needs_index
 from ringhold.node.gateway.queries.index_choice import access_to, parse_order
-from ringhold.node.gateway.queries.key_walk import WalkPosition, position_in
-from ringhold.node.gateway.queries.query_pages import Cursor
-from ringhold.node.gateway.queries.sweep import SweepPosition
+from ringhold.node.gateway.queries.walk_positions import SweepPosition, WalkPosition
 from ringhold.node.storage.keyspace import leading_fields
 
 
 def check(data: bytes) -> None:
     """What is valid has ascending ranges, or an error that says what to create."""
-    for kind in (Cursor, WalkPosition, SweepPosition):
+    for kind in (Cursor, WalkPosition, SweepPosition, Begun):
         with suppress(InvalidRequest):
             position_in(page_token.encode(data, bytes(8)), bytes(8), kind)
     assert data.startswith(leading_fields(data, 2))

@@ -7,7 +7,6 @@ from itertools import product
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 from support.client_core import set_request
 from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import pass_time, virtual_time
@@ -60,7 +59,10 @@ async def test_hidden_entries_change_no_page(is_mixed: bool, monkeypatch: pytest
     """Not its matches, not its token, and not whether there is one. There are more of them than a node examines."""
     if is_mixed:
         query_spec = service.query_spec
-        as_old_node = lambda request: replace(query_spec(request), key_prefixes=(), examined_max=10_000)  # noqa: E731
+
+        def as_old_node(request):
+            return query_spec(request).with_test(key_prefixes=()).with_limits(examined_max=10_000)
+
         monkeypatch.setattr(service, "query_spec", as_old_node)
     queries = [each for each in QUERIES if each.with_records or not is_mixed]
     async with small_cluster(limits=LIMITS) as cluster:

@@ -513,12 +513,14 @@ class GetByIndexResponse(_message.Message):
     def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ...) -> None: ...
 
 class IndexClaims(_message.Message):
-    __slots__ = ("name", "fields")
+    __slots__ = ("name", "fields", "paths")
     NAME_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
+    PATHS_FIELD_NUMBER: _ClassVar[int]
     name: str
     fields: int
-    def __init__(self, name: _Optional[str] = ..., fields: _Optional[int] = ...) -> None: ...
+    paths: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., fields: _Optional[int] = ..., paths: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueryExplanation(_message.Message):
     __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms", "route", "index", "advice")
@@ -953,17 +955,21 @@ class StoredMatches(_message.Message):
     def __init__(self, format: _Optional[int] = ..., pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class PageShare(_message.Message):
-    __slots__ = ("partitions", "query_checksum", "has_more", "read_until", "page_bytes_max", "counts")
+    __slots__ = ("partitions", "query_checksum", "has_more", "read_until", "page_bytes_max", "counts", "choice", "count_checksum")
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     QUERY_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
     READ_UNTIL_FIELD_NUMBER: _ClassVar[int]
     PAGE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
+    CHOICE_FIELD_NUMBER: _ClassVar[int]
+    COUNT_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     partitions: _containers.RepeatedScalarFieldContainer[int]
     query_checksum: bytes
     has_more: bool
     read_until: bytes
     page_bytes_max: int
     counts: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, partitions: _Optional[_Iterable[int]] = ..., query_checksum: _Optional[bytes] = ..., has_more: bool = ..., read_until: _Optional[bytes] = ..., page_bytes_max: _Optional[int] = ..., counts: _Optional[_Iterable[int]] = ...) -> None: ...
+    choice: int
+    count_checksum: bytes
+    def __init__(self, partitions: _Optional[_Iterable[int]] = ..., query_checksum: _Optional[bytes] = ..., has_more: bool = ..., read_until: _Optional[bytes] = ..., page_bytes_max: _Optional[int] = ..., counts: _Optional[_Iterable[int]] = ..., choice: _Optional[int] = ..., count_checksum: _Optional[bytes] = ...) -> None: ...

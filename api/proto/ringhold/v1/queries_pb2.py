@@ -16,7 +16,7 @@ from ringhold.api.proto.ringhold.v1 import aggregates_pb2 as ringhold_dot_api_do
 from ringhold.api.proto.ringhold.v1 import kv_pb2 as ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_kv__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n,ringhold/api/proto/ringhold/v1/queries.proto\x12\x0bringhold.v1\x1a/ringhold/api/proto/ringhold/v1/aggregates.proto\x1a\'ringhold/api/proto/ringhold/v1/kv.proto\"P\n\x08\x43riteria\x12\x0e\n\x06\x66ilter\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\x12\x10\n\x08hash_tag\x18\x03 \x01(\x0c\x12\x12\n\nallow_scan\x18\x04 \x01(\x08\"\x99\x02\n\x0cQueryRequest\x12\'\n\x08\x63riteria\x18\x01 \x01(\x0b\x32\x15.ringhold.v1.Criteria\x12\x10\n\x08order_by\x18\x02 \x03(\t\x12\r\n\x05limit\x18\x03 \x01(\r\x12\x12\n\npage_token\x18\x04 \x01(\x0c\x12\x12\n\ncount_only\x18\x05 \x01(\x08\x12\x0f\n\x07\x65xplain\x18\x06 \x01(\x08\x12-\n\x0b\x63onsistency\x18\x07 \x01(\x0e\x32\x18.ringhold.v1.Consistency\x12\x0e\n\x06\x66ields\x18\x08 \x03(\t\x12\x15\n\rstored_format\x18\x18 \x01(\r\x12\x10\n\x08start_at\x18\x19 \x01(\x0c\x12\x10\n\x08reversed\x18\x1a \x01(\x08\x12\x0c\n\x04walk\x18\x1b \x01(\x08\"\xfc\x02\n\rQueryResponse\x12$\n\x07records\x18\x01 \x03(\x0b\x32\x13.ringhold.v1.Record\x12\r\n\x05\x63ount\x18\x02 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\x0c\x12\x1b\n\x13previous_page_token\x18\x04 \x01(\x0c\x12\x10\n\x08\x65xamined\x18\x05 \x01(\x04\x12\x32\n\x0b\x65xplanation\x18\x06 \x01(\x0b\x32\x1d.ringhold.v1.QueryExplanation\x12\x16\n\x0etopology_epoch\x18\x07 \x01(\x04\x12\r\n\x05stale\x18\x08 \x01(\x08\x12\x16\n\tbehind_ms\x18\t \x01(\x04H\x00\x88\x01\x01\x12*\n\x06stored\x18\x18 \x01(\x0b\x32\x1a.ringhold.v1.StoredMatches\x12\x18\n\x10\x66irst_page_token\x18\x19 \x01(\x0c\x12\'\n\x06walked\x18\x1a \x01(\x0b\x32\x17.ringhold.v1.WalkedKeysB\x0c\n\n_behind_ms\"~\n\x10\x41ggregateRequest\x12\'\n\x08\x63riteria\x18\x01 \x01(\x0b\x32\x15.ringhold.v1.Criteria\x12-\n\x0b\x61ggregation\x18\x02 \x01(\x0b\x32\x18.ringhold.v1.Aggregation\x12\x12\n\npage_token\x18\x03 \x01(\x0c\"i\n\x11\x41ggregateResponse\x12)\n\x05parts\x18\x01 \x03(\x0b\x32\x1a.ringhold.v1.AggregatePart\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\x0c\x12\x10\n\x08\x65xamined\x18\x03 \x01(\x04\"\x99\x01\n\x13PatchMatchesRequest\x12\'\n\x08\x63riteria\x18\x01 \x01(\x0b\x32\x15.ringhold.v1.Criteria\x12!\n\x05\x65\x64its\x18\x02 \x01(\x0b\x32\x12.ringhold.v1.Edits\x12\x12\n\npage_token\x18\x03 \x01(\x0c\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\x11\n\tonly_keys\x18\x05 \x01(\x08\"v\n\x14PatchMatchesResponse\x12\r\n\x05\x63ount\x18\x01 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\x0c\x12%\n\x04left\x18\x03 \x03(\x0b\x32\x17.ringhold.v1.LeftRecord\x12\x0f\n\x07page_id\x18\x04 \x01(\x0c\"U\n\nLeftRecord\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12*\n\x05\x65rror\x18\x02 \x01(\x0b\x32\x1b.ringhold.v1.OperationError\x12\x0e\n\x06\x61nchor\x18\x03 \x01(\x04\x32\xea\x01\n\x07Queries\x12>\n\x05Query\x12\x19.ringhold.v1.QueryRequest\x1a\x1a.ringhold.v1.QueryResponse\x12J\n\tAggregate\x12\x1d.ringhold.v1.AggregateRequest\x1a\x1e.ringhold.v1.AggregateResponse\x12S\n\x0cPatchMatches\x12 .ringhold.v1.PatchMatchesRequest\x1a!.ringhold.v1.PatchMatchesResponseB5\n\x0bringhold.v1B\x0cQueriesProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n,ringhold/api/proto/ringhold/v1/queries.proto\x12\x0bringhold.v1\x1a/ringhold/api/proto/ringhold/v1/aggregates.proto\x1a\'ringhold/api/proto/ringhold/v1/kv.proto\"P\n\x08\x43riteria\x12\x0e\n\x06\x66ilter\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\x0c\x12\x10\n\x08hash_tag\x18\x03 \x01(\x0c\x12\x12\n\nallow_scan\x18\x04 \x01(\x08\"\xa9\x02\n\x0cQueryRequest\x12\'\n\x08\x63riteria\x18\x01 \x01(\x0b\x32\x15.ringhold.v1.Criteria\x12\x10\n\x08order_by\x18\x02 \x03(\t\x12\r\n\x05limit\x18\x03 \x01(\r\x12\x12\n\npage_token\x18\x04 \x01(\x0c\x12\x12\n\ncount_only\x18\x05 \x01(\x08\x12\x0f\n\x07\x65xplain\x18\x06 \x01(\x08\x12-\n\x0b\x63onsistency\x18\x07 \x01(\x0e\x32\x18.ringhold.v1.Consistency\x12\x0e\n\x06\x66ields\x18\x08 \x03(\t\x12\x15\n\rstored_format\x18\x18 \x01(\r\x12\x10\n\x08start_at\x18\x19 \x01(\x0c\x12\x10\n\x08reversed\x18\x1a \x01(\x08\x12\x0c\n\x04walk\x18\x1b \x01(\x08\x12\x0e\n\x06shares\x18\x1c \x01(\r\"\xe4\x03\n\rQueryResponse\x12$\n\x07records\x18\x01 \x03(\x0b\x32\x13.ringhold.v1.Record\x12\r\n\x05\x63ount\x18\x02 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\x0c\x12\x1b\n\x13previous_page_token\x18\x04 \x01(\x0c\x12\x10\n\x08\x65xamined\x18\x05 \x01(\x04\x12\x32\n\x0b\x65xplanation\x18\x06 \x01(\x0b\x32\x1d.ringhold.v1.QueryExplanation\x12\x16\n\x0etopology_epoch\x18\x07 \x01(\x04\x12\r\n\x05stale\x18\x08 \x01(\x08\x12\x16\n\tbehind_ms\x18\t \x01(\x04H\x00\x88\x01\x01\x12*\n\x06stored\x18\x18 \x01(\x0b\x32\x1a.ringhold.v1.StoredMatches\x12\x18\n\x10\x66irst_page_token\x18\x19 \x01(\x0c\x12\'\n\x06walked\x18\x1a \x01(\x0b\x32\x17.ringhold.v1.WalkedKeys\x12%\n\x05share\x18\x1b \x01(\x0b\x32\x16.ringhold.v1.PageShare\x12\x15\n\roffers_shares\x18\x1c \x01(\x08\x12(\n\x06\x63laims\x18\x1d \x01(\x0b\x32\x18.ringhold.v1.IndexClaimsB\x0c\n\n_behind_ms\"~\n\x10\x41ggregateRequest\x12\'\n\x08\x63riteria\x18\x01 \x01(\x0b\x32\x15.ringhold.v1.Criteria\x12-\n\x0b\x61ggregation\x18\x02 \x01(\x0b\x32\x18.ringhold.v1.Aggregation\x12\x12\n\npage_token\x18\x03 \x01(\x0c\"i\n\x11\x41ggregateResponse\x12)\n\x05parts\x18\x01 \x03(\x0b\x32\x1a.ringhold.v1.AggregatePart\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\x0c\x12\x10\n\x08\x65xamined\x18\x03 \x01(\x04\"\x99\x01\n\x13PatchMatchesRequest\x12\'\n\x08\x63riteria\x18\x01 \x01(\x0b\x32\x15.ringhold.v1.Criteria\x12!\n\x05\x65\x64its\x18\x02 \x01(\x0b\x32\x12.ringhold.v1.Edits\x12\x12\n\npage_token\x18\x03 \x01(\x0c\x12\x0f\n\x07\x64ry_run\x18\x04 \x01(\x08\x12\x11\n\tonly_keys\x18\x05 \x01(\x08\"v\n\x14PatchMatchesResponse\x12\r\n\x05\x63ount\x18\x01 \x01(\x04\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\x0c\x12%\n\x04left\x18\x03 \x03(\x0b\x32\x17.ringhold.v1.LeftRecord\x12\x0f\n\x07page_id\x18\x04 \x01(\x0c\"U\n\nLeftRecord\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12*\n\x05\x65rror\x18\x02 \x01(\x0b\x32\x1b.ringhold.v1.OperationError\x12\x0e\n\x06\x61nchor\x18\x03 \x01(\x04\x32\xea\x01\n\x07Queries\x12>\n\x05Query\x12\x19.ringhold.v1.QueryRequest\x1a\x1a.ringhold.v1.QueryResponse\x12J\n\tAggregate\x12\x1d.ringhold.v1.AggregateRequest\x1a\x1e.ringhold.v1.AggregateResponse\x12S\n\x0cPatchMatches\x12 .ringhold.v1.PatchMatchesRequest\x1a!.ringhold.v1.PatchMatchesResponseB5\n\x0bringhold.v1B\x0cQueriesProtoP\x01Z\x16ringhold/v1;ringholdv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -27,19 +27,19 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _globals['_CRITERIA']._serialized_start=151
   _globals['_CRITERIA']._serialized_end=231
   _globals['_QUERYREQUEST']._serialized_start=234
-  _globals['_QUERYREQUEST']._serialized_end=515
-  _globals['_QUERYRESPONSE']._serialized_start=518
-  _globals['_QUERYRESPONSE']._serialized_end=898
-  _globals['_AGGREGATEREQUEST']._serialized_start=900
-  _globals['_AGGREGATEREQUEST']._serialized_end=1026
-  _globals['_AGGREGATERESPONSE']._serialized_start=1028
-  _globals['_AGGREGATERESPONSE']._serialized_end=1133
-  _globals['_PATCHMATCHESREQUEST']._serialized_start=1136
-  _globals['_PATCHMATCHESREQUEST']._serialized_end=1289
-  _globals['_PATCHMATCHESRESPONSE']._serialized_start=1291
-  _globals['_PATCHMATCHESRESPONSE']._serialized_end=1409
-  _globals['_LEFTRECORD']._serialized_start=1411
-  _globals['_LEFTRECORD']._serialized_end=1496
-  _globals['_QUERIES']._serialized_start=1499
-  _globals['_QUERIES']._serialized_end=1733
+  _globals['_QUERYREQUEST']._serialized_end=531
+  _globals['_QUERYRESPONSE']._serialized_start=534
+  _globals['_QUERYRESPONSE']._serialized_end=1018
+  _globals['_AGGREGATEREQUEST']._serialized_start=1020
+  _globals['_AGGREGATEREQUEST']._serialized_end=1146
+  _globals['_AGGREGATERESPONSE']._serialized_start=1148
+  _globals['_AGGREGATERESPONSE']._serialized_end=1253
+  _globals['_PATCHMATCHESREQUEST']._serialized_start=1256
+  _globals['_PATCHMATCHESREQUEST']._serialized_end=1409
+  _globals['_PATCHMATCHESRESPONSE']._serialized_start=1411
+  _globals['_PATCHMATCHESRESPONSE']._serialized_end=1529
+  _globals['_LEFTRECORD']._serialized_start=1531
+  _globals['_LEFTRECORD']._serialized_end=1616
+  _globals['_QUERIES']._serialized_start=1619
+  _globals['_QUERIES']._serialized_end=1853
 # @@protoc_insertion_point(module_scope)

@@ -1,0 +1,59 @@
+"""The positions in page tokens that are more than one pair: a struct, as a MessagePack array (page_token.py).
+
+A reader ignores further items, and fills in the defaults of missing ones. So a struct may grow only at its end.
+"""
+
+from typing import Annotated, TypeAlias, TypeVar
+
+import msgspec
+
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest
+from . import page_token
+from .merge import Page
+
+Position = TypeVar("Position")
+Natural: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
+
+POSITION_BYTES_MAX = 1024 * 1024
+"""Room for an aggregate's longest key from each of 250 nodes. A larger position is not decoded (P8)."""
+
+
+class Cursor(msgspec.Struct, array_like=True, frozen=True):
+    """The position of a Query. `choice` identifies its index, and is 0 for a scan.
+
+    `edge` is the index position at which the next page begins, and empty at the beginning of the query. For a count,
+    it holds the count's page token.
+    """
+
+    choice: Natural | None = None
+    edge: bytes = b""
+    is_backward: bool = False
+
+
+def is_descending(request: QueryRequest) -> bool:
+    """All fields of an order have one direction."""
+    order = request.order_by
+    return bool(order and order[0].startswith("-")) != request.reversed
+
+
+def edge_after(page: Page, *, descending: bool) -> bytes:
+    """The `edge` of the next page; empty if this is the last one."""
+    if not page.more or page.resume is None:
+        return b""
+    return page.resume if descending else page.resume + b"\x00"
+
+
+def position_in(token: bytes, checksum: bytes, kind: type[Position]) -> Position:
+    """Raises InvalidRequest."""
+    position = page_token.decode_position(token, checksum)
+    if len(position) > POSITION_BYTES_MAX:
+        raise page_token.damaged_token()
+    try:
+        return msgspec.msgpack.decode(position, type=kind)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise page_token.damaged_token() from error
+
+
+def token_of(position: msgspec.Struct | None, checksum: bytes) -> bytes:
+    """None is the end, which has no token."""
+    return b"" if position is None else page_token.encode(msgspec.msgpack.encode(position), checksum)

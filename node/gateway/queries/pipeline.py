@@ -1,0 +1,101 @@
+"""Reads a page of any selection, by the cheapest of its routes (P19). See docs/internals/pages.md.
+
+Scan (scan.py), GetByIndex (index_query.py) and Query (query_pages.py) are its edges. Each checks a request, makes a
+`Selection` of it, and translates the tokens and the result. Nothing here knows a request.
+"""
+
+from ....api._internal.wire.merge import Page
+from ....api._internal.wire.positions import position_in, token_of
+from ...statemachine.query_spec import QuerySpec
+from ..leader.local_claims import LocalClaims
+from ..leader.local_query import max_behind_ms
+from .counts import count_page, visible_count
+from .coverage import Coverage, GatheredPage
+from .explanations import explain_gathering, explained
+from .key_walk import KeyWalk
+from .routes import RouteCounts
+from .selected import NO_PAGE, Asking, Found, Selection
+from .shares import NO_SHARE, read_share
+from .unique_lookup import UniqueLookups
+from .visible_matches import visible_page
+from .walk_positions import WalkPosition
+
+
+class Pipeline:
+    """That of one gateway. Its methods raise CatalogDiffers for the planner, and as `Coverage.gather`."""
+
+    def __init__(self, *, coverage: Coverage, local_claims: LocalClaims) -> None:
+        self.coverage = coverage
+        self.routes = RouteCounts()
+        self._lookups = UniqueLookups(coverage=coverage, local_claims=local_claims)
+
+    async def page(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
+        """The first matches of `spec`, which is that of the selection from a position on."""
+        if asking.shares:
+            # The partitions answer at different moments, so they could all lack a unique value that moves.
+            found = Found(share=NO_SHARE) if selection.claimed_by else await read_share(self.coverage, spec, asking)
+            self.routes.add_share()
+            return found
+        if selection.claimed_by and (held := await self._lookups.look_up(selection, spec, asking)) is not None:
+            self.routes.add_lookup()
+            return held
+        found = await (self._visible if selection.hides_keys else self._merged)(selection, spec, asking)
+        self.routes.add_read(has_tag=selection.has_tag)
+        return found
+
+    async def count(
+        self, selection: Selection, asking: Asking, token: bytes, checksum: bytes, *, fields: int = 0
+    ) -> Found:
+        """The next page of a count, unless `fields` is 0 by so many fields. The tokens have the `checksum`."""
+        spec = selection.plan.spec.with_result(count_only=True, counted_fields=fields)
+        if asking.shares:
+            return await self.page(selection, spec, asking)
+        if selection.claimed_by and (held := await self._lookups.look_up(selection, spec, asking)) is not None:
+            self.routes.add_lookup()
+            held.count, held.page = len(held.page.matches), NO_PAGE
+            return held
+        count = visible_count if selection.hides_keys else count_page
+        found = await count(self.coverage, selection, spec, asking, token, checksum)
+        self.routes.add_read(has_tag=selection.has_tag)
+        if asking.explains:
+            found.explanation = explained(selection)
+        return found
+
+    async def walk(
+        self, selection: Selection, deadline: float, token: bytes, checksum: bytes
+    ) -> tuple[list[bytes], bytes]:
+        """The next keys of a walk, and its next token. Raises InvalidRequest."""
+        start = position_in(token, checksum, WalkPosition) if token else None
+        walk = KeyWalk(coverage=self.coverage, selection=selection, deadline=deadline)
+        keys, following = await walk.next_keys(start)
+        self.routes.add_read(has_tag=selection.has_tag)
+        return keys, token_of(following, checksum)
+
+    async def _merged(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
+        groups, now = selection.plan.groups, self.coverage.router.clock.now
+        began_at = now()
+        gathered = await self.coverage.gather(groups, spec, asking.reading, asking.deadline)
+        gathered_at = now()
+        found = Found(gathered.merge(spec, groups), gathered.examined, gathered)
+        if asking.explains:
+            found.explanation = explained(selection)
+            if asking.sees_all:
+                explain_gathering(found.explanation, gathered, asking.topology, gathered_at - began_at)
+                found.explanation.merge_ms = 1000 * (now() - gathered_at)
+        return found
+
+    async def _visible(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
+        """It tells nothing of the work, which would count the entries of hidden keys."""
+        coverage, groups = self.coverage, selection.plan.groups
+        whole = GatheredPage(asking.reading.is_stale)
+
+        async def read(part: QuerySpec) -> Page:
+            gathered = await coverage.gather(groups, part, asking.reading, asking.deadline)
+            whole.missing = sorted({*whole.missing, *gathered.missing})
+            whole.behind_ms = max_behind_ms((whole.behind_ms, gathered.behind_ms))
+            return gathered.merge(part, groups)
+
+        found = Found(gathered=whole, explanation=explained(selection) if asking.explains else None)
+        if spec.test.key_prefixes:  # else the user may read nothing
+            found.page = await visible_page(spec, read, coverage.router.clock, asking.deadline)
+        return found
