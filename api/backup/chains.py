@@ -15,7 +15,7 @@ from ...ring.hashing import partition_of
 from .contents import ArchivedRecord, BackupInventory, chunk_name, decode_chunk
 from .destination import BackupDestination, BackupFiles
 from .errors import BackupDamaged
-from .pins import Pin
+from .pins import Pin, check_not_pruned
 from .workers import BackupEvents
 
 KEY_OF = attrgetter("key")
@@ -43,7 +43,7 @@ class BackupChain:
     point_name = ""
     """The point of a continuous backup up to which changes are added; empty for none."""
 
-    why_unpinned = ""
+    _pin: Pin | None = None
 
     def __init__(self, destination: BackupDestination, backup: BackupFiles) -> None:
         """Raises BackupError."""
@@ -57,13 +57,19 @@ class BackupChain:
             if len(self.links[-1].inventory.segments) != len(self.inventory.segments):
                 raise BackupDamaged(f"backup {child_id} has other segments than its parent {parent_id}")
 
-    def pin(self) -> None:
-        """Keep `prune` away for as long as this object lives, if the destination can be written. Raises BackupError."""
-        pin = Pin([each.files for each in self.links], secrets.token_hex(8))
-        weakref.finalize(self, pin.release)  # a plan has a chain, and no method that would end it
-        pin.keep()
-        pin.check_not_pruned()
-        self.why_unpinned = pin.failure
+    def pin(self) -> str:
+        """Keep `prune` away for as long as this object lives. Returns why it can't, if so. Raises BackupError."""
+        if self._pin is None:
+            self._pin = Pin([each.files for each in self.links], secrets.token_hex(8))
+            weakref.finalize(self, self._pin.release)  # a plan has a chain, and no method that would end it
+        self._pin.keep()
+        check_not_pruned([each.files for each in self.links], "nothing was changed")
+        return self._pin.failure
+
+    def unpin(self) -> None:
+        if self._pin is not None:
+            self._pin.release()
+            self._pin = None
 
     def records(self, segment: int) -> Iterator[ArchivedRecord]:
         """The records of a segment at the instant, in the order of their keys. Raises BackupError."""

@@ -29,6 +29,7 @@ from .contents import (
     MANIFEST,
     PROGRESS,
     RECORD_ENCODER,
+    SERIES_PREFIX,
     Amount,
     ArchivedIndex,
     ArchivedRecord,
@@ -39,6 +40,7 @@ from .contents import (
     chunk_name,
     encode_chunk,
 )
+from .continuous.series import PointFile, newest_point_after, newest_points
 from .destination import BackupDestination, BackupFiles
 from .errors import (
     BackupDamaged,
@@ -194,6 +196,7 @@ def begin_backup(
     parent = choose_parent(destination, options.chain_max, note) if options.incremental else None
     backup_id = next_id([each.id for each in destination.backups()])
     cluster_id = client.admin.topology().cluster_id
+    last_point = next(newest_points(destination), None)
     begun = begin_instant(client, begins_journal=options.begins_journal)
     begun_ms = now_ms()
     try:
@@ -216,6 +219,7 @@ def begin_backup(
             note(f"making a full backup: {parent.manifest.id} has another number of partitions")
             parent = None
         parent_id = None if parent is None else parent.manifest.id
+        tag = min(each.tag for each in begun.partitions)
         manifest = BackupManifest(
             backup_id,
             parent_id,
@@ -224,6 +228,9 @@ def begin_backup(
             origin=origin,
             marker=begun.partitions[0].marker,
             journal=begun.instant if options.begins_journal else b"",
+            instant=tag,
+            after=point_before(destination, last_point, tag),
+            key_id=destination.key_id,
         )
         estimate, positions = sum(each.keys for each in begun.partitions), [SegmentPosition()] * len(begun.partitions)
         saved = SavedBackup(begun.instant, estimate, first_inventory(manifest, begun), positions)
@@ -237,6 +244,13 @@ def begin_backup(
                 client.admin.backups.end_journal(begun.instant)
         raise
     return saved
+
+
+def point_before(destination: BackupDestination, earlier: PointFile | None, tag: bytes) -> str | None:
+    """An instant may take long. With a tag, any point may be named, because a later one says that it is later."""
+    later = newest_point_after(destination, earlier.name if earlier else SERIES_PREFIX) if tag else None
+    point = later or earlier
+    return point.name if point else None
 
 
 def unfinished_restores(client: Client, begun: BeginInstantResponse) -> list[str]:

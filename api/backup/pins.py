@@ -1,4 +1,4 @@
-"""Keeps `prune` away from the backups that a restore reads (P23). See docs/internals/continuous-backup.md.
+"""Keeps `prune` away from the backups that a restore reads (P23). See docs/internals/timeline.md.
 
 A pin is an empty file in the folder of a backup. Its age is judged by the times of the destination alone.
 """
@@ -24,6 +24,7 @@ class Pin:
         self._backups = backups
         self._owner = owner
         self._renew_at = 0.0
+        self._is_held = False
 
     def keep(self) -> None:
         """Write the pins at the first call, and then if it is due."""
@@ -33,19 +34,24 @@ class Pin:
         try:
             for backup in self._backups:
                 backup.pin(self._owner)
+                self._is_held = True
         except DestinationFailed as error:  # a restore needs neither room nor the right to write
             self.failure = str(error)
 
-    def check_not_pruned(self) -> None:
-        """`prune` removes a manifest before it last looks for pins, so one side sees the other. Raises BackupError."""
-        for backup in self._backups:
-            if backup.manifest() is None:
-                raise BackupDamaged(
-                    f"backup {backup.id} was removed after the restore had chosen it, as by a `prune` of version "
-                    "0.3.0, which ignores pins: stop that, and restore another state"
-                )
-
     def release(self) -> None:
+        if not self._is_held:
+            return
+        self._is_held = False
         with suppress(DestinationFailed):  # then the lease ends them
             for backup in self._backups:
                 backup.unpin(self._owner)
+
+
+def check_not_pruned(backups: Sequence[BackupFiles], outcome: str) -> None:
+    """`prune` removes a manifest before it last looks for pins, so one side sees the other. Raises BackupError."""
+    for backup in backups:
+        if backup.manifest() is None:
+            raise BackupDamaged(
+                f"backup {backup.id} was pruned after it was chosen, and {outcome}: restore another state, and stop "
+                "any `prune` of an earlier version, which ignores pins"
+            )

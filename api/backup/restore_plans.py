@@ -1,4 +1,4 @@
-"""Checks a backup and the cluster that shall get it, and says what a restore would do. It changes nothing."""
+"""Checks a backup and the cluster that shall get it, and says what a restore would do. It changes no record."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import closing
@@ -106,6 +106,7 @@ class RestorePlanner:
         level = self._check_cluster()
         saved = self._saved_position()
         chain = self._choose_chain(destination, saved)
+        self._pin(chain)
         first = RestorePosition(chain.inventory.manifest.id, [], at_ms=self._at_ms, point=chain.point_name)
         position = self._with_options(saved or first)
         is_resumed = saved is not None and not saved.is_deleting
@@ -169,6 +170,13 @@ class RestorePlanner:
         if backup_id is None:
             note_later_points(destination, chain.inventory.manifest, self._events.note)
         return chain
+
+    def _pin(self, chain: BackupChain) -> None:
+        if failure := chain.pin():
+            self._events.note(
+                "warning: this restore can't pin its backups, so make sure that no `prune` removes them until it has "
+                f"ended: {failure}"
+            )
 
     def _check_caller(self) -> str:
         """Returns the user of the client. The nodes check the same, but only after `overwrite` has deleted records."""

@@ -19,9 +19,10 @@ from ..errors import Reason, RingholdError
 from .admissibility import check_no_rebuild, definition_of
 from .batch_writer import BatchWriter
 from .contents import ArchivedIndex, ArchivedRecord
-from .errors import BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded
+from .errors import BackupDamaged, BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded
 from .index_creation import create_archived_index
 from .patience import Patience
+from .pins import Pin, check_not_pruned
 from .restore_counts import RestoreCounts, RestoreIncomplete
 from .restore_plans import CLOCK_SKEW_MS_MAX, RestorePlan, stands_for
 from .saved_positions import PositionRecord, count_records, delete_records
@@ -49,6 +50,8 @@ def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None =
     except (RestoreRefused, RestoreSuperseded):
         raise
     except BackupError as error:
+        if isinstance(error, BackupDamaged):  # then there may be nothing to resume
+            check_not_pruned([each.files for each in plan.chain.links], "the restore is unfinished")
         raise type(error)(f"{error}; {HOW_TO_CONTINUE}") from error
     # A program for 0.2.0 expects rejected records in the result, and would overlook anything else there (P20).
     if counts.vanished or counts.failed_indexes:
@@ -69,6 +72,10 @@ class BackupRestorer:
         self._position = deepcopy(plan.position)
         self._lock = Lock()
         """Guards the position."""
+        # Every attempt has the same owner, so that the last one releases the pins of all.
+        cluster_id = self._patience.call(client.admin.topology).cluster_id
+        owner = sha256(cluster_id.encode() + self._record.key).hexdigest()[:16]
+        self._pin = Pin([each.files for each in plan.chain.links], owner)
         self._save_at = 0.0
         self._began_s = time.time()  # TTLs also run while this machine sleeps
 
@@ -78,6 +85,7 @@ class BackupRestorer:
         call = self._patience.call
         tally = self._writer.tally
         self._check_plan_holds()
+        self._pin_backups()
         if plan.options.overwrite and not plan.is_resumed:
             self._delete()
         # The id is the same in each attempt, also after one that ended before it could save its position.
@@ -95,6 +103,7 @@ class BackupRestorer:
             call(admin.change_access, *plan.access[first : first + OPERATIONS_MAX])
         vanished = self._count_vanished()
         call(self._record.remove)
+        self._pin.release()
         for rejection in tally.first_rejections:
             self._events.note(rejection)
         renumbered = min(tally.records, plan.position.renumbered + tally.renumbered)
@@ -129,6 +138,17 @@ class BackupRestorer:
                 raise RestoreRefused(f"index {index.name!r} was built while the backup was checked: try again")
             if definition_of(index) not in checked:
                 raise RestoreRefused(f"index {index.name!r} was declared while the backup was checked: try again")
+
+    def _pin_backups(self) -> None:
+        """Unlike the pins of the plan, these outlast a failure, for `--resume`."""
+        self._pin.keep()
+        try:
+            check_not_pruned([each.files for each in self._plan.chain.links], "nothing was changed")
+        except BackupDamaged as error:
+            self._pin.release()
+            raise RestoreRefused(str(error)) from error
+        if not self._pin.failure:
+            self._plan.chain.unpin()
 
     def _delete(self) -> None:
         call = self._patience.call
@@ -229,6 +249,7 @@ class BackupRestorer:
     def _tick(self) -> None:
         self._events.progress("restoring", self._writer.tally.total, self._plan.survey.total)
         self._patience.report()
+        self._pin.keep()
         if time.monotonic() >= self._save_at:
             self._patience.call(self._save_position)
 

@@ -1,7 +1,7 @@
 """Lists the backups of a destination, and removes those that are no longer needed. Neither needs the key."""
 
 import time
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -10,11 +10,12 @@ from operator import attrgetter
 
 from .chains import verify_backup
 from .contents import BEGUN, CHUNK_SUFFIX, MANIFEST, BackupManifest
-from .continuous.series import series_ids
+from .continuous.listings import TimelineReader
 from .destination import BackupDestination, BackupFiles
-from .errors import BackupDamaged, BackupTooNew, InvalidBackupOptions, WrongBackupKey
+from .errors import BackupDamaged, BackupError, BackupTooNew, InvalidBackupOptions, WrongBackupKey
 from .origins import is_of_other_cluster
-from .workers import BackupEvents
+from .pins import PIN_LEASE_S
+from .workers import BackupEvents, side_by_side
 
 ABANDONED_AFTER = timedelta(hours=1)
 """A running backup writes a file every few seconds. The rest is room for clocks that differ."""
@@ -42,18 +43,28 @@ class ListedBackup:
     size: int
     written_s: float
     problem: str = ""
+    expired_s: float = 0.0
+    """Of one that can be pruned: pins up to this time no longer keep it."""
 
 
 def list_backups(destination: BackupDestination) -> list[ListedBackup]:
     """All backups, the oldest first. Raises DestinationFailed."""
     listed: dict[str, ListedBackup] = {}
-    for backup in destination.backups():
-        if backup.exists():
-            listed[backup.id] = describe_backup(backup, listed)
+    for backup in filter(None, side_by_side(describe_backup, destination.backups())):
+        listed[backup.id] = backup
+        parent = backup.manifest.parent if backup.manifest and backup.state is BackupState.COMPLETE else None
+        if parent is not None and (parent not in listed or listed[parent].state is not BackupState.COMPLETE):
+            problem = f"backup {backup.id} is an increment of {parent}, which is missing or damaged"
+            listed[backup.id] = replace(backup, state=BackupState.DAMAGED, problem=problem)
     return list(listed.values())
 
 
-def describe_backup(backup: BackupFiles, older: Mapping[str, ListedBackup]) -> ListedBackup:
+def complete_among(backups: Iterable[ListedBackup]) -> list[BackupManifest]:
+    return [each.manifest for each in backups if each.state is BackupState.COMPLETE and each.manifest]
+
+
+def describe_backup(backup: BackupFiles) -> ListedBackup | None:
+    """Without regard to its parent. None if it has no file."""
     state, manifest, problem = BackupState.COMPLETE, None, ""
     try:
         manifest = backup.manifest()  # before the listing, which then has all files of a finished backup
@@ -68,13 +79,11 @@ def describe_backup(backup: BackupFiles, older: Mapping[str, ListedBackup]) -> L
     for file in backup.stored():
         size, written_s = size + file.size, max(written_s, file.written_s)
         chunk_bytes += file.size if file.name.endswith(CHUNK_SUFFIX) else 0
+    if not size and not backup.exists():
+        return None
     if manifest is not None and not problem:
-        parent = older.get(manifest.parent or "")
         if chunk_bytes != manifest.size:
-            problem = f"chunks of backup {backup.id} are missing, or have other sizes"
-        elif manifest.parent is not None and (parent is None or parent.state is not BackupState.COMPLETE):
-            problem = f"backup {backup.id} is an increment of {manifest.parent}, which is missing or damaged"
-        state = BackupState.DAMAGED if problem else state
+            state, problem = BackupState.DAMAGED, f"chunks of backup {backup.id} are missing, or have other sizes"
     elif not problem and backup.has_lost_manifest():
         state, problem = BackupState.DAMAGED, f"{backup.id}/{MANIFEST} is missing"
     elif not problem:
@@ -95,11 +104,12 @@ def prunable_backups(
 ) -> list[ListedBackup]:
     """The backups that `remove_backups` may remove, the newest first. Raises BackupError.
 
-    These stay: the newest `keep` complete backups, those of the last `keep_within`, unfinished ones that were written
-    within `abandoned_after`, links, the newest that points can continue, and all that one of these builds on. So do
-    those of other clusters than that of the newest backup, unless `all_clusters` is set. A damaged backup stays until
-    `keep` complete ones are newer, because it may have the only copy of some records. If a finished backup is returned,
-    a newer one that stays was verified.
+    These stay: the newest `keep` complete backups, of which those of `follow` displace no others; all states of the
+    last `keep_within` before the newest file; the bases of later points; those that a restore has pinned; unfinished
+    ones that were written within `abandoned_after`; links; and all that one of these builds on. So do those of other
+    clusters than that of the newest backup, unless `all_clusters` is set. A damaged backup stays until `keep` complete
+    ones are newer, because it may have the only copy of some records. If a finished backup is returned, a newer one
+    that stays was verified.
     """
     if keep < 1:
         raise InvalidBackupOptions("--keep is at least 1")
@@ -108,6 +118,39 @@ def prunable_backups(
     for backup in backups:
         if backup.state is BackupState.TOO_NEW:
             raise BackupTooNew(f"{backup.problem}: prune with the later release")
+    exempt = exempt_among(destination, backups, events, all_clusters=all_clusters)
+    if not backups:
+        return []
+    reader = TimelineReader(destination, complete_among(backups))
+    store_now_s = destination.store.now_s()
+    # A clock that is ahead must not shorten what is kept, and that of a local folder is this machine's.
+    written_s = [each.written_s for each in backups if each.state is not BackupState.UNFINISHED]
+    now_s = min(time.time(), store_now_s, max([0.0, *written_s, *(each.written_s for each in reader.series.values())]))
+    rule = RetentionRule(
+        keep=keep,
+        created_since_s=now_s - keep_within.total_seconds() if keep_within else float("inf"),
+        written_since_s=store_now_s - abandoned_after.total_seconds(),
+        exempt=exempt,
+    )
+    if any(each.state is not BackupState.UNFINISHED for each in rule.prunable(backups)):
+        backups = with_newest_verified(destination, backups, exempt, events)
+        if reader.series and last_base_of_points(backups):
+            no_bases = {each.id for each in backups if each.manifest and not each.manifest.marker}
+            backups = with_newest_verified(destination, backups, exempt | no_bases, events)
+            if base := last_base_of_points(backups):
+                events.note(f"{base} stays, because points can't continue the later backups of version 0.2.0")
+                rule = replace(rule, exempt=exempt | {base})
+        rule = replace(rule, needed=needed_by_points(reader, backups, rule))
+    expired_s = max(0.0, now_s - PIN_LEASE_S)
+    pinned = pinned_among(destination, rule.prunable(backups), expired_s)
+    for backup_id in sorted(pinned):
+        events.note(f"{backup_id} stays, because a restore reads it, or was interrupted within a day")
+    return [replace(each, expired_s=expired_s) for each in replace(rule, needed=rule.needed | pinned).prunable(backups)]
+
+
+def exempt_among(
+    destination: BackupDestination, backups: Sequence[ListedBackup], events: BackupEvents, *, all_clusters: bool
+) -> set[str]:
     exempt = {each.id for each in backups if destination.store.is_link(each.id)}
     for link in sorted(exempt):
         events.note(f"{link} stays, because it is a link")
@@ -116,37 +159,47 @@ def prunable_backups(
             f"the backups of other clusters stay, {len(others)} up to {max(others)}; --all-clusters prunes them"
         )
         exempt |= others
-    now_s = time.time()
-    rule = RetentionRule(
-        keep=keep,
-        created_since_s=now_s - keep_within.total_seconds() if keep_within else float("inf"),
-        written_since_s=now_s - abandoned_after.total_seconds(),
-        exempt=exempt,
-    )
-    if any(each.state is not BackupState.UNFINISHED for each in rule.prunable(backups)):
-        backups = with_newest_verified(destination, backups, exempt, events)
-        if series_ids(destination) and last_base_of_points(backups):
-            no_bases = {each.id for each in backups if each.manifest and not each.manifest.marker}
-            backups = with_newest_verified(destination, backups, exempt | no_bases, events)
-            if base := last_base_of_points(backups):
-                events.note(f"{base} stays, because points can't continue the later backups of version 0.2.0")
-                rule = replace(rule, exempt=exempt | {base})
-    return rule.prunable(backups)
+    return exempt
+
+
+def pinned_among(destination: BackupDestination, backups: Sequence[ListedBackup], expired_s: float) -> set[str]:
+    times = side_by_side(lambda each: destination.backup(each.id).pinned_s(), backups)
+    return {each.id for each, pinned_s in zip(backups, times, strict=True) if pinned_s > expired_s}
+
+
+def needed_by_points(reader: TimelineReader, backups: Sequence[ListedBackup], rule: "RetentionRule") -> frozenset[str]:
+    """The backups that all states need, from the first on that the options promise."""
+    if rule.created_since_s < float("inf"):
+        reader.list_around(int(1000 * rule.created_since_s))
+    complete = complete_among(backups)
+    timeline = reader.timeline_with(complete)
+    counted = set([each.id for each in complete if each.id not in rule.exempt][-rule.keep :])
+    promised = [
+        position
+        for position, state in enumerate(timeline.states)
+        if state.created_ms / 1000 > rule.created_since_s or (state.backup and state.backup.id in counted)
+    ]
+    positions = set(range(min(promised, default=len(timeline.states)), len(timeline.states)))
+    # Only the next point of a running archiver shows whether it can continue a later backup.
+    if any(each.written_s > rule.written_since_s for each in reader.series.values()):
+        positions.update([position for position, state in enumerate(timeline.states) if state.point][-1:])
+    return frozenset(timeline.needed_backups(positions))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetentionRule:
-    """The backups whose ids are `exempt` stay, and do not count towards `keep`."""
+    """The backups whose ids are `exempt` stay, and do not count towards `keep`. Those that are `needed` count."""
 
     keep: int
     created_since_s: float
     written_since_s: float
     exempt: set[str]
+    needed: frozenset[str] = frozenset()
 
     def prunable(self, backups: Sequence[ListedBackup]) -> list[ListedBackup]:
-        needed: set[str | None] = set()
+        needed: set[str | None] = set(self.needed)
         prunable = []
-        newer = 0
+        newer = newer_scheduled = 0
         for backup in reversed(backups):
             if backup.id in self.exempt:
                 is_kept = True
@@ -154,8 +207,12 @@ class RetentionRule:
                 is_kept = backup.written_s > self.written_since_s
             else:
                 created_s = backup.manifest.created_ms / 1000 if backup.manifest else backup.written_s
-                is_kept = newer < self.keep or created_s > self.created_since_s
-                newer += backup.state is BackupState.COMPLETE
+                # A fault can make the archiver store many backups in a short time.
+                is_scheduled = not (backup.manifest and backup.manifest.journal)
+                is_kept = (newer_scheduled if is_scheduled else newer) < self.keep or created_s > self.created_since_s
+                if backup.state is BackupState.COMPLETE:
+                    newer += 1
+                    newer_scheduled += is_scheduled
             if not is_kept and backup.id not in needed:
                 prunable.append(backup)
             elif backup.manifest is not None:
@@ -174,7 +231,7 @@ def of_other_clusters(backups: Sequence[ListedBackup]) -> set[str]:
 
 def last_base_of_points(backups: Sequence[ListedBackup]) -> str | None:
     """The id of the newest complete backup that points can continue, unless it is the newest of all."""
-    complete = [each.manifest for each in backups if each.state is BackupState.COMPLETE and each.manifest]
+    complete = complete_among(backups)
     base = next((each for each in reversed(complete) if each.marker), None)
     return None if base is None or base is complete[-1] else base.id
 
@@ -216,6 +273,10 @@ def verify_with_any_key(destination: BackupDestination, backup_id: str, events: 
 
 
 def remove_backups(destination: BackupDestination, backups: Iterable[ListedBackup]) -> None:
-    """Remove what `prunable_backups` has returned. Increments go before their parents, so no chain breaks."""
+    """Remove what `prunable_backups` has returned. Increments go before their parents, so no chain breaks.
+
+    Raises BackupError, also if a restore has pinned one of them since. Then its points must stay too.
+    """
     for backup in sorted(backups, key=attrgetter("id"), reverse=True):
-        destination.backup(backup.id).remove()
+        if not destination.backup(backup.id).remove(backup.expired_s):
+            raise BackupError(f"a restore has begun to read backup {backup.id}, so the rest stays: prune again")

@@ -32,8 +32,8 @@ from ..statemachine.backup_commands import (
 from ..statemachine.catalog import READY, Outline, load_catalog
 from ..statemachine.contract import UnknownCommand
 from ..statemachine.encoding import decode_outcome
-from ..statemachine.journals import lasting_keys
-from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL
+from ..statemachine.journals import lasting_keys, tag_of
+from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, WITNESSES_LEVEL
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.topology import TopologyStateMachine
 from ..storage.checksums import Damaged
@@ -117,6 +117,9 @@ class BackupLeader:
                     partitions[group] = partition_in_mode(machine.state.mode)
                     if kept_from:
                         outlines.add(self._outline_of(group, machine))
+                    elif self._context.topology_store.topology.feature_level >= WITNESSES_LEVEL:
+                        marker.is_witnessed = True
+                        partitions[group].tag = tag_of(request.instant)
                 command = self._checked(encode_backup_command(BackupCommand(instant=request.instant, marker=marker)))
                 held = len(hold.commands)
                 markers.append(self._propose(group, command))

@@ -21,6 +21,11 @@ JOURNALS_MAX = 4
 INTERVALS_MAX = 64
 """A journal ends if so many points were taken and not stored. Its reader has a page of each interval in memory."""
 
+WITNESSED_MAX = 16
+"""A backup is no base for points if so many instants follow it before the next point. Each takes 16 bytes."""
+
+TAG_BYTES = 8
+
 SWEPT_ROWS_MAX = 512
 """Sweeps must keep up with an import. Raising it delays the commands of clients for longer."""
 
@@ -61,6 +66,8 @@ class Journals:
         """Commands of other kinds change nothing."""
         state = self._state
         kept = self.find(command.instant)
+        if command.marker.is_witnessed:
+            self._witness(command.instant)
         match command.WhichOneof("kind"):
             case "marker" if command.marker.begins_journal:
                 self._begin(command.instant, command.marker.lease_ms)
@@ -93,6 +100,7 @@ class Journals:
             bytes=state.bytes,
             interval=journal.current,
             lasting_keys=lasting_keys(state),
+            witnessed=[PartitionAtInstant.Witnessed(marker=each.marker, tag=each.tag) for each in journal.witnessed],
         ).SerializeToString()
 
     def read_step(self, engine: Reader, journal: Journal, interval: int, after: bytes) -> ReadStep:
@@ -109,6 +117,11 @@ class Journals:
 
     def _place(self, journal: Journal, interval_and_key: bytes) -> bytes:
         return preserved_key(self._group, JOURNAL_MARK | journal.marker, interval_and_key)
+
+    def _witness(self, instant_id: bytes) -> None:
+        for journal in filter(is_kept, self._state.journals):
+            journal.witnessed.add(marker=self._state.applied_index, tag=tag_of(instant_id))
+            del journal.witnessed[:-WITNESSED_MAX]
 
     def _begin(self, instant_id: bytes, lease_ms: int) -> None:
         state = self._state
@@ -148,6 +161,11 @@ class Journals:
         journal.swept_until = (rest or stop).removeprefix(prefix)
         if not rest and not is_kept(journal):
             del journals[position]
+
+
+def tag_of(instant_id: bytes) -> bytes:
+    """Random for each attempt."""
+    return instant_id[-TAG_BYTES:]
 
 
 def start_of(interval: int) -> bytes:

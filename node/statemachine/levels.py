@@ -40,6 +40,9 @@ BACKUPS_LEVEL = 2
 CONTINUOUS_BACKUPS_LEVEL = 3
 """Journals, points, and the modes of a frozen cluster and a standby."""
 
+WITNESSES_LEVEL = 4
+"""Journals note the instants between their points, which proves that both are of one history."""
+
 FAILED_INDEXES_LEVEL = 3
 """The catalog tells all partitions that an index has failed in one of them."""
 

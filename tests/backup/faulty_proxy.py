@@ -32,7 +32,7 @@ class Forwarder(BaseHTTPRequestHandler):
             content = response.read()
         self.answer(response.status, response.getheaders(), content[: len(content) // 2] if fault else content)
 
-    do_GET = do_PUT = do_DELETE = forward  # noqa: N815
+    do_GET = do_PUT = do_POST = do_DELETE = forward  # noqa: N815
 
     def answer(self, status, headers, content):
         self.send_response_only(status)

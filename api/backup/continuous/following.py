@@ -9,15 +9,17 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 from math import inf
-from threading import Event, Lock
+from threading import Event
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from ...client import Client
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ClusterMode
 from ..chains import newest_of_each_key
-from ..contents import BEGUN, RECORD_ENCODER, SERIES_HEAD, SERIES_PREFIX, ArchivedRecord, BackupManifest, encode_chunk
-from ..creating import CHUNK_BYTES, IS_STANDBY, BackupOptions, access_at, create_backup, indexes_at, next_id, now_ms
+from ..contents import BEGUN, ArchivedRecord, BackupManifest
+from ..creating import IS_STANDBY, BackupOptions, access_at, create_backup, indexes_at, now_ms
 from ..destination import BackupDestination
 from ..errors import (
     BackupDamaged,
@@ -36,8 +38,10 @@ from ..workers import BackupEvents, SegmentWorkers, pause_work
 from .listings import TimelineReader
 from .modes import moved_from
 from .moments import time_text
-from .points import BackupPoint, PlannedMove, PointSegment, SeriesHead, changes_name
-from .series import PointFile, SeriesFiles, point_named, series_ids, series_named
+from .pacing import STEP_MS_MIN, pause_after_gap_s, time_of_point
+from .points import BackupPoint, PlannedMove, PointId, PointSegment, SeriesHead
+from .series import point_named, series_ids, series_named
+from .series_writer import SeriesWriter
 
 EVERY_S_MIN = 0.1
 LAG_S_MAX = 3600.0
@@ -54,8 +58,9 @@ NOT_A_STANDBY = f"{IS_STANDBY}, so it can't be followed: name its source with --
 ENDED_JOURNALS_MAX = 4
 """A cluster keeps no more."""
 
-SERIES_FILES = 900
-"""A series ends with the point that reaches so many files. A standby lists it each second, and S3 pages by 1,000."""
+
+class Stopped(Exception):
+    """`stop` was set during the pause after a gap. It never reaches a caller."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,7 +87,7 @@ class Stored(NamedTuple):
     point: str | None
     marker: int
     created_ms: int
-    intervals: Sequence[int]
+    segments: Sequence[PointSegment]
 
 
 def follow_cluster(
@@ -105,7 +110,10 @@ def follow_cluster(
     follower = Follower(client=client, destination=destination, options=options, events=events or BackupEvents())
     while not stop.is_set():
         began = time.monotonic()
-        point = follower.store_point()
+        try:
+            point = follower.store_point(stop)
+        except Stopped:
+            return
         every_s = min(options.every_s, FROZEN_EVERY_S_MAX) if point.frozen_step else options.every_s
         while (left_s := began + every_s - time.monotonic()) > 0 and not stop.wait(min(left_s, MODE_POLL_S)):
             if follower.is_frozen_since(point):
@@ -156,11 +164,12 @@ def stored_point(point: BackupPoint) -> Stored:
         point=point.name,
         marker=point.marker,
         created_ms=point.created_ms,
-        intervals=[each.interval for each in point.segments],
+        segments=point.segments,
     )
 
 
 def stored_base(destination: BackupDestination, base: BackupManifest) -> Stored:
+    segments = destination.backup(base.id).inventory().segments
     return Stored(
         cluster_id=base.origin.cluster_id if base.origin else "",
         base=base.id,
@@ -169,7 +178,7 @@ def stored_base(destination: BackupDestination, base: BackupManifest) -> Stored:
         point=None,
         marker=base.marker,
         created_ms=base.created_ms,
-        intervals=[0] * len(destination.backup(base.id).inventory().segments),
+        segments=[PointSegment(each.clock_ms, each.revision, lasting=0, interval=0) for each in segments],
     )
 
 
@@ -193,41 +202,49 @@ class Follower:
         self._patience = Patience(inf, events.note)
         self._stored: Stored | None = None
         self._moved_from: PlannedMove | None = None
-        self._series: SeriesFiles | None = None
-        self._points_in_series = 0
-        self._room_in_series = 0
+        self._series: SeriesWriter | None = None
+        self._series_id = ""
+        """The last series that it has begun, also if that has ended."""
+        self._is_clock_behind = False
 
     def is_frozen_since(self, point: BackupPoint) -> bool:
         mode = self._patience.call(self._calls.mode)
         return mode.kind == ClusterMode.KIND_FROZEN and mode.step != point.frozen_step
 
-    def store_point(self) -> BackupPoint:
+    def store_point(self, stop: Event | None = None) -> BackupPoint:
         """Returns when the point is durable. If the cluster lacks the changes since the last one, a backup is made."""
         self._check_is_only_one()
         stored = self._stored or self._find_start(lost=None)
-        while True:
-            try:
-                point = self._point_after(stored)
-                break
-            except RingholdError as error:
-                if error.reason != Reason.JOURNAL_LOST:
-                    raise
-                self._check_is_only_one()
-                stored = self._find_start(lost=stored)
+        while (point := self._point_after(stored)) is None or not self._can_be_restored(point):
+            lost = stored if point is None else stored_point(point)
+            self._check_is_only_one()
+            stored = self._find_start(lost=lost, stop=stop)
         self._stored = stored_point(point)
         self._patience.call(self._calls.record_point, point.created_ms)
         self._events.progress(f"last point {time_text(point.created_ms)}", 0, 0)
         return point
 
+    def _can_be_restored(self, point: BackupPoint) -> bool:
+        """Asked once for each series. Without it, a lost file would make all points useless until the next backup."""
+        name = PointId.parse(point.name)
+        if name.number or point.previous is None:
+            return True
+        reader = TimelineReader(self._destination)
+        reader.list_files([PointId.parse(point.previous).series])
+        reader.read_marker(name)
+        if problem := reader.timeline.state_of(name).problem:
+            self._events.note(f"warning: the points can't be restored, so a backup is made: {problem}")
+        return not problem
+
     def _check_is_only_one(self) -> None:
-        if self._series is not None and (newest := max(series_ids(self._destination), default="")) != self._series.id:
-            if newest < self._series.id:  # as if a volume was unmounted
-                raise BackupDamaged(f"{self._series.id} has vanished from {self._destination}")
+        if self._series_id and (newest := max(series_ids(self._destination), default="")) != self._series_id:
+            if newest < self._series_id:  # as if a volume was unmounted
+                raise BackupDamaged(f"{self._series_id} has vanished from {self._destination}")
             raise FollowerSuperseded(f"another process follows to {self._destination} now, so this one has stopped")
         if self._stored is not None and is_taken_over(self._destination, self._stored):
             raise FollowerSuperseded(f"another cluster is backed up to {self._destination} now, so this has stopped")
 
-    def _find_start(self, *, lost: Stored | None) -> Stored:
+    def _find_start(self, *, lost: Stored | None, stop: Event | None = None) -> Stored:
         """The instant to continue from. A follower that is just being replaced may have stored one after `lost`."""
         call = self._patience.call
         note = self._events.note
@@ -235,7 +252,7 @@ class Follower:
         if mode.kind == ClusterMode.KIND_STANDBY:
             raise WrongMode(NOT_A_STANDBY)
         self._moved_from = moved_from(mode)
-        self._room_in_series = 0
+        self._series = None
         is_unreadable = False
         try:
             stored = last_stored(self._destination)
@@ -250,10 +267,10 @@ class Follower:
         if stored is not None and stored != lost and stored.cluster_id == call(self._client.admin.topology).cluster_id:
             note(f"continuing from {time_text(stored.created_ms)}")
             return stored
-        if lost is not None:
-            note("warning: the cluster no longer has the changes since the last point, so a backup is made")
         if lost is not None or is_unreadable:
             call(end_journals, self._client, self._destination)
+        if lost is not None:
+            self._pause_after_gap(lost, stop or Event())
         new_cluster = self._options.new_cluster
         # A supervisor restarts the follower of a cluster that has moved away, which must not displace its successor.
         if new_cluster and mode.kind == ClusterMode.KIND_FROZEN:
@@ -264,6 +281,18 @@ class Follower:
             note(f"warning: there is a gap from {time_text(lost.created_ms)} to {time_text(base.created_ms)}")
         note(f"continuing from the new backup {base.id}")
         return stored_base(self._destination, base)
+
+    def _pause_after_gap(self, lost: Stored, stop: Event) -> None:
+        """A freeze ends it, because writers then wait for the next point."""
+        bases_ms = [each.created_ms for each in readable_manifests(self._destination) if each.journal]
+        if not (pause_s := pause_after_gap_s(bases_ms, lost.created_ms)):
+            return
+        self._events.note(f"warning: one gap follows another, so that waits {pause_s:.0f} s: see `ringhold status`")
+        ends_at = time.monotonic() + pause_s
+        while time.monotonic() < ends_at and self._patience.call(self._calls.mode).kind == ClusterMode.KIND_NORMAL:
+            if stop.wait(MODE_POLL_S):
+                raise Stopped
+        self._check_is_only_one()
 
     def _make_base(self, *, new_cluster: bool) -> BackupManifest:
         while True:
@@ -299,40 +328,77 @@ class Follower:
             return False
         return begun is not None and bool(begun.journal)
 
-    def _point_after(self, stored: Stored) -> BackupPoint:
+    def _point_after(self, stored: Stored) -> BackupPoint | None:
+        """None if the journal does not lead on from there."""
+        series, self._series = self._series, None  # after a failure it may have a part of a point
         # First, or a follower that is restarted for a failing destination would use up the intervals of its journal.
-        series = self._series_after(stored)
-        taken = self._patience.call(
-            self._calls.take_point, stored.journal, stored.intervals, self._options.lag_s_max, timeout=BEGIN_TIMEOUT_S
-        )
-        created_ms = now_ms()  # after the instant, so that `--at` never gives a write that began after its time
+        if series is None or series.is_full:
+            series = self._begin_series(stored, series)
+        intervals = [each.interval for each in stored.segments]
+        try:
+            taken = self._patience.call(
+                self._calls.take_point, stored.journal, intervals, self._options.lag_s_max, timeout=BEGIN_TIMEOUT_S
+            )
+            if continues(taken, stored):
+                return self._write_point(series, stored, taken)
+            self._events.note("warning: the cluster has gone back to before the last point, so a backup is made")
+        except RingholdError as error:
+            if error.reason != Reason.JOURNAL_LOST:
+                raise
+            self._events.note(
+                "warning: the cluster no longer has the changes since the last point, so a backup is made"
+            )
+        return None
+
+    def _write_point(self, series: SeriesWriter, stored: Stored, taken: BeginInstantResponse) -> BackupPoint:
+        created_ms = self._time_of(taken, stored)
         if any(each.is_standby for each in taken.partitions):
             raise WrongMode(NOT_A_STANDBY)
-        writer = ChangesWriter(series, self._points_in_series)
+        witnessed = witnessed_since(taken, stored)
+        steps_back = created_ms < stored.created_ms
+        if witnessed or steps_back:  # only a head can tell that to those who lack the key
+            if series.points:
+                series = self._begin_series(stored, series)
+            series.write_head(replace(series.head, witnessed=witnessed, steps_back=steps_back))
 
         def copy_changes(partition: int) -> None:
-            intervals = reversed(range(stored.intervals[partition], taken.partitions[partition].interval))
+            intervals = reversed(range(stored.segments[partition].interval, taken.partitions[partition].interval))
             for record in newest_of_each_key([self._read(stored.journal, partition, each) for each in intervals]):
-                writer.add(record)
+                series.add(record)
 
         SegmentWorkers(None).run(copy_changes, range(len(taken.partitions)), self._patience.report)
-        writer.flush()
-        file = PointFile(series, self._points_in_series, created_ms, writer.chunks)
-        point = describe_point(file.name, stored, taken, round(self._options.every_s * 1000), self._moved_from)
-        series.write_document(file.file_name, point)
-        self._points_in_series += 1
-        self._room_in_series -= 1 + writer.chunks
+        name = series.end_changes(created_ms)
+        point = describe_point(name, stored, taken, round(self._options.every_s * 1000), self._moved_from)
+        series.write_point(point)
+        self._series = series
         return point
 
-    def _series_after(self, stored: Stored) -> SeriesFiles:
-        if self._series is None or self._room_in_series <= 0:
-            known = [each.removeprefix(SERIES_PREFIX) for each in series_ids(self._destination)]
-            self._series = series_named(self._destination, SERIES_PREFIX + next_id(known))
-            head = SeriesHead(stored.cluster_id, stored.base, stored.journal, stored.point, stored.marker)
-            self._series.write_document(SERIES_HEAD, head)
-            self._points_in_series = 0
-            self._room_in_series = SERIES_FILES
-        return self._series
+    def _time_of(self, taken: BeginInstantResponse, stored: Stored) -> int:
+        clock_ms = now_ms()  # after the instant, so that `--at` never gives a write that began after its time
+        elapsed_ms = min(
+            now.log_time_ms - then.clock_ms for now, then in zip(taken.partitions, stored.segments, strict=True)
+        )
+        created_ms = time_of_point(clock_ms, stored.created_ms, elapsed_ms)
+        behind_ms = max(created_ms, stored.created_ms) - clock_ms
+        if behind_ms > STEP_MS_MIN and not self._is_clock_behind:
+            self._events.note(f"warning: this machine's clock is {behind_ms // 1000} s behind the times of the points")
+        self._is_clock_behind = behind_ms > STEP_MS_MIN
+        return created_ms
+
+    def _begin_series(self, stored: Stored, ended: SeriesWriter | None) -> SeriesWriter:
+        head = SeriesHead(
+            cluster_id=stored.cluster_id,
+            base=stored.base,
+            journal=stored.journal,
+            previous=stored.point,
+            since=stored.marker,
+            witnessed=(),
+            key_id=self._destination.key_id,
+            before=ended.close() if ended else None,
+        )
+        series = SeriesWriter(self._destination, head)
+        self._series_id = series.id
+        return series
 
     def _read(self, journal: bytes, partition: int, interval: int) -> Iterator[ArchivedRecord]:
         after = b""
@@ -344,37 +410,18 @@ class Follower:
                 return
 
 
-class ChangesWriter:
-    """Collects the changes of all partitions, so that a small point is one file of them. Threads share it."""
+def continues(taken: BeginInstantResponse, stored: Stored) -> bool:
+    """A partition that has lost a change lacks its interval too. One that was idle shows only by its marker."""
+    pairs = zip(taken.partitions, stored.segments, strict=True)
+    return taken.partitions[0].marker > stored.marker and all(now.revision >= then.revision for now, then in pairs)
 
-    def __init__(self, series: SeriesFiles, point: int) -> None:
-        self.chunks = 0
-        self._series = series
-        self._point = point
-        self._lock = Lock()
-        self._records: list[bytes] = []
-        self._size = 0
 
-    def add(self, record: ArchivedRecord) -> None:
-        encoded = RECORD_ENCODER.encode(record)
-        with self._lock:
-            self._records.append(encoded)
-            self._size += len(encoded)
-            full = self._take_chunk() if self._size >= CHUNK_BYTES else None
-        if full is not None:
-            self._series.write(*full)
-
-    def flush(self) -> None:
-        """Call it when the threads have ended."""
-        if self._records:
-            self._series.write(*self._take_chunk())
-
-    def _take_chunk(self) -> tuple[str, bytes]:
-        chunk = changes_name(self._point, self.chunks), encode_chunk(self._records)
-        self.chunks += 1
-        self._records = []
-        self._size = 0
-        return chunk
+def witnessed_since(taken: BeginInstantResponse, stored: Stored) -> tuple[bytes, ...]:
+    """The disks of the nodes may have been copied at different times, so every partition must have had an instant."""
+    everywhere = set.intersection(*({each.tag for each in partition.witnessed} for partition in taken.partitions))
+    return tuple(
+        each.tag for each in taken.partitions[0].witnessed if each.marker > stored.marker and each.tag in everywhere
+    )
 
 
 def describe_point(

@@ -24,9 +24,8 @@ class TimelineReader:
     def __init__(self, destination: BackupDestination, backups: Sequence[BackupManifest] | None = None) -> None:
         self.destination = destination
         self.series = {each.id: each for each in side_by_side(self._unlisted, series_ids(destination))}
-        heads = [each.head for each in self.series.values() if each.head]
-        continued = {PointId.parse(each.previous).series for each in heads if each.previous}
-        self._list(each.id for each in self.series.values() if each.id not in continued or not each.head)
+        while self._list(self._ends()):
+            pass
         if backups is None:  # after the series, so that none is seen without its base
             backups = list(filter(None, side_by_side(readable_manifest, destination.backups())))
         self._backups = backups
@@ -46,8 +45,7 @@ class TimelineReader:
 
     def choose(self, at_ms: int, backup_id: str | None = None, *, only_points: bool = False) -> Choice:
         """As `Timeline.choose`."""
-        while self.list_files(self._series_around(at_ms)):
-            pass
+        self.list_around(at_ms)
         earlier = [each.point for each in self.timeline.states if each.point and each.created_ms <= at_ms]
         if earlier:
             self.read_marker(earlier[-1])
@@ -78,6 +76,16 @@ class TimelineReader:
             with suppress(BackupDamaged, WrongBackupKey):  # raised again if the point is needed
                 self._markers[point] = point_named(self.destination, point.name).read().marker
                 self.timeline = self.timeline_with(self._backups)
+
+    def list_around(self, at_ms: int) -> None:
+        while self.list_files(self._series_around(at_ms)):
+            pass
+
+    def _ends(self) -> list[str]:
+        """The series whose last points no later head tells."""
+        heads = [each.head for each in self.series.values() if each.head and (each.points or not each.is_listed)]
+        continued = {PointId.parse(each.previous).series for each in heads if each.previous}
+        return [each.id for each in self.series.values() if each.id not in continued or not each.head]
 
     def _series_around(self, at_ms: int) -> set[str]:
         """Wherever the times of points pass this one, and where they fall."""

@@ -1,15 +1,30 @@
 """Lists the series of points in a destination, and removes those that no backup needs. Neither needs the key."""
 
-import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
+from itertools import groupby, pairwise
+from typing import NamedTuple
 
 from ..destination import BackupDestination
-from ..errors import BackupDamaged, BackupTooNew
-from ..retention import ABANDONED_AFTER, BackupState, ListedBackup, list_backups
-from .points import SeriesHead, changes_name
-from .series import PointFile, series_ids, series_named
+from ..retention import ABANDONED_AFTER, BackupState, ListedBackup, complete_among, list_backups
+from ..workers import side_by_side
+from .listings import TimelineReader
+from .points import PointId, SeriesHead, SeriesSummary
+from .series import series_named
+from .timeline import Series, State
+
+CHECKED_SERIES = 4
+"""A quick list looks for missing files in so many of the newest series. Each costs S3 a listing of 900 files."""
+
+
+class PointRun(NamedTuple):
+    """So many `points` in a row can be restored. Unless it `follows_gap`, they continue those before them."""
+
+    points: int
+    first_ms: int
+    last_ms: int
+    follows_gap: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -17,6 +32,7 @@ class ListedSeries:
     """A folder with `points` from `first_ms` to `last_ms`. `head` is None if it can't be read.
 
     Its files take `size` bytes, and the last was written at `written_s`. `problem` names the first missing file.
+    Unless it `is_checked`, its files were not listed. Only the points in `restorable` have a backup that leads to them.
     """
 
     id: str
@@ -27,52 +43,99 @@ class ListedSeries:
     size: int
     written_s: float
     problem: str
+    restorable: tuple[PointRun, ...] = ()
+    is_checked: bool = True
 
 
-def list_series(destination: BackupDestination) -> list[ListedSeries]:
-    """All series, the oldest first. Raises DestinationFailed."""
-    listed: list[ListedSeries] = []
-    last_points: dict[str, str] = {}
-    for series_id in series_ids(destination):
-        series = series_named(destination, series_id)
-        points = series.points()  # before the other files, which a running follower writes first
-        if not (stored := series.stored()):
-            continue
-        problem = next(missing_files(points, {each.name for each in stored}), "")
-        head = None
-        try:
-            head = series.head()
-        except (BackupDamaged, BackupTooNew) as error:
-            problem = str(error) if points else ""
+def list_series(
+    destination: BackupDestination, backups: Sequence[ListedBackup] | None = None, *, all_files: bool = True
+) -> list[ListedSeries]:
+    """All series, the oldest first. `backups` saves a second `list_backups`. Raises DestinationFailed.
+
+    Without `all_files`, the older series are described as their writer has left them.
+    """
+    reader = TimelineReader(destination, complete_among(list_backups(destination) if backups is None else backups))
+    ids = list(reader.series)
+    reader.list_files(ids if all_files else ids[-CHECKED_SERIES:])
+    # Such a backup lies somewhere within a series, whose earlier points can't be restored.
+    oldest_bases = (each.bases[-1] for each in reader.timeline.states if each.bases)
+    reader.list_files({each.series for each in oldest_bases if not each.is_proven})
+    return describe_series(reader, ids)
+
+
+def describe_series(reader: TimelineReader, ids: Sequence[str]) -> list[ListedSeries]:
+    heads = [each.head for each in reader.series.values() if each.head]
+    summaries = {PointId.parse(each.previous).series: each.before for each in heads if each.previous and each.before}
+    reader.list_files(each for each in ids if each not in summaries)
+    states: dict[str, list[State]] = {}
+    for state in reader.timeline.states:
+        if state.point:
+            states.setdefault(state.point.series, []).append(state)
+    described = []
+    for series in (reader.series[each] for each in ids):
+        own = states.get(series.id, [])
+        previous = PointId.parse(series.head.previous) if series.head and series.head.previous else None
+        follows_gap = not previous or not any(each.point == previous and each.bases for each in states[previous.series])
+        problem = next(problems_of(series, own, previous, reader.series), "")
+        if not series.is_listed:
+            described.append(as_summarized(series, summaries[series.id], own[-1], problem, follows_gap=follows_gap))
+        elif series.written_s or series.size:  # a bucket with versions also lists removed folders
+            described.append(as_listed(series, own, problem, follows_gap=follows_gap))
+    return described
+
+
+def as_listed(series: Series, states: Sequence[State], problem: str, *, follows_gap: bool) -> ListedSeries:
+    runs = (list(same) for base, same in groupby(states, lambda each: each.bases[-1:]) if base)
+    return ListedSeries(
+        id=series.id,
+        head=series.head,
+        points=len(series.points),
+        first_ms=series.points[0].created_ms if series.points else 0,
+        last_ms=series.points[-1].created_ms if series.points else 0,
+        size=series.size,
+        written_s=series.written_s,
+        problem=problem,
+        restorable=tuple(
+            PointRun(len(run), run[0].created_ms, run[-1].created_ms, follows_gap or run[0] is not states[0])
+            for run in runs
+        ),
+    )
+
+
+def as_summarized(
+    series: Series, summary: SeriesSummary, last: State, problem: str, *, follows_gap: bool
+) -> ListedSeries:
+    assert last.point is not None
+    run = PointRun(last.point.number + 1, summary.first_ms, last.created_ms, follows_gap)
+    return ListedSeries(
+        id=series.id,
+        head=series.head,
+        points=run.points,
+        first_ms=run.first_ms,
+        last_ms=run.last_ms,
+        size=summary.size,
+        written_s=run.last_ms / 1000,
+        problem=problem,
+        restorable=(run,) if last.bases else (),
+        is_checked=False,
+    )
+
+
+def problems_of(
+    series: Series, states: Sequence[State], previous: PointId | None, others: Mapping[str, Series]
+) -> Iterator[str]:
+    if series.problem and series.points:
+        yield series.problem
+    if previous and series.head:
+        earlier = others.get(previous.series)
+        is_missing = earlier is None or (earlier.is_listed and previous not in earlier.points)
         # The series before the oldest one of a journal may have been pruned.
-        if head and head.previous and head.previous > last_points.get(head.base, head.previous):
-            problem = f"{head.previous} is missing"
-        if head and points:
-            last_points[head.base] = points[-1].name
-        listed.append(
-            ListedSeries(
-                id=series_id,
-                head=head,
-                points=len(points),
-                first_ms=points[0].created_ms if points else 0,
-                last_ms=points[-1].created_ms if points else 0,
-                size=sum(each.size for each in stored),
-                written_s=max(each.written_s for each in stored),
-                problem=problem,
-            )
-        )
-    return listed
-
-
-def missing_files(points: Sequence[PointFile], names: set[str]) -> Iterator[str]:
-    for number, point in enumerate(points):
-        if point.number > number:
-            yield f"point {number:06} of {point.series.id} is missing"
-        if point.number < number:
-            yield f"{point.name} has the number of another point"
-        for chunk in range(point.chunks):
-            if (name := changes_name(point.number, chunk)) not in names:
-                yield f"{point.series.id}/{name} is missing"
+        bases = (each.head.base for each in others.values() if each.head and each.id < series.id)
+        if is_missing and series.head.base in bases:
+            yield f"{previous.name} is missing"
+    yield from (each.hole for each in states if each.hole)
+    yield from series.missing.values()
+    yield from (f"{b.name} has the number of another point" for a, b in pairwise(series.points) if a.number == b.number)
 
 
 def prunable_series(
@@ -82,41 +145,27 @@ def prunable_series(
 
     One that was written within `abandoned_after` stays, because a standby may not have applied it yet.
     """
-    all_series = list_series(destination)
+    reader = TimelineReader(destination, ())  # first, so that no series is seen without its base
     removed = {each.id for each in pruned}
-    staying = [each for each in list_backups(destination) if each.id not in removed] if all_series else []
+    staying = [each for each in list_backups(destination) if each.id not in removed] if reader.series else []
     if not staying or any(each.manifest is None and each.state is not BackupState.UNFINISHED for each in staying):
         return []  # any point may continue a backup whose manifest is lost
-    written_before_s = time.time() - abandoned_after.total_seconds()
-    return [
-        series
-        for position, series in enumerate(all_series)
-        if series.written_s <= written_before_s
-        and not destination.store.is_link(series.id)
-        and not is_needed(series, all_series[position + 1 :], staying)
-    ]
-
-
-def is_needed(series: ListedSeries, later: Sequence[ListedSeries], backups: Sequence[ListedBackup]) -> bool:
-    head = series.head
-    if head is None:
-        return bool(series.points)
-    manifests = [each.manifest for each in backups if each.manifest and each.id >= head.base]
-    markers = [each.marker for each in manifests if each.origin and each.origin.cluster_id == head.cluster_id]
-    if not markers:
-        return False
-    # Without the key, only the beginning of the next series shows where this one ends.
-    following = (each.head for each in later if each.points and each.head and each.head.cluster_id == head.cluster_id)
-    next_head = next(following, None)
-    is_continued = any(
-        each.head and each.head.since > min(markers) and (each.head.previous or "").startswith(series.id)
-        for each in later
-    )
-    return next_head is None or next_head.since > min(markers) or is_continued
+    needed = reader.timeline_with([each.manifest for each in staying if each.manifest]).needed_series()
+    newest = max(reader.series)  # an archiver may wait with it for a cluster that has a fault
+    ids = [each for each in reader.series if each not in needed and not destination.store.is_link(each)]
+    if newest in ids and reader.series[newest].head and not reader.series[newest].points:
+        ids.remove(newest)
+    written_before_s = destination.store.now_s() - abandoned_after.total_seconds()
+    # Series are written one after the other, so all before an old one are old, and need no listing.
+    while ids:
+        reader.list_files(ids[-1:])
+        if reader.series[ids[-1]].written_s <= written_before_s:
+            break
+        ids.pop()
+    return describe_series(reader, ids)
 
 
 def remove_series(destination: BackupDestination, series: Iterable[ListedSeries]) -> None:
     """Remove what `prunable_series` has returned, after the backups that it was given."""
-    for each in series:
-        files = series_named(destination, each.id)
-        files.remove(file.name for file in files.stored())
+    for _ in side_by_side(lambda each: series_named(destination, each.id).remove(), series):
+        pass

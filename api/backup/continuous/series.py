@@ -3,7 +3,7 @@
 Each point names the one before it. So two followers that overlap can't mix their files, and a missing point has a name.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from ..contents import POINT_NAME, SERIES_HEAD, SERIES_ID, SERIES_PREFIX, ArchivedRecord
@@ -35,9 +35,9 @@ class SeriesFiles(FolderFiles):
             raise BackupDamaged(f"{self.id}/{name} is missing")
         return decode_changes(f"{self.id}/{name}", content)
 
-    def remove(self, names: Iterable[str]) -> None:
+    def remove(self) -> None:
         """The head goes last, so that the next `prune` knows the rest of an interrupted removal."""
-        self._store.remove(self.id, [each for each in names if each != SERIES_HEAD])
+        self._store.remove(self.id, [each.name for each in self.stored() if each.name != SERIES_HEAD])
         self._store.remove(self.id, [SERIES_HEAD])
 
 

@@ -21,13 +21,15 @@ from .series import point_named
 from .spool import Spool
 from .timeline import Base, is_suspect
 
+WHY_UNPROVEN = "the cluster lacked feature level 4, or a command of an earlier version has written them"
+
 Note = Callable[[str], object]
 
 
 class PointChain(BackupChain):
     """`links` are those of the base, and `inventory` is that of the point. It has read the points from `first` on."""
 
-    def __init__(self, reader: TimelineReader, base: BackupChain, point: BackupPoint) -> None:
+    def __init__(self, *, reader: TimelineReader, base: BackupChain, point: BackupPoint) -> None:
         """Raises BackupError."""
         manifest = base.inventory.manifest
         self._base = base
@@ -38,6 +40,12 @@ class PointChain(BackupChain):
         self._changes = Spool(len(point.segments))
         changes = ChangesReader(reader.destination, reader.series)
         self.points, self.first = changes.add(point, manifest.marker, self._changes)
+
+    def pin(self) -> str:
+        return self._base.pin()
+
+    def unpin(self) -> None:
+        self._base.unpin()
 
     def records(self, segment: int) -> Iterator[ArchivedRecord]:
         return self._with_changes(segment, self._base.records(segment))
@@ -91,9 +99,13 @@ def chain_to(
     note: Note,
     *,
     backup_id: str | None = None,
+    on_base: Callable[[BackupChain], object] = BackupChain.pin,
     check: Callable[[PointChain], object] = lambda _chain: None,
 ) -> PointChain:
-    """The state at a point, from the best base that can be read, also by `check`. Raises BackupError."""
+    """The state at a point, from the best base that can be read, also by `check`. Raises BackupError.
+
+    `on_base` is called before the points are read, which stay as long as their base does.
+    """
     name = PointId.parse(point.name)
     bases = reader.bases_of(name, backup_id)
     failures: list[BackupError] = []
@@ -103,10 +115,11 @@ def chain_to(
         try:
             backups = complete_chain(reader.destination, base.manifest.id)
             check_is_before(backups.inventory, point)
+            on_base(backups)
         except (BackupDamaged, WrongBackupKey) as error:
             failures.append(error)
             continue
-        chain = PointChain(reader, backups, point)  # every earlier base would need a damaged point too
+        chain = PointChain(reader=reader, base=backups, point=point)  # its damage would stop every base
         try:
             check_is_before(backups.inventory, chain.first)
             check(chain)
@@ -143,9 +156,10 @@ def note_doubts(chosen: Base, bases: list[Base], point: PointId, note: Note) -> 
     if not chosen.is_proven:
         proven = next((each.manifest.id for each in bases if each.is_proven), None)
         advice = f"restore with --id {proven}" if proven else "restore a backup without --at"
+        why = f"{chosen.series} has lost its head" if chosen.has_lost_head else WHY_UNPROVEN
         note(
-            f"warning: backup {chosen.manifest.id} or the points after it were made without feature level 4, so they "
-            f"may be of two histories. {if_copied} around {time_text(chosen.manifest.created_ms)}, {advice}"
+            f"warning: backup {chosen.manifest.id} and the points after it are not known to be of one history: {why}. "
+            f"{if_copied} around {time_text(chosen.manifest.created_ms)}, {advice}"
         )
     for base in bases:
         if is_suspect(base, point):
@@ -195,7 +209,8 @@ def verify_points(
         if state.problem:
             raise BackupDamaged(state.problem)
     ChangesReader(destination, reader.series).check(points)
-    continued = chain_to(reader, point_named(destination, points[-1].name).read(), events.note)
+    last = point_named(destination, points[-1].name).read()
+    continued = chain_to(reader, last, events.note, on_base=lambda _base: None)
     if continued.inventory.manifest.id != backup.id:
         chain.verify(b"", events)
     continued.verify(b"", events)

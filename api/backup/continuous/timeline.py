@@ -1,6 +1,6 @@
 """Says what a destination can restore (P23), as a pure function of its listing. All commands ask it, so they agree.
 
-Order comes from predecessors and witnesses, and times only name states. See docs/internals/continuous-backup.md.
+Order comes from predecessors and witnesses, and times only name states. See docs/internals/timeline.md.
 """
 
 from bisect import bisect_right
@@ -53,6 +53,8 @@ class Base(NamedTuple):
     manifest: BackupManifest
     series: str
     is_proven: bool
+    has_lost_head: bool = False
+    """The head that might have denied it is missing."""
 
 
 class State(NamedTuple):
@@ -81,7 +83,7 @@ class Choice(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Timeline:
-    """The `states` of a destination in their order. `bases` has each backup that points may continue, by its id."""
+    """The `states` of a destination in their order. `bases` has the backups that points may continue, by id."""
 
     place: str
     states: Sequence[State]
@@ -122,7 +124,7 @@ class Timeline:
         bases = [each for each in state.bases if backup_id in (None, each.manifest.id)]
         if not bases:
             raise InvalidBackupOptions(f"the point {point.name} does not continue backup {backup_id}")
-        return sorted(bases, key=lambda each: is_suspect(each, point))
+        return sorted(bases, key=lambda each: each.has_lost_head or is_suspect(each, point))
 
     def state_of(self, point: PointId) -> State:
         """Raises BackupDamaged."""
@@ -147,6 +149,40 @@ class Timeline:
         """Those from a backup to the next one."""
         return list(takewhile(lambda each: each.point, self.states[self.position_of(backup_id) + 1 :]))
 
+    def needed_backups(self, positions: set[int]) -> set[str]:
+        """Those of the states at some positions. A point needs its newest base: a file before that may be damaged."""
+        needed = set()
+        last_backup: str | None = None
+        for position, state in enumerate(self.states):
+            last_backup = state.backup.id if state.backup else last_backup
+            if position not in positions:
+                continue
+            if state.bases:
+                needed.add(state.bases[0].manifest.id)
+            elif state.point and not state.head:  # with the key, it may turn out to continue any of them
+                needed.update(each.backup.id for each in self.states[:position] if each.backup)
+            elif last_backup:  # the state itself, or a base that serves again if a missing file is found
+                needed.add(last_backup)
+        return needed
+
+    def needed_series(self) -> set[str]:
+        """Those that a backup leads to, or would if no file were missing, and those that an archiver may continue."""
+        needed = {base.series for bases in self.bases.values() for base in bases}
+        newest_backups: dict[str, str] = {}
+        last_series: dict[str, tuple[str, str]] = {}
+        for state in self.states:
+            if state.backup and state.backup.origin:
+                newest_backups[state.backup.origin.cluster_id] = state.backup.id
+            elif state.point and state.head:
+                last_series[state.head.cluster_id] = state.point.series, state.head.base
+                if state.bases or newest_backups.get(state.head.cluster_id, "") >= state.head.base:
+                    needed.add(state.point.series)
+            elif state.point:
+                needed.add(state.point.series)
+        return needed | {
+            last for cluster, (last, base) in last_series.items() if newest_backups.get(cluster, "") >= base
+        }
+
 
 def is_suspect(base: Base, point: PointId) -> bool:
     """Whether markers and times contradict each other. Either a clock is wrong, or the markers have gone back."""
@@ -161,9 +197,14 @@ def named_by(states: Sequence[State], at_ms: int) -> tuple[State | None, list[st
     if first is not None and first.created_ms == at_ms:
         return first, []
     exact = next((each for each in states if each.created_ms == at_ms), None)
+    stepped = "a clock has stepped back around that time"
+    if last is not None and first is last and at_ms < LATEST_MS and exact is None:
+        # The true times of the states after a step are unknown, until one has passed those before it.
+        peak = max(line[: line.index(last) + 1], key=lambda each: each.created_ms)
+        if at_ms < 2 * peak.created_ms - last.created_ms:
+            first = peak
     if last is None or first is last:
         return exact or first, []
-    stepped = "a clock has stepped back around that time"
     if exact is not None:
         return exact, [f"{stepped}, so this state also has writes of states with later times"]
     later = f"--at {time_text(last.created_ms)} gives the state after the step"
@@ -270,7 +311,8 @@ class PointLine:
         if high < low:  # its marker is below that of a point that was stored before it: another history
             return low, []
         position = self._by_time(backup, low, high)
-        return position, [(self._points[position] if position in span else None, Base(backup, series.id, False))]
+        base = Base(backup, series.id, is_proven=False, has_lost_head=bool(series.problem))
+        return position, [(self._points[position] if position in span else None, base)]
 
     def _by_time(self, backup: BackupManifest, low: int, high: int) -> int:
         return next((at for at in range(low, high) if self._points[at].created_ms >= backup.created_ms), high)

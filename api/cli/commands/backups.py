@@ -129,13 +129,21 @@ def verify_backup(
 @group.subcommand(
     "list", "ringhold backup list /var/backups/ringhold", "ringhold backup list s3://backups/shop -o json"
 )
-def list_backups(place: Destination, output: Output = OutputFormat.TABLE) -> None:
+def list_backups(
+    place: Destination,
+    *,
+    all_files: Annotated[
+        bool, option("--all-files", "Also look for missing files among the older points, which is slow.")
+    ] = False,
+    output: Output = OutputFormat.TABLE,
+) -> None:
     """Show the backups and points in DEST, the oldest first. It needs neither a cluster nor the key."""
     from ... import backup
 
     with opened(place, None) as destination:
         backups = backup.list_backups(destination)
-        show(output, views.backups_view(backups, backup.list_series(destination), f"{destination} has no backup."))
+        series = backup.list_series(destination, backups, all_files=all_files)
+        show(output, views.backups_view(backups, series, f"{destination} has no backup."))
 
 
 @group.subcommand(
@@ -215,7 +223,7 @@ def prune_backups(
     place: Destination,
     *,
     keep: Annotated[int, option("--keep N", "Keep the newest N complete backups.", min=1)],
-    keep_within: Annotated[str | None, option("--keep-within TIME", "Also keep those of the last TIME.")] = None,
+    keep_within: Annotated[str | None, option("--keep-within TIME", "Also keep all states of the last TIME.")] = None,
     all_clusters: Annotated[
         bool, option("--all-clusters", "Also prune the backups of other clusters than that of the newest one.")
     ] = False,
@@ -227,7 +235,7 @@ def prune_backups(
 
     A backup stays as long as a kept increment builds on it, and until a newer one was read and found intact. An
     unfinished one is removed when nothing has been written to it for an hour. Points stay as long as a backup
-    before them does.
+    before them does. What a running restore reads stays too.
     """
     from ... import backup
 

@@ -1,7 +1,7 @@
 """The output of the commands for continuous backups."""
 
 from collections.abc import Iterator, Sequence
-from itertools import groupby
+from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from ..output import Json, OutputView, count_text, size_text, stacked, styled, tab_separated
@@ -50,14 +50,24 @@ def series_json(series: "ListedSeries") -> Json:
         "last": moment_text(series.last_ms) if series.points else None,
         "bytes": series.size,
         "problem": series.problem or None,
+        "checked": series.is_checked,
+        "restorable": [
+            {"points": each.points, "first": moment_text(each.first_ms), "last": moment_text(each.last_ms)}
+            for each in series.restorable
+        ],
     }
 
 
 def series_lines(listed: Sequence["ListedSeries"]) -> Iterator[str]:
-    """One line for the points from one gap to the next."""
-    with_points = (each for each in listed if each.points)
-    for position, (_, same) in enumerate(groupby(with_points, lambda each: each.head and each.head.base)):
-        series = list(same)
-        points = count_text(sum(each.points for each in series), "point")
-        span = f"from {moment_text(series[0].first_ms)} to {moment_text(series[-1].last_ms)}"
-        yield f"{'after a gap, ' if position else ''}{points} {span}, {size_text(sum(each.size for each in series))}"
+    """One line for the points that can be restored from one gap to the next."""
+    runs = [(run, series) for series in listed for run in series.restorable]
+    starts = [position for position, (run, _) in enumerate(runs) if run.follows_gap or not position]
+    for start, stop in pairwise([*starts, len(runs)]):
+        points = count_text(sum(run.points for run, _ in runs[start:stop]), "point")
+        size = sum(series.size * run.points // series.points for run, series in runs[start:stop])
+        span = f"from {moment_text(runs[start][0].first_ms)} to {moment_text(runs[stop - 1][0].last_ms)}"
+        yield f"{'after a gap, ' if start else ''}{points} {span}, {size_text(size)}"
+    if useless := sum(each.points for each in listed) - sum(run.points for run, _ in runs):
+        yield f"{count_text(useless, 'point')} can't be restored, because an earlier file is pruned or missing"
+    if unchecked := sum(each.points for each in listed if not each.is_checked):
+        yield f"only --all-files and `verify` look for the files of {count_text(unchecked, 'older point')}"

@@ -6,7 +6,15 @@ from contextlib import suppress
 import msgspec
 from fuzz.choices import Choices
 
-from ringhold.api.backup import BackupDestination, BackupError, BackupKey, list_backups, prunable_backups, verify_backup
+from ringhold.api.backup import (
+    BackupDestination,
+    BackupError,
+    BackupKey,
+    DestinationFailed,
+    list_backups,
+    prunable_backups,
+    verify_backup,
+)
 from ringhold.api.backup.contents import ArchivedRecord
 from ringhold.api.backup.envelope import checksum, wrap
 from ringhold.api.backup.stores import StoredFile
@@ -41,6 +49,9 @@ class MemoryStore(dict[str, bytes]):
 
     def is_link(self, folder: str) -> bool:
         return False
+
+    def write(self, name: str, content: bytes) -> None:
+        raise DestinationFailed("it can only be read")
 
     def now_s(self) -> float:
         return 10**6

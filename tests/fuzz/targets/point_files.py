@@ -10,6 +10,7 @@ from ringhold.api.backup import (
     BackupError,
     BackupEvents,
     list_series,
+    prunable_backups,
     prunable_series,
     verify_points,
 )
@@ -22,7 +23,7 @@ from ringhold.api.cli.views.points import series_json, series_lines
 SERIES = f"points-{ID}", f"points-{ID[:-1]}1"
 FIRST = f"{SERIES[0]}/000000-{10:013}-1.point"
 SECOND = f"{SERIES[1]}/000000-{20:013}-1.point"
-MANIFEST = backup_files.MANIFEST | {"origin": {"cluster_id": "c"}, "marker": 1, "journal": "ag=="}
+MANIFEST = backup_files.MANIFEST | {"origin": {"cluster_id": "c"}, "marker": 1, "journal": "ag==", "after": None}
 HEAD = {"cluster_id": "c", "base": ID, "journal": "ag==", "previous": None, "since": 1}
 POINT = HEAD | {
     "name": FIRST,
@@ -41,7 +42,7 @@ DOCUMENTS = {
     f"{ID}/inventory": INVENTORY | {"manifest": MANIFEST},
     f"{SERIES[0]}/{SERIES_HEAD}": HEAD,
     FIRST: POINT,
-    f"{SERIES[1]}/{SERIES_HEAD}": HEAD | {"previous": FIRST, "since": 2},
+    f"{SERIES[1]}/{SERIES_HEAD}": HEAD | {"previous": FIRST, "since": 2, "witnessed": ["dA=="], "before": [10, 1]},
     SECOND: POINT | {"name": SECOND, "previous": FIRST, "since": 2, "marker": 3},
 }
 CONTENTS = {
@@ -79,7 +80,7 @@ def check(data: bytes) -> None:
     def read_state(destination: BackupDestination) -> None:
         chain_at(destination, at_ms, None, lambda _: None).verify(b"", BackupEvents())
 
-    for read in (prunable_series, last_stored, verify_points, read_state):
+    for read in (prunable_backups, prunable_series, last_stored, verify_points, read_state):
         try:
             read(destination)
         except BackupError:

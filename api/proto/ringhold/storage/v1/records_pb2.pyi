@@ -362,7 +362,14 @@ class KeptInstant(_message.Message):
     def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., preserved_bytes: _Optional[int] = ..., has_ended: bool = ..., swept_until: _Optional[bytes] = ...) -> None: ...
 
 class Journal(_message.Message):
-    __slots__ = ("id", "marker", "first", "current", "current_bytes", "until_ms", "swept_until", "earlier_bytes")
+    __slots__ = ("id", "marker", "first", "current", "current_bytes", "until_ms", "swept_until", "earlier_bytes", "witnessed")
+    class Witnessed(_message.Message):
+        __slots__ = ("marker", "tag")
+        MARKER_FIELD_NUMBER: _ClassVar[int]
+        TAG_FIELD_NUMBER: _ClassVar[int]
+        marker: int
+        tag: bytes
+        def __init__(self, marker: _Optional[int] = ..., tag: _Optional[bytes] = ...) -> None: ...
     ID_FIELD_NUMBER: _ClassVar[int]
     MARKER_FIELD_NUMBER: _ClassVar[int]
     FIRST_FIELD_NUMBER: _ClassVar[int]
@@ -371,6 +378,7 @@ class Journal(_message.Message):
     UNTIL_MS_FIELD_NUMBER: _ClassVar[int]
     SWEPT_UNTIL_FIELD_NUMBER: _ClassVar[int]
     EARLIER_BYTES_FIELD_NUMBER: _ClassVar[int]
+    WITNESSED_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     marker: int
     first: int
@@ -379,7 +387,8 @@ class Journal(_message.Message):
     until_ms: int
     swept_until: bytes
     earlier_bytes: int
-    def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., first: _Optional[int] = ..., current: _Optional[int] = ..., current_bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., swept_until: _Optional[bytes] = ..., earlier_bytes: _Optional[int] = ...) -> None: ...
+    witnessed: _containers.RepeatedCompositeFieldContainer[Journal.Witnessed]
+    def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., first: _Optional[int] = ..., current: _Optional[int] = ..., current_bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., swept_until: _Optional[bytes] = ..., earlier_bytes: _Optional[int] = ..., witnessed: _Optional[_Iterable[_Union[Journal.Witnessed, _Mapping]]] = ...) -> None: ...
 
 class GroupMode(_message.Message):
     __slots__ = ("kind", "step", "position", "point_ms", "request_id", "cluster_id")
@@ -424,18 +433,20 @@ class LastBackup(_message.Message):
 class BackupCommand(_message.Message):
     __slots__ = ("instant", "barrier", "marker", "keep_ms", "end", "sweep", "revision_floor", "last_backup", "end_journal", "last_point_ms", "mode", "restore_id")
     class Marker(_message.Message):
-        __slots__ = ("log_time_ms", "lease_ms", "committed", "begins_journal", "kept_from")
+        __slots__ = ("log_time_ms", "lease_ms", "committed", "begins_journal", "kept_from", "is_witnessed")
         LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
         LEASE_MS_FIELD_NUMBER: _ClassVar[int]
         COMMITTED_FIELD_NUMBER: _ClassVar[int]
         BEGINS_JOURNAL_FIELD_NUMBER: _ClassVar[int]
         KEPT_FROM_FIELD_NUMBER: _ClassVar[int]
+        IS_WITNESSED_FIELD_NUMBER: _ClassVar[int]
         log_time_ms: int
         lease_ms: int
         committed: _containers.RepeatedCompositeFieldContainer[CommittedPart]
         begins_journal: bool
         kept_from: int
-        def __init__(self, log_time_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., committed: _Optional[_Iterable[_Union[CommittedPart, _Mapping]]] = ..., begins_journal: bool = ..., kept_from: _Optional[int] = ...) -> None: ...
+        is_witnessed: bool
+        def __init__(self, log_time_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., committed: _Optional[_Iterable[_Union[CommittedPart, _Mapping]]] = ..., begins_journal: bool = ..., kept_from: _Optional[int] = ..., is_witnessed: bool = ...) -> None: ...
     class Sweep(_message.Message):
         __slots__ = ("is_disk_full",)
         IS_DISK_FULL_FIELD_NUMBER: _ClassVar[int]
