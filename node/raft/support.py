@@ -200,7 +200,7 @@ class Support:
         return is_restarted
 
     def response_s(self, configuration: Configuration, own_id: str) -> float:
-        """How long the fastest quorum needs to respond to this node, by its disks. 0 if no quorum can respond."""
+        """How long the fastest quorum with this node needs to respond, by its disks. 0 if no quorum can respond."""
 
         def sync_s(voter: str) -> float:
             if voter == own_id:
@@ -210,7 +210,10 @@ class Support:
             return self.usual_syncs_s.get(voter, self.usual_sync_s)
 
         slowest_s = -configuration.quorum_value(lambda voter: -sync_s(voter)) if configuration.voters else inf
-        return 0.0 if slowest_s == inf else min(SYNCS_PER_RESPONSE * slowest_s, RESPONSE_S_MAX)
+        if slowest_s == inf:
+            return 0.0
+        # A candidate may be waiting for this node's vote, which must not be overtaken by its own campaign.
+        return min(SYNCS_PER_RESPONSE * max(slowest_s, self.usual_sync_s), RESPONSE_S_MAX)
 
     def room_of(self, peer: str) -> DiskRoom:
         """What one of `full_disks` has reported last."""

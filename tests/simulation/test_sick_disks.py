@@ -239,3 +239,15 @@ def test_elections_end_although_all_syncs_outlast_their_timeout(sync_s: float) -
         assert leaderships_gained(cluster) == gained
 
     run(scenario, 3)
+
+
+@pytest.mark.long
+def test_a_slow_majority_lets_a_fast_node_lead() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        for machine in cluster.machines[:2]:
+            machine.sync_s = (2, 2)
+        await cluster.write_records(2 * RECORDS, timeout_s=40)
+        await cluster.write_records(2 * RECORDS, timeout_s=10)
+
+    run(scenario, 3)
