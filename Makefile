@@ -27,6 +27,7 @@ AXE_VERSION ?= 4.14.1
 ETCD_VERSION ?= 3.7.5
 # conda-forge builds version 8 with debug checks, which would make it an unfair opponent.
 MONGODB_VERSION ?= 7.0
+POSTGRESQL_VERSION ?= 18
 CHAOS ?=
 INTEGRATIONS ?= $(sort $(wildcard tests/integrations/check_*.py))
 DEMO_SCALE ?=
@@ -290,14 +291,14 @@ backup-test: installed ## Backups with a real S3 server (MinIO; needs micromamba
 	PATH="$$PATH:$(CURDIR)/.venv/minio/bin" $(PYTEST) --timeout=900 tests/backup/s3_checks.py tests/backup/kill_checks.py
 
 # Debian has an old etcd and no MongoDB, and conda-forge an old etcd. Programs below .venv/ come first on the PATH.
-WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/mongodb/programs:$$PATH"
+WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/mongodb/programs:$(CURDIR)/.venv/postgresql/programs:$$PATH"
 
 .PHONY: mongodb-tools
 mongodb-tools: ## Install MongoDB below .venv/ (needs micromamba).
-	@if .venv/mongodb/programs/mongod --version 2>/dev/null | grep -F "db version v$(MONGODB_VERSION)." >/dev/null; then :; \
+	@if .venv/mongodb/programs/mongos --version 2>/dev/null | grep -F "mongos version v$(MONGODB_VERSION)." >/dev/null; then :; \
 	elif command -v micromamba >/dev/null; then rm -rf .venv/mongodb && \
 		micromamba create -y -q -p "$(CURDIR)/.venv/mongodb" --override-channels -c conda-forge mongodb=$(MONGODB_VERSION) && \
-		mkdir -p .venv/mongodb/programs && ln -sf ../bin/mongod .venv/mongodb/programs/mongod; \
+		mkdir -p .venv/mongodb/programs && ln -sf ../bin/mongod ../bin/mongos .venv/mongodb/programs/; \
 	else command -v mongod >/dev/null || echo "Without MongoDB: put micromamba or your own mongod on the PATH." >&2; fi
 
 .PHONY: mongodb-test
@@ -307,7 +308,12 @@ mongodb-test: .venv/mongodb-client/ready mongodb-tools ## 10,000 generated filte
 		tests/mongodb/checks.py
 
 .PHONY: bench-tools
-bench-tools: mongodb-tools ## Install MongoDB and etcd (needs Go) below .venv/, for the benchmarks.
+bench-tools: mongodb-tools ## Install MongoDB, PostgreSQL and etcd (needs Go) below .venv/, for the benchmarks.
+	@if .venv/postgresql/programs/postgres --version 2>/dev/null | grep -F ") $(POSTGRESQL_VERSION)." >/dev/null; then :; \
+	elif command -v micromamba >/dev/null; then rm -rf .venv/postgresql && \
+		micromamba create -y -q -p "$(CURDIR)/.venv/postgresql" --override-channels -c conda-forge postgresql=$(POSTGRESQL_VERSION) && \
+		mkdir -p .venv/postgresql/programs && ln -sf ../bin/postgres ../bin/initdb .venv/postgresql/programs/; \
+	else command -v postgres >/dev/null || echo "Without PostgreSQL: put micromamba or your own postgres on the PATH." >&2; fi
 	@if .venv/etcd/bin/etcd --version 2>/dev/null | grep -x "etcd Version: $(ETCD_VERSION)" >/dev/null; then :; \
 	elif rm -rf .venv/etcd && mkdir -p .venv/etcd && command -v go >/dev/null && (cd .venv/etcd && go mod init etcd && \
 		go get go.etcd.io/etcd/server/v3@v$(ETCD_VERSION) && go build -o bin/etcd go.etcd.io/etcd/server/v3); then :; \

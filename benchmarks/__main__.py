@@ -18,7 +18,7 @@ from .machine import describe_machine
 from .plan import Plan, Progress, clone, quick
 from .report import Report, progress_printer, wide_console
 from .rounds import Pace
-from .versus import comparison, declared, filters, lookups, scaling, shortcuts, transactions
+from .versus import comparison, declared, filters, lookups, scaling, shortcuts, transactions, unique
 from .versus.records import PER_CITY
 
 RESULTS = Path(__file__).with_name("results")
@@ -34,6 +34,7 @@ TABLES: Mapping[str, RunTable] = {
     "scaling": scaling.run_table,
     "declared": declared.run_table,
     "transactions": transactions.run_table,
+    "unique": unique.run_table,
     "shortcuts": shortcuts.run_table,
     "lifecycle": lifecycle.run_table,
     "failover": failover.run_table,
@@ -79,12 +80,12 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     parser.add_argument(
         "--engine", action="append", help="the nodes' storage engine; may be repeated (default: sqlite and rocksdb)"
     )
-    parser.add_argument("--ringhold-only", action="store_true", help="do not measure etcd and MongoDB")
+    parser.add_argument("--ringhold-only", action="store_true", help="do not measure the other systems")
     parser.add_argument(
         "--row",
         action="append",
         default=[],
-        help="measure only this row (unary, comparison, lookups, filters, scaling, transactions, lifecycle)",
+        help="measure only this row (unary, comparison, lookups, filters, scaling, transactions, unique, lifecycle)",
     )
     add_shared_options(parser)
     found = parser.parse_args(arguments)
@@ -106,6 +107,7 @@ def run_and_publish(table: str, plan: Plan, report: Report, console: Console) ->
     """Measure one table, prints it and writes its JSON. Returns False if it could not be measured."""
     try:
         with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as folder:
+            Path(folder).chmod(0o711)  # PostgreSQL may run as another user
             TABLES[table](report, plan, Path(folder), progress_printer(console, table))
     except (BenchmarkFailed, InvalidRun) as error:
         if report.rows:  # a load can take an hour, and a run on its kept stores does not repeat it

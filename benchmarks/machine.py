@@ -12,8 +12,8 @@ from pathlib import Path
 from statistics import median
 
 SYNCS = 100
-TOOLS = ("h2load", "etcd", "mongod", "valgrind")
-PACKAGES = ("ringhold", "grpcio", "protobuf", "aiohttp", "sqlitedict", "rocksdict", "aetcd", "pymongo")
+TOOLS = ("h2load", "etcd", "mongod", "mongos", "postgres", "valgrind")
+PACKAGES = ("ringhold", "grpcio", "protobuf", "aiohttp", "sqlitedict", "rocksdict", "aetcd", "pymongo", "psycopg")
 
 
 def describe_machine(folder: Path) -> dict[str, str]:

@@ -9,7 +9,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import product
+from itertools import chain, product
 from pathlib import Path
 
 from ringhold.api.limits import MIB
@@ -25,9 +25,11 @@ from .machine import describe_machine
 from .plan import Plan
 from .report import Report, wide_console
 from .rounds import Pace
-from .systems import BASELINE_SUFFIX, ETCD, MONGODB, name_of
+from .systems import BASELINE_SUFFIX, ETCD, MONGODB, PEERS, POSTGRESQL, name_of
+from .versus import unique
 from .versus.comparison import CLIENT_ROWS, SECURED, total_cpu
 from .versus.filters import FACTS as FILTER_FACTS
+from .versus.lookups import BY_QUERY
 from .versus.scaling import CLUSTERS, COMPARED, IDLE
 
 PAGE = Path(__file__).parents[1] / "docs" / "operate" / "performance.md"
@@ -41,11 +43,14 @@ LARGE_RECORDS = 2_000_000
 COUNTED = ("get", "set_1", "set_32", "batch", "page")
 CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "many": "32 `AsyncClient`s", "blocking": "`Client`"}
 BUDGET_MIB = 512
-SHOWN_FACTS = ("MB of the largest node", "Set of a new indexed value", *FILTER_FACTS)
+SHOWN_FACTS = ("MB of the largest node", *FILTER_FACTS)
 """The beginnings of the titles of the facts that the page shows. The printed report has all."""
 SHORTCUT_ROUNDS = 9
 FOLLOW_ROUNDS = 16
-HEADLINE_LOOKUPS = ("unique_16", "equality_16")
+HEADLINE_LOOKUPS = ("unique_16", "equality_16", "filtered_page")
+PROGRAMS = {ETCD: ("etcd", "aetcd"), MONGODB: ("mongod", "pymongo"), POSTGRESQL: ("postgres", "psycopg")}
+"""The server and the client of each other system."""
+FOR_PEERS = {"mongos", *chain(*PROGRAMS.values())}
 SCALING_RUN_S = 2.0
 """The system counts CPU time in steps of 10 ms, and one of nine nodes gets little of it."""
 
@@ -89,28 +94,34 @@ def rates(reports: Mapping[str, Report]) -> str:
 def comparison(rows: Sequence[Row], systems: Sequence[str], ours: Sequence[str]) -> str:
     """The rates of the systems that were measured, and the ratios of `ours` to the others."""
     measured = [each for each in systems if any(each in row.runs for row in rows)]
-    pairs = [(each, other) for each in ours for other in (ETCD, MONGODB) if {each, other} <= {*measured}]
+    ours = [each for each in ours if each in measured]
+    peers = [each for each in PEERS if ours and each in measured]
     titles = {each: each.removeprefix("Ringhold, ").replace(BASELINE_SUFFIX, ", earlier version") for each in measured}
+
+    def ratios(row: Row, peer: str) -> str:
+        return "; ".join(rounded(row.ratio(each, peer, rate)) for each in ours if {each, peer} <= row.runs.keys())
+
     lines = [
         [
             row.title,
             *(rounded(row.median(each, rate)) if each in row.runs else "" for each in measured),
-            *(rounded(row.ratio(*pair, rate)) if {*pair} <= row.runs.keys() else "" for pair in pairs),
+            *(ratios(row, peer) for peer in peers),
         ]
         for row in rows
     ]
-    header = [*(f"{title}, per s" for title in titles.values()), *(f"{titles[a]} ÷ {b}" for a, b in pairs)]
+    engines = "; ".join(titles[each] for each in ours)
+    header = [*(f"{title}, per s" for title in titles.values()), *(f"{engines} ÷ {peer}" for peer in peers)]
     return table(["", *header], lines)
 
 
 def full_comparison(rows: Sequence[Row]) -> str:
     engines = (OURS, name_of("sqlite"))
-    return comparison(rows, (*engines, OURS + BASELINE_SUFFIX, ETCD, MONGODB), engines)
+    return comparison(rows, (*engines, OURS + BASELINE_SUFFIX, *PEERS), engines)
 
 
 def ratios_to_others(rows: Sequence[Row]) -> str:
     """Raises BenchmarkFailed if there is nothing to compare."""
-    all_pairs = product(("rocksdb", "sqlite"), (ETCD, MONGODB))
+    all_pairs = product(("rocksdb", "sqlite"), PEERS)
     pairs = [
         (ours, other) for ours, other in all_pairs if all({name_of(ours), other} <= row.runs.keys() for row in rows)
     ]
@@ -137,7 +148,18 @@ def transactions(report: Report) -> str:
     transfers = [row for row in report.rows if OURS in row.runs and row.name != "set_1"]
     figures = [each for each in report.figures if not each.is_at_least]
     ratios = figures_and_facts(replace(report, figures=figures), "")
-    return f"{comparison(transfers, (OURS, name_of('sqlite'), ETCD, MONGODB), (OURS,))}\n\n{ratios}"
+    return f"{comparison(transfers, (OURS, name_of('sqlite'), *PEERS), (OURS,))}\n\n{ratios}"
+
+
+def lookup_tables(report: Report) -> str:
+    by_query = replace(report, figures=[each for each in report.figures if each.unit == BY_QUERY])
+    return f"{full_comparison(report.rows)}\n\n{figures_and_facts(by_query, '')}"
+
+
+def unique_table(rows: Sequence[Row]) -> str:
+    engines = [each.removeprefix("Ringhold, ") for each in unique.cpu_ratios(rows[0])]
+    lines = [[row.title, *map(rounded, unique.cpu_ratios(row).values())] for row in rows]
+    return table(["CPU of the nodes, unique ÷ plain index", *engines], lines)
 
 
 def capacities(report: Report) -> str:
@@ -220,8 +242,8 @@ def origin(machine: Mapping[str, str], reports: Iterable[Report] = ()) -> str:
     """When and on what a table was measured, with the versions of the other systems that are in it."""
     versions = [machine["python"], f"grpcio {machine['grpcio']}"]
     systems = {system for report in reports for row in report.rows for system in row.runs}
-    for name, tool, client in ((ETCD, "etcd", "aetcd"), (MONGODB, "mongod", "pymongo")):
-        if name in systems:
+    for name, (tool, client) in PROGRAMS.items():
+        if any(name in system for system in systems):
             version = re.search(r"\d+(\.\d+)+", machine[tool])[0]
             versions.append(f"{name} {version} with {client} {machine[client]}")
     hardware = f"{machine['processor']}, {machine['memory']}; {machine['disk']}"
@@ -263,8 +285,8 @@ def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     write(PAGE, {"comparison": full_comparison(report.rows)}, origin(machine, [report]))
     write(PAGE, {"secured": secured(report.rows)}, origin(machine))
     lookups = measure("lookups", replace(plan, stored=None), machine)
-    write(PAGE, {"lookups": full_comparison(lookups.rows)}, origin(machine, [lookups]))
-    systems = (name_of("sqlite"), OURS, ETCD, MONGODB)
+    write(PAGE, {"lookups": lookup_tables(lookups)}, origin(machine, [lookups]))
+    systems = (name_of("sqlite"), OURS, *PEERS)
     if set(systems) <= report.rows[0].runs.keys():
         headline = [*report.rows, *(row for row in lookups.rows if row.name in HEADLINE_LOOKUPS)]
         rates_alone = comparison(headline, systems, ours=())
@@ -282,7 +304,8 @@ def filters_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     """Only the default engine, unless the plan names others: each load takes minutes."""
     report = measure("filters", replace(plan, systems=plan.systems or ("sqlite", "mongodb")), machine)
     bystanders = replace(report, figures=[each for each in report.figures if not each.is_at_least])
-    tables = f"{full_comparison(report.rows)}\n\n{figures_and_facts(bystanders, '')}"
+    sums = [row for row in report.rows if row.name != "filtered_page"]  # the table of lookups has its rate
+    tables = f"{full_comparison(sums)}\n\n{figures_and_facts(bystanders, '')}"
     write(PAGE, {"filters": tables}, origin(machine, [report]))
 
 
@@ -298,6 +321,10 @@ def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 def transactions_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("transactions", plan, machine)
     write(PAGE, {"transactions": transactions(report)}, origin(machine, [report]))
+
+
+def unique_stage(plan: Plan, machine: Mapping[str, str]) -> None:
+    write(PAGE, {"unique": unique_table(measure("unique", plan, machine).rows)}, origin(machine))
 
 
 def shortcuts_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -352,11 +379,12 @@ def move_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 
 STAGES: Mapping[str, tuple[Callable[[Plan, Mapping[str, str]], None], set[str]]] = {
-    "comparison": (comparison_stage, {"h2load", "rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
+    "comparison": (comparison_stage, {"h2load", "rocksdict", *FOR_PEERS}),
     "filters": (filters_stage, {"mongod", "pymongo"}),
     "scaling": (scaling_stage, {"rocksdict"}),
     "declared": (declared_stage, {"rocksdict"}),
-    "transactions": (transactions_stage, {"rocksdict", "etcd", "aetcd", "mongod", "pymongo"}),
+    "transactions": (transactions_stage, {"rocksdict", *FOR_PEERS}),
+    "unique": (unique_stage, {"rocksdict"}),
     "large": (large_stage, {"rocksdict"}),
     "backup": (backup_stage, {"rocksdict"}),
     "backup-memory": (backup_memory_stage, {"rocksdict"}),

@@ -26,7 +26,7 @@ class Plan:
     """A clone of another version of Ringhold, measured in the same rounds."""
 
     ringhold_only: bool = False
-    """Leaves out etcd and MongoDB."""
+    """Leaves out the other systems."""
 
     systems: Sequence[str] = ()
     """The systems of the comparison. If empty, the fields above decide."""

@@ -15,7 +15,7 @@ from rich.table import Table
 from .cases import ECHO
 from .figures import Durations, Figure, Footprint, Measure, Row, cpu, p50, p99, p999, rate
 from .plan import Progress
-from .systems import BASELINE_SUFFIX, ETCD, MONGODB
+from .systems import BASELINE_SUFFIX, PEERS
 
 MEGABYTE = 1_000_000
 MEASURES: Mapping[str, Measure] = {
@@ -131,7 +131,7 @@ def columns_of(rows: Sequence[Row]) -> Iterator[tuple[str, Cell]]:
     systems = {system for row in rows for system in row.runs}
     has_baseline = any(system.endswith(BASELINE_SUFFIX) for system in systems)
     yield "op/s", median_cell(rate, ",.0f")
-    for reference in (ECHO, ETCD, MONGODB):
+    for reference in (ECHO, *PEERS):
         if reference in systems:
             yield f"÷ {reference}", ratio_to(reference, rate)
     if has_baseline:

@@ -1,4 +1,4 @@
-"""Runs the measured processes: nodes and echo servers here, others in etcd.py and mongodb.py."""
+"""Runs the measured processes: nodes and echo servers here, other systems in modules of their own."""
 
 import json
 import os
@@ -76,6 +76,9 @@ class Server:
         """The complete lines with this text, of a log in JSON."""
         lines = self.log.read_text(errors="replace").split("\n")[:-1]
         return [json.loads(line) for line in lines if line.startswith('{"') and containing in line]
+
+    def send_signal(self, number: int) -> None:
+        self.process.send_signal(number)
 
     def check_running(self) -> None:
         """Raises BenchmarkFailed if the process has ended."""
@@ -168,7 +171,10 @@ class Servers:
 
     def wait_until_ready(self) -> None:
         """Return when all are ready. Raises BenchmarkFailed."""
-        waiting = list(self.servers)
+        self.wait_for(self.servers)
+
+    def wait_for(self, waiting: Sequence[Server]) -> None:
+        """Return when these are ready. Raises BenchmarkFailed."""
         deadline = time.monotonic() + READY_TIMEOUT_S
         while waiting := [server for server in waiting if not self.is_ready(server)]:
             for server in waiting:

@@ -15,6 +15,9 @@ from .workloads import Gateway, Workload, Workloads
 
 ETCD = "etcd"
 MONGODB = "MongoDB"
+SHARDED = "sharded MongoDB"
+POSTGRESQL = "PostgreSQL"
+PEERS = (ETCD, MONGODB, SHARDED, POSTGRESQL)
 BASELINE_SUFFIX = ", baseline"
 
 

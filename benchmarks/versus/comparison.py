@@ -1,4 +1,4 @@
-"""`python -m benchmarks comparison`: Ringhold, etcd and MongoDB with three members each, which hold the same records.
+"""`python -m benchmarks comparison`: Ringhold and other systems, each with three copies of the same records.
 
 Each round of the load adds a part of the records. Then all stores are reopened, and the other rows are measured.
 """
@@ -10,23 +10,34 @@ from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 
-from .. import etcd, mongodb
+from .. import etcd, mongodb, postgresql
 from ..cases import CountedCase
 from ..errors import BenchmarkFailed
 from ..figures import Figure, Row, Run, rate
 from ..plan import Plan, Progress
 from ..report import Report
 from ..rounds import Comparison, measure_rounds
-from ..systems import BASELINE_SUFFIX, ETCD, MONGODB, name_of
+from ..systems import BASELINE_SUFFIX, ETCD, MONGODB, POSTGRESQL, SHARDED, name_of
 from ..unary import best_of_etcd
 from ..workloads import Gateway, Workloads
-from .contestants import CaseInTurn, ClientCase, Contestant, start_etcd, start_mongodb, start_ringhold, start_secured
+from .contestants import (
+    CaseInTurn,
+    ClientCase,
+    Contestant,
+    start_etcd,
+    start_mongodb,
+    start_postgresql,
+    start_ringhold,
+    start_secured,
+    start_sharded,
+)
 from .program import LOADERS, Task
 from .records import PAGE, PER_CITY
 
 RECORDS = 100_000
 IN_FLIGHT = 128
-SYSTEMS = ("rocksdb", "sqlite", "tls", "etcd", "mongodb")
+OTHERS = ("etcd", "mongodb", "sharded", "postgresql")
+SYSTEMS = ("rocksdb", "sqlite", "tls", *OTHERS)
 SECURED = f"{name_of('rocksdb')}, TLS"
 CLIENT_ROWS = {
     "get_1": ("Get, 1 caller", "get", 1),
@@ -87,7 +98,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
 
 def starters(plan: Plan, progress: Progress) -> dict[str, Callable[[str, Path, ExitStack], Contestant]]:
     """The systems of the plan by their names. Raises BenchmarkFailed if one that it names is not installed."""
-    others = () if plan.ringhold_only else ("etcd", "mongodb")
+    others = () if plan.ringhold_only else OTHERS
     chosen = plan.systems or (*plan.engines, "tls", *others)
     engines = [each for each in ("rocksdb", "sqlite") if each in chosen]
     found = {name_of(each): partial(start_ringhold, engine=each) for each in engines}
@@ -98,6 +109,8 @@ def starters(plan: Plan, progress: Progress) -> dict[str, Callable[[str, Path, E
     for option, name, start, is_installed in (
         ("etcd", ETCD, start_etcd, etcd.is_installed() and find_spec("aetcd")),
         ("mongodb", MONGODB, start_mongodb, mongodb.is_installed()),
+        ("sharded", SHARDED, start_sharded, mongodb.is_installed("mongos")),
+        ("postgresql", POSTGRESQL, start_postgresql, postgresql.is_installed()),
     ):
         missing = f"{name} is not on the PATH, or its Python client is missing (make bench installs both)"
         if option in chosen and is_installed:
@@ -145,7 +158,7 @@ def h2load_rows(contestants: Sequence[Contestant], plan: Plan, stack: ExitStack)
     rows = {name: row for name, row in H2LOAD_ROWS.items() if plan.includes(name)}
     cases: dict[str, list[CaseInTurn]] = {name: [] for name in rows}
     for each in contestants:
-        if not rows or each.name in (SECURED, MONGODB):
+        if not rows or each.name in (SECURED, MONGODB, SHARDED, POSTGRESQL):
             continue
         with each.turn():
             if each.name != ETCD:

@@ -23,8 +23,10 @@ from ..errors import BenchmarkFailed
 from ..etcd import EtcdServers
 from ..figures import Percentiles, Run
 from ..mongodb import MongoDbServers
+from ..postgresql import PostgreSqlServers
 from ..rounds import Case
 from ..servers import NODES, Cluster, Servers, create_package_folder, free_ports
+from ..sharded_mongodb import PROCESSES, ShardedMongoDbServers
 from ..workloads import SETTLE_PAUSE_S, SETTLE_TIMEOUT_S
 from .drivers import DRIVERS, Access
 from .program import Task
@@ -78,7 +80,7 @@ class Contestant:
         while time.monotonic() < deadline:
             before_s = self.servers.cpu_s()
             time.sleep(0.3)
-            if self.servers.cpu_s() - before_s < 0.3 * CALM_SHARE:
+            if self.servers.cpu_s() - before_s < 0.3 * CALM_SHARE * len(self.servers.servers) / NODES:
                 return
 
     def run(self, task: Task) -> Run:
@@ -89,7 +91,7 @@ class Contestant:
         done = json.loads(self._next_line(task))
         used_s = [server.cpu_s() - before for server, before in zip(self.servers.servers, before_s, strict=True)]
         return Run(
-            operations=task.end - task.first or done["calls"],
+            operations=task.end - task.first or done["calls"] * task.batch,
             seconds=done["seconds"],
             server_cpu_s=sum(used_s),
             latency=Percentiles(**done["latency"]),
@@ -105,7 +107,7 @@ class Contestant:
 
     def _signal(self, number: int) -> None:
         for server in self.servers.servers:
-            server.process.send_signal(number)
+            server.send_signal(number)
 
     def _wait_for_leaders(self) -> None:
         self.servers.wait_until_ready()
@@ -149,12 +151,12 @@ class CaseInTurn:
             return self.case.run(number, seconds)
 
 
-def ports_of(folder: Path) -> list[int]:
+def ports_of(folder: Path, count: int = 2 * NODES) -> list[int]:
     """Free ports for a new folder, and the same ones later, because the stores contain the members' addresses."""
     file = folder / "ports.json"
     if not file.exists():
         folder.mkdir(parents=True, exist_ok=True)
-        file.write_text(json.dumps(free_ports(2 * NODES)))
+        file.write_text(json.dumps(free_ports(count)))
     return json.loads(file.read_text())
 
 
@@ -194,8 +196,27 @@ def start_etcd(name: str, folder: Path, stack: ExitStack) -> Contestant:
 
 def start_mongodb(name: str, folder: Path, stack: ExitStack) -> Contestant:
     servers = stack.enter_context(MongoDbServers(folder, ports_of(folder)))
+    return with_indexes(Contestant(name, "mongodb", servers, stack))
+
+
+def start_sharded(name: str, folder: Path, stack: ExitStack) -> Contestant:
+    servers = stack.enter_context(ShardedMongoDbServers(folder, ports_of(folder, PROCESSES)))
     contestant = Contestant(name, "mongodb", servers, stack)
+    contestant.access = Access(servers.addresses[:1])
     servers.wait_until_ready()
+    servers.shard()
+    return with_indexes(contestant)
+
+
+def start_postgresql(name: str, folder: Path, stack: ExitStack) -> Contestant:
+    servers = stack.enter_context(PostgreSqlServers(folder, ports_of(folder)))
+    contestant = Contestant(name, "postgresql", servers, stack)
+    contestant.access = Access(servers.addresses, token=servers.password)
+    return with_indexes(contestant)
+
+
+def with_indexes(contestant: Contestant) -> Contestant:
+    contestant.servers.wait_until_ready()
     with contestant.driver() as driver:
         driver.create_indexes()
     return contestant

@@ -14,6 +14,7 @@ from ringhold import AsyncClient, Client, ClientConfig, Increment, Set, Tls
 from ringhold.api._internal.wire.channels import open_channel
 
 from . import sales
+from .postgresql_drivers import AsyncPostgreSql, PostgreSql
 from .records import ACCOUNT_PREFIX, NEWEST, PAGE, TICKET_FIELDS, TICKET_PREFIX, Person, Ticket, Transfer
 
 TIMEOUT_S = 60.0
@@ -22,7 +23,7 @@ ACCOUNTS_PER_REQUEST = 500
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """How a client connects. etcd's clients use only the first address, which is that of its leader."""
+    """How a client connects. Those of etcd and PostgreSQL use only the first address, which is the leader's."""
 
     addresses: Sequence[str]
     ca_file: str | None = None
@@ -75,13 +76,15 @@ class Ringhold:
         return [match.record.value for match in find_tickets(self._client, *query)]
 
     def index_sales(self) -> None:
-        self._client.create_index("country", prefix=sales.PREFIX, fields=["country"])
+        for table, fields in sales.INDEXES.items():
+            self._client.create_index(table, prefix=f"{table}/", fields=fields)
 
     def sale(self, number: int) -> int:
         return json.loads(self._client.get(sales.key_of(number)).value)["number"]
 
-    def filtered_page(self, wanted: Mapping[str, Any]) -> list[int]:
-        found = self._client.query(wanted, prefix=sales.PREFIX, limit=PAGE)
+    def filtered_page(self, query: tuple[str, Mapping[str, Any]]) -> list[int]:
+        table, wanted = query
+        found = self._client.query(wanted, prefix=f"{table}/", limit=PAGE)
         return [json.loads(record.value)["number"] for record in found]
 
     def grouped_sum(self, field: str) -> dict[str, Decimal]:
@@ -133,12 +136,20 @@ class AsyncRinghold:
     async def load_tickets(self, tickets: Sequence[Ticket]) -> None:
         raise_errors(await self._client.batch([Set(each.key, each.value) for each in tickets]))
 
-    async def load_sales(self, numbers: range) -> None:
-        sets = [Set(sales.key_of(each), json.dumps(sales.sale(each), separators=(",", ":"))) for each in numbers]
+    async def load_sales(self, batch: tuple[str, range]) -> None:
+        table, numbers = batch
+        sets = [Set(sales.key_of(each, table), json.dumps(sales.sale(each), separators=(",", ":"))) for each in numbers]
         raise_errors(await self._client.batch(sets))
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [match.record.value async for match in find_tickets(self._client, *query)]
+
+    async def tickets_by_filter(self, query: tuple[str, str]) -> list[bytes]:
+        field, value = query
+        return [record.value async for record in self._client.query({field: value}, prefix=TICKET_PREFIX)]
+
+    async def batch(self, records: Sequence[tuple[bytes, bytes]]) -> None:
+        raise_errors(await self._client.batch([Set(*each) for each in records]))
 
     async def transfer(self, transfer: Transfer) -> bool:
         return (await transaction_of(self._client, transfer).commit()).succeeded
@@ -219,7 +230,7 @@ class Etcd:
         return self._entries(city, count_only=True).count
 
     def index_tickets(self) -> None:
-        """The load has written the entries."""
+        """The load writes the entries."""
 
     def tickets(self, query: tuple[str, str]) -> list[bytes]:
         entries = self._kv.Range(etcd_entries(self._rpc, *query))
@@ -295,7 +306,7 @@ class AsyncEtcd:
             return end.value
 
 
-MONGODB_OPTIONS = {"replicaSet": "bench", "w": "majority", "journal": True, "readConcernLevel": "majority"}
+MONGODB_OPTIONS = {"w": "majority", "journal": True, "readConcernLevel": "majority"}
 """Writes are as durable as those of the others. Reads are weaker: a deposed primary may answer with an old value."""
 
 
@@ -319,7 +330,7 @@ class MongoDb:
         client = MongoClient(list(access.addresses), **MONGODB_OPTIONS)
         self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
         self._tickets = client.bench.tickets
-        self._sales = client.bench.sales
+        self._tables = client.bench
         self._start_session = client.start_session
 
     def create_indexes(self) -> None:
@@ -341,7 +352,8 @@ class MongoDb:
         return self._people.count_documents({"city": city})
 
     def index_tickets(self) -> None:
-        self._tickets.create_index("serial", unique=True)
+        # Shards can enforce only a unique index that begins with their key.
+        self._tickets.create_index("serial", unique=not self._tables.client.is_mongos)
         for field in ("buyer", "show"):
             self._tickets.create_index([field, "_id"])
 
@@ -349,20 +361,22 @@ class MongoDb:
         return [each["value"] for each in mongodb_tickets(self._tickets, *query)]
 
     def index_sales(self) -> None:
-        self._sales.create_index(["country", "_id"])
+        self._tables.sale.create_index(["country", "_id"])
+        self._tables.resale.create_index(["country", "_id", "quantity"])
 
     def sale(self, number: int) -> int:
-        return self._sales.find_one({"_id": sales.key_of(number)})["number"]
+        return self._tables.sale.find_one({"_id": sales.key_of(number)})["number"]
 
-    def filtered_page(self, wanted: Mapping[str, Any]) -> list[int]:
-        return [each["number"] for each in self._sales.find(wanted).sort("_id").limit(PAGE)]
+    def filtered_page(self, query: tuple[str, Mapping[str, Any]]) -> list[int]:
+        table, wanted = query
+        return [each["number"] for each in self._tables[table].find(wanted).sort("_id").limit(PAGE)]
 
     def grouped_sum(self, field: str) -> dict[str, Decimal]:
-        groups = self._sales.aggregate([{"$group": {"_id": f"${field}", "revenue": {"$sum": "$total"}}}])
+        groups = self._tables.sale.aggregate([{"$group": {"_id": f"${field}", "revenue": {"$sum": "$total"}}}])
         return {each["_id"]: each["revenue"].to_decimal() for each in groups}
 
     def open_accounts(self, keys: Sequence[bytes], balance: int) -> None:
-        self._accounts.insert_many({"_id": key, "balance": balance} for key in keys)
+        self._accounts.insert_many([{"_id": key, "balance": balance} for key in keys], ordered=False)
 
     def balances(self) -> list[int]:
         return [account["balance"] for account in self._accounts.find()]
@@ -385,7 +399,7 @@ class AsyncMongoDb:
         client = AsyncMongoClient(list(access.addresses), maxConnecting=64, **MONGODB_OPTIONS)
         self._people, self._accounts, self.close = client.bench.people, client.bench.accounts, client.close
         self._tickets = client.bench.tickets
-        self._sales = client.bench.sales
+        self._tables = client.bench
         self._start_session = client.start_session
         await client.admin.command("ping")
 
@@ -406,13 +420,16 @@ class AsyncMongoDb:
         ]
         await self._tickets.insert_many(documents, ordered=False)
 
-    async def load_sales(self, numbers: range) -> None:
+    async def load_sales(self, batch: tuple[str, range]) -> None:
         """The total is a decimal of MongoDB, which needs no conversion."""
         from bson import Decimal128
 
+        table, numbers = batch
         written = map(sales.sale, numbers)
-        documents = [{"_id": sales.key_of(it["number"]), **it, "total": Decimal128(it["total"])} for it in written]
-        await self._sales.insert_many(documents, ordered=False)
+        documents = [
+            {"_id": sales.key_of(it["number"], table), **it, "total": Decimal128(it["total"])} for it in written
+        ]
+        await self._tables[table].insert_many(documents, ordered=False)
 
     async def tickets(self, query: tuple[str, str]) -> list[bytes]:
         return [each["value"] for each in await mongodb_tickets(self._tickets, *query).to_list()]
@@ -432,5 +449,6 @@ DRIVERS: Mapping[str, tuple[type, type]] = {
     "ringhold": (Ringhold, AsyncRinghold),
     "etcd": (Etcd, AsyncEtcd),
     "mongodb": (MongoDb, AsyncMongoDb),
+    "postgresql": (PostgreSql, AsyncPostgreSql),
 }
 """The blocking driver and that for asyncio."""

@@ -1,4 +1,4 @@
-"""`python -m benchmarks filters`: a filtered page and a grouped sum in Ringhold and MongoDB, and what others notice.
+"""`python -m benchmarks filters`: a filtered page and a grouped sum among many records, and what others notice.
 
 After the rounds, each workload runs once more beside a *bystander*: a caller that reads single records.
 """
@@ -25,7 +25,7 @@ from .program import LOADERS, Task
 from .records import PAGE
 
 SALES = 1_000_000
-SYSTEMS = ("sqlite", "rocksdb", "mongodb")
+SYSTEMS = ("sqlite", "rocksdb", "mongodb", "sharded", "postgresql")
 ROWS = {
     "filtered_page": f"Filtered page of {PAGE} records",
     "grouped_sum": f"Sum of all records in {sales.COUNTRIES} groups",
@@ -72,7 +72,7 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
             with each.turn():
                 seen = observe(each, tasks, stored, BYSTANDER_RUNS * plan.pace.run_s)
             report.facts |= facts_of(each.name, seen)
-            report.figures += bystander_figures(each.name, seen) if each.name != MONGODB else ()
+            report.figures += bystander_figures(each.name, seen) if each.kind == "ringhold" else ()
 
 
 def load_sales(contestant: Contestant, stored: int) -> Run:

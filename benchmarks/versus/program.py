@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack, closing
 from dataclasses import asdict, dataclass
 from functools import cache, partial
-from itertools import count
+from itertools import count, islice
 from random import Random
 from typing import Any, TypeAlias
 
@@ -45,6 +45,8 @@ class Task:
     seconds: float = 0.0
     first: int = 0
     end: int = 0
+    batch: int = 1
+    """The records in each call of a workload of batches."""
     has_own_clients: bool = False
     """Whether each caller has a client to itself."""
     warms_up: bool = True
@@ -107,14 +109,15 @@ def lookups(field: str) -> Callable[[Task, Random], Calls]:
     return calls
 
 
-def sale_loads(task: Task, _: Random) -> Calls:
+def sale_loads(table: str, task: Task, _: Random) -> Calls:
     for first in range(task.first, task.end, SALES_PER_BATCH):
-        yield range(first, min(first + SALES_PER_BATCH, task.end)), None
+        yield (table, range(first, min(first + SALES_PER_BATCH, task.end))), None
 
 
-def filtered_pages(task: Task, rng: Random) -> Calls:
+def filtered_pages(table: str, task: Task, rng: Random) -> Calls:
     while True:
-        yield rng.choice(sales.filtered_pages(task.stored))
+        wanted, numbers = rng.choice(sales.filtered_pages(task.stored))
+        yield (table, wanted), numbers
 
 
 def grouped_sums(task: Task, _: Random) -> Calls:
@@ -155,6 +158,12 @@ def sign_ups(prefix: bytes) -> Callable[[Task, Random], Calls]:
     return calls
 
 
+def sign_up_batches(prefix: bytes, task: Task, rng: Random) -> Calls:
+    single = sign_ups(prefix)(task, rng)
+    while True:
+        yield [record for record, _ in islice(single, task.batch)], None
+
+
 WORKLOADS = {
     "get": ("get", gets),
     "set": ("set", sets),
@@ -165,8 +174,11 @@ WORKLOADS = {
     "unique": ("tickets", lookups("serial")),
     "shard_key": ("tickets", lookups("buyer")),
     "equality": ("tickets", lookups("show")),
-    "load_sales": ("load_sales", sale_loads),
-    "filtered_page": ("filtered_page", filtered_pages),
+    "query": ("tickets_by_filter", lookups("show")),
+    "load_sales": ("load_sales", partial(sale_loads, "sale")),
+    "load_resales": ("load_sales", partial(sale_loads, "resale")),
+    "filtered_page": ("filtered_page", partial(filtered_pages, "sale")),
+    "page_by_entries": ("filtered_page", partial(filtered_pages, "resale")),
     "grouped_sum": ("grouped_sum", grouped_sums),
     "set_explicit": ("set", orders(b"explicit/", with_entries=True)),
     "set_declared": ("set", orders(b"declared/", with_entries=False)),
@@ -175,6 +187,8 @@ WORKLOADS = {
     "function": ("transfer_by_function", transfers),
     "set_unique": ("set", sign_ups(b"unique/")),
     "set_common": ("set", sign_ups(b"common/")),
+    "batch_unique": ("batch", partial(sign_up_batches, b"unique/")),
+    "batch_common": ("batch", partial(sign_up_batches, b"common/")),
 }
 """The operation of a driver, and its calls."""
 

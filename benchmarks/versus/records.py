@@ -80,7 +80,8 @@ def ticket(number: int, tickets: int) -> Ticket:
     serial = f"{scrambled(number):015}"
     buyer = f"buyer-{number // FEW_MATCHES:07}"  # MongoDB orders binary keys by their length first
     show = f"show-{number % (tickets // FEW_MATCHES)}"
-    value = f'{{"serial": "{serial}", "buyer": "{buyer}", "show": "{show}", "price": {number % 97}}}'
+    # JSONB returns the members in this order.
+    value = f'{{"show": "{show}", "buyer": "{buyer}", "price": {number % 97}, "serial": "{serial}"}}'
     return Ticket(f"{TICKET_PREFIX}{{{buyer}}}/{serial}".encode(), value.encode(), serial, buyer, show)
 
 

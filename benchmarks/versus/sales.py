@@ -1,4 +1,4 @@
-"""The records of `python -m benchmarks filters`, with the answers that its calls must have."""
+"""The records of filtered pages and sums, with the answers that these must have."""
 
 from collections import Counter
 from decimal import Decimal
@@ -8,14 +8,16 @@ from typing import Any
 
 from .records import PAGE
 
+INDEXES = {"sale": ["country"], "resale": ["country", "number", "quantity"]}
+"""Two tables with the same records. The quantity bounds no range of the second index, but its entries have it."""
 PREFIX = "sale/"
 COUNTRIES = 25
 QUANTITIES = 11
 """Each country has all quantities, so a page that wants one of them examines so many records for each match."""
 
 
-def key_of(number: int) -> str:
-    return f"{PREFIX}{number:09}"
+def key_of(number: int, table: str = "sale") -> str:
+    return f"{table}/{number:09}"
 
 
 def country_of(number: int) -> str:
@@ -41,7 +43,7 @@ def sale(number: int) -> dict[str, Any]:
 
 @cache
 def filtered_pages(stored: int) -> list[tuple[dict[str, Any], list[int]]]:
-    """Filters, each with the numbers of its first matches. Only the country has an index."""
+    """Filters, each with the numbers of its first matches."""
     pages = []
     for country in range(COUNTRIES):
         for quantity in range(QUANTITIES):

@@ -1,4 +1,4 @@
-"""`python -m benchmarks transactions`: transfers between accounts in Ringhold, etcd and MongoDB, and unique indexes.
+"""`python -m benchmarks transactions`: transfers between accounts in Ringhold and other systems.
 
 The accounts of a transfer are in different partitions of Ringhold. Their total is checked after each run.
 """
@@ -44,12 +44,7 @@ ROWS = {
         Task("function", 12, 2, has_own_clients=True),
     ),
 }
-INDEX_ROWS = {
-    "unique_1": ("Set of a new indexed value, 1 caller", 1),
-    "unique_64": (f"Set of a new indexed value, {CALLERS} callers", CALLERS),
-}
 TARGETS = (("transfer_64", ETCD, 0.45),)
-UNIQUE, PLAIN = "unique index", "plain index"
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +79,7 @@ def check_total(system: str, balances: Sequence[int]) -> None:
 
 def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> None:
     """Raises BenchmarkFailed, InvalidRun."""
-    plan.check_rows((*ROWS, *INDEX_ROWS))
+    plan.check_rows(tuple(ROWS))
     with ExitStack() as stack:
         contestants = start_new_stores(plan, folder, stack, progress)
         for each in contestants:
@@ -92,9 +87,6 @@ def run_table(report: Report, plan: Plan, folder: Path, progress: Progress) -> N
                 open_accounts(each)
         if rows := [row for row in transfer_rows(contestants, plan) if row.cases]:
             report.rows += measure_rounds(rows, plan.pace, progress)
-        ours = [each for each in contestants if each.name == OURS]
-        if ours and any(map(plan.includes, INDEX_ROWS)):  # last, because definitions add to the cost of other writes
-            report.rows += measure_rounds(index_rows(ours[0], plan), plan.pace, progress)
     report.figures += figures_of(report.rows)
     report.facts |= facts_of(report.rows)
 
@@ -105,19 +97,6 @@ def transfer_rows(contestants: Sequence[Contestant], plan: Plan) -> Iterator[Com
             case = ClientCase if task.workload == "set" else TransferCase
             measured = [each for each in contestants if task.workload != "function" or each.kind == "ringhold"]
             yield Comparison(name, title, [case(each.name, each, task) for each in measured])
-
-
-def index_rows(ours: Contestant, plan: Plan) -> list[Comparison]:
-    """Declares both indexes in one cluster, so that its store and its leaders are the same."""
-    with ours.turn(), ours.client() as client:
-        client.create_index("UNIQUE", prefix="unique/", fields=["email"], unique=True)
-        client.create_index("COMMON", prefix="common/", fields=["email"])
-    workloads = {UNIQUE: "set_unique", PLAIN: "set_common"}
-    return [
-        Comparison(name, title, [ClientCase(kind, ours, Task(each, callers, 0)) for kind, each in workloads.items()])
-        for name, (title, callers) in INDEX_ROWS.items()
-        if plan.includes(name)
-    ]
 
 
 def ratio_of_rows(rows: Sequence[Row], system: str, name: str, reference: str, measure: Measure) -> float | None:
@@ -139,13 +118,10 @@ def figures_of(rows: Sequence[Row]) -> Iterator[Figure]:
 
 
 def facts_of(rows: Sequence[Row]) -> dict[str, str]:
-    """The ratios that have no target, and the slowest calls under contention."""
+    """The slowest calls under contention."""
     facts = {}
     for row in rows:
-        if row.name in INDEX_ROWS:
-            ratios = (row.ratio(UNIQUE, PLAIN, measure) for measure in (p50, total_cpu))
-            facts[f"{row.title}: unique ÷ plain index"] = "latency {:.2f}, CPU {:.2f}".format(*ratios)
-        elif row.name.endswith("_hot"):
+        if row.name.endswith("_hot"):
             for system, runs in row.runs.items():
                 text = f"all callers finish; the slowest call takes {max(run.slowest_s for run in runs):.2f} s"
                 share = ratio_of_rows(rows, system, row.name, row.name.replace("_hot", "_64"), rate)

@@ -14,7 +14,7 @@ from benchmarks.__main__ import TABLES, parse_arguments, run_and_publish
 from benchmarks.errors import BenchmarkFailed
 from benchmarks.figures import Percentiles, Row, Run
 from benchmarks.report import Report, wide_console
-from benchmarks.versus import comparison, records, scaling, transactions
+from benchmarks.versus import comparison, lookups, records, scaling, transactions, unique
 from benchmarks.versus.program import (
     Task,
     call_at_once,
@@ -98,6 +98,29 @@ def test_tables_have_what_was_measured() -> None:
     assert [(each.name, each.is_reached) for each in comparison.figures_of(rows)] == [("get_1_of_etcd_rocksdb", False)]
 
 
+def test_queries_are_judged_by_their_peers_and_by_find() -> None:
+    """One cell has the ratios of both engines."""
+    fast, slow = ([Run(count, 1.0, 1.0, Percentiles(1, 1, 1))] for count in (400, 100))
+    rows = [
+        Row("equality_16", "Equality", {manual.OURS: fast}),
+        Row("query_16", "Query", {manual.OURS: slow}),
+        Row("filtered_page", "Page", {manual.OURS: fast, manual.name_of("sqlite"): slow, "sharded MongoDB": fast}),
+    ]
+    report = Report("lookups", "", {}, rows)
+    report.figures += lookups.figures_of(rows)
+    assert [(each.value, each.is_reached) for each in report.figures] == [(1, True), (0.25, False), (0.25, False)]
+    assert "| Page | 400 | 100 | 400 | 1; 0.25 |" in manual.lookup_tables(report)
+    assert "| 0.25 of the rate by `find` |" in manual.lookup_tables(report)
+
+
+def test_a_unique_index_is_judged_by_the_cpu_of_the_nodes() -> None:
+    """That of the client is the same for both indexes, and would hide a part of the cost."""
+    plain, claimed = ([Run(count, 1.0, 1.0, Percentiles(1, 1, 1), client_cpu_s=count)] for count in (500, 100))
+    rows = [Row("batch_100", "Batch", {manual.OURS: claimed, manual.OURS + unique.PLAIN_SUFFIX: plain})]
+    assert [(each.value, each.is_reached) for each in unique.figures_of(rows)] == [(5, False)]
+    assert manual.unique_table(rows).endswith("| Batch | 5 |")
+
+
 def test_transfers_cross_partitions() -> None:
     """Also among few accounts no transfer stays in one partition, and each account takes part."""
     made = [transfer for transfer, _ in islice(transfers(Task("transfer", 1, transactions.FEW), Random(0)), 200)]
@@ -141,7 +164,7 @@ def test_other_tables_do_not_repeat_the_rates_of_the_comparison() -> None:
 def test_pages_have_the_sections_of_the_stages() -> None:
     """No stage measures for minutes and then finds no place for its table."""
     names = ("comparison", "secured", "large", "declared", "rates", "failover", "memory", "overload", "shortcuts")
-    names += ("transactions", "backup", "backup-memory", "follow", "move", "lookups", "scaling", "filters")
+    names += ("transactions", "backup", "backup-memory", "follow", "move", "lookups", "scaling", "filters", "unique")
     counted = dict.fromkeys(("instructions", "metrics"), "@new")
     assert manual.with_sections(manual.METHOD_PAGE.read_text(), counted).count("@new") == len(counted)
     assert manual.with_sections(manual.PAGE.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
