@@ -13,7 +13,7 @@ from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold import RingholdError
-from ringhold.api.proto.ringhold.v1 import indexes_pb2, queries_pb2
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.node.gateway.leader.local_claims import ROUNDS_MAX, LocalClaims
 from ringhold.node.indexes.claim_collector import ClaimCollector
 
@@ -121,3 +121,17 @@ async def test_the_lookup_of_a_void_claim_ends_while_other_claims_change(monkeyp
 
         monkeypatch.setattr(LocalClaims, "_read_records", read_beside_a_write)
         assert await look_up(node, "x") == ("CLAIM", [])
+
+
+@virtual_time
+async def test_a_client_gets_no_shares_for_its_first_lookup():
+    """It does not know of the claims yet, and would merge what the leaders have read at different moments."""
+    async with cluster(1) as made:
+        await built(node := made.node(0))
+        await store(node, {FIRST: "x"})
+        for count_only in (False, True):
+            options = {"shares": 2, "stored_format": 1, "limit": 10, "count_only": count_only}
+            by_index = kv_pb2.GetByIndexRequest(index="i", equals=b"x", **options)
+            by_filter = queries_pb2.QueryRequest(criteria={"filter": '{"a": "x"}'}, **options)
+            assert not (await node.gateway.get_by_index(by_index, soon(node))).share.partitions
+            assert not (await node.gateway.query(by_filter, soon(node))).share.partitions
