@@ -57,6 +57,9 @@ async def check_counts(client):
     assert await client.count_by_value("by_state") == [("done", 1), ("open", 2 * JOBS)]
     assert await client.delete_matches("by_state", "open", dry_run=True) == JOBS
     assert await client.delete_matches("by_state", "open", key_prefix="job/{0}", dry_run=True) == JOBS // 2
+    view = client.namespace("job/{1}")
+    assert await view.count_matches("by_state", "open") == JOBS
+    assert await view.count_by_value("by_state") == [("open", JOBS)]
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
-from ringhold.node.server.methods import METHODS, QUERIES
+from ringhold.node.server.methods import KV, METHODS, QUERIES
 
 ANN = Permissions("ann", {Right.READ: (b"ann/",), Right.QUERY: (b"shared",)})
 
@@ -28,6 +28,14 @@ def test_a_query_needs_the_right_to_read_its_whole_prefix():
     for prefix in (b"", b"ann", b"bob/"):
         with pytest.raises(AccessDenied):
             check(ANN, request({}, prefix))
+
+
+def test_a_count_of_an_index_needs_the_right_to_read_all_that_it_covers():
+    check = METHODS[f"{KV}/GetByIndex"].check
+    check(ANN, kv_pb2.GetByIndexRequest(index="shared", count_only=True, counted_prefix=b"ann/"))
+    for options in ({}, {"counted_prefix": b"ann"}, {"counted_prefix": b"ann/", "walk": True}):
+        with pytest.raises(AccessDenied):
+            check(ANN, kv_pb2.GetByIndexRequest(index="shared", count_only=True, **options))
 
 
 @virtual_time
@@ -62,6 +70,9 @@ async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records
         assert alone == [(False, [b"ann/2", b"ann/1"], 0, 0), (False, [b"ann/0"], 0, 0), (True, [], 3, 0)]
         await store(b"bob", 40)
         assert await seen() == alone
+        own = kv_pb2.GetByIndexRequest(index="shared", select={}, count_by_value=True, counted_prefix=b"ann/")
+        page = await node.gateway.get_by_index(own, soon(node), ANN)
+        assert ([each.count for each in page.value_counts], page.examined, page.next_page_token) == ([2, 1], 0, b"")
         sweep = kv_pb2.DeleteMatchesRequest(query={"index": "shared", "equals": b"a"}, dry_run=True, walk=True)
         for answer, asked in ((query, request({"tag": "a"}, walk=True)), (node.gateway.delete_matches, sweep)):
             walked = set()

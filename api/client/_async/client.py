@@ -1016,13 +1016,17 @@ class AsyncClient:
         """
         request = wire.options_request(name, value, options)
         request.count_by_value = True
+        if not (counts := await self._value_counts(self._all_pages(request, options.get("timeout")))):
+            await self._explain_no_matches(options.get("where"))
+        return counts
+
+    @staticmethod
+    async def _value_counts(pages: AsyncIterator[Any]) -> list[ValueCount]:
         sums: dict[tuple[bool, bytes], int] = {}
-        async for page in self._all_pages(request, options.get("timeout")):
+        async for page in pages:
             for each in page.value_counts:
                 found = each.HasField("value"), each.value
                 sums[found] = sums.get(found, 0) + each.count
-        if not sums:
-            await self._explain_no_matches(options.get("where"))
         return [
             ValueCount(decode_index_value(encoded) if is_set else None, count)
             for (is_set, encoded), count in sorted(sums.items())

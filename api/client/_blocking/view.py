@@ -1,7 +1,7 @@
 # Written by `make client` from _async/view.py: change that module instead.
 """Namespaces and codecs. See docs/guide/recipes.md."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from copy import deepcopy
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, 
 from ..._internal.arguments import Duration, NoDefault, Text, check_bool, check_keys, check_updated, selector, to_bytes
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.keys import prefix_end
-from ...errors import ChangeRefused, InvalidRequest, Reason, RingholdError, format_key
+from ...errors import AccessDenied, ChangeRefused, InvalidRequest, Reason, RingholdError, Unsupported, format_key
+from .._core import wire
 from .._core.declared_indexes import DeclaredIndex
 from .._core.value_codecs import CODECS, Codec, CodecName, Decoded, Model, codec_of, decoded_results
 from .._core.wire import delete_range_request, start_of
@@ -396,14 +397,15 @@ class View(Generic[Decoded]):
     def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
     ) -> int:
-        """Returns the number of matches that `find` has.
-
-        With a prefix, the keys of all matches are fetched, because the nodes would count those of others, too.
-        """
+        """Returns the number of matches that `find` has."""
         self._check_filter(options)
         if not self.prefix:
             return self.client.count_matches(name, value, **options)
-        count = 0
+        request = wire.options_request(name, value, options)
+        request.count_only = True
+        count: int = sum([page.count for page in self._counted_pages(request, options)])
+        if count:
+            return count
         for match in self.client.find(name, value, with_records=False, **options):
             count += match.key.startswith(self.prefix)
         return count
@@ -411,10 +413,14 @@ class View(Generic[Decoded]):
     def count_by_value(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
     ) -> list[ValueCount]:
-        """Like `Client.count_by_value`. With a prefix the keys of all matches are fetched; see `count_matches`."""
+        """Like `Client.count_by_value`."""
         self._check_filter(options)
         if not self.prefix:
             return self.client.count_by_value(name, value, **options)
+        request = wire.options_request(name, value, options)
+        request.count_by_value = True
+        if counted := self.client._value_counts(self._counted_pages(request, options)):
+            return counted
         given = value if isinstance(value, tuple) else () if value is None else (value,)
         leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]
         counts: dict[bytes, ValueCount] = {}
@@ -426,6 +432,26 @@ class View(Generic[Decoded]):
                 before = counts.get(encoded := encode_index_value(fields), ValueCount(None, 0))
                 counts[encoded] = ValueCount(fields if is_tuple else fields[-1], before.matches + 1)
         return list(counts.values())
+
+    def _counted_pages(self, request: Any, options: MatchOptions) -> Iterator[Any]:
+        """The nodes' count of the view's keys. There is none below feature level 4, or if the user may read only some.
+
+        Without a match the caller goes by `find`, which serves in these cases too, and warns of a mistaken value.
+        """
+        request.counted_prefix = self.prefix
+        while True:
+            try:
+                page = self.client._run(self.client._core.bulk_read(request, options.get("timeout")))
+            except (AccessDenied, InvalidRequest, Unsupported):
+                if request.page_token:
+                    raise
+                return
+            if not page.is_within_prefix:
+                return
+            yield page
+            if not page.next_page_token:
+                return
+            request.page_token = page.next_page_token
 
     def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
         """Patches the records of the view that match `filter`, like `Client.patch_matches`."""

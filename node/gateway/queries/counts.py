@@ -21,7 +21,7 @@ from ....api._internal.wire.positions import Natural, position_in, token_of
 from ....api.limits import KIB
 from ....ring.topology import Topology
 from ...statemachine.continued_counts import BY_INDEX, BY_SORTING, have_same_records
-from ...statemachine.queries import GroupCount
+from ...statemachine.queries import INDEX_NAMES_PER_PAGE_MAX, GroupCount
 from ...statemachine.query_spec import CountProgress, QuerySpec
 from ...storage.keyspace import bounds_after
 from ..leader.local_query import max_behind_ms
@@ -115,17 +115,20 @@ async def visible_count(
     stop_at = skipping_until(coverage.router.clock, asking.deadline)
     whole = GatheredPage(asking.reading.is_stale)
     total = 0
+    values: Counter[bytes] = Counter()
     while True:
         found = await count_page(coverage, selection, spec, asking, token, checksum)
         assert found.gathered is not None
         whole.behind_ms = max_behind_ms((whole.behind_ms, found.gathered.behind_ms))
         total, token = total + found.count, found.count_token
-        if not token or coverage.router.clock.now() >= stop_at:
+        values.update(found.values)
+        whole.missing += found.gathered.missing
+        if not token or len(values) >= INDEX_NAMES_PER_PAGE_MAX or coverage.router.clock.now() >= stop_at:
             break
     if token and _is_begun(page_token.decode_position(token, checksum)):
         begun = position_in(token, checksum, Begun)
         token = token_of(replace(begun, padding=bytes(-len(token) % PADDED_BYTES)), checksum)
-    return Found(gathered=whole, count=total, count_token=token)
+    return Found(gathered=whole, count=total, values=values, count_token=token)
 
 
 def _is_begun(position: bytes) -> bool:
@@ -143,7 +146,7 @@ async def _continued(
     is_by_index = begun.mark.startswith(BY_INDEX)
     if is_by_index and begun.rebuilds != selection.plan.rebuilds:
         begun = Begun(group, beginnings=begun.beginnings)
-    spec = spec.with_result(progress=CountProgress(begun.mark, begun.last, selection.key_prefix))
+    spec = spec.with_result(progress=CountProgress(begun.mark, begun.last, selection.scanned_prefix))
     gathered = await coverage.gather([group], spec, asking.reading, asking.deadline)
     found = Found(examined=gathered.examined, gathered=gathered, count_token=_token_at(later, checksum))
     if gathered.missing:

@@ -14,13 +14,14 @@ from ....api._internal.wire.positions import position_in, token_of
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...statemachine.encoding import decode_row
+from ...statemachine.levels import not_enabled
 from ...statemachine.queries import sum_indexes
 from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
-from ...storage.keyspace import Bounds, bounds_after, bounds_from, split_pair
+from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_with_prefix, split_pair
 from ..records import fill_record
 from .counts import count_page
 from .coverage import Coverage, Reading, groups_of, reading_of
-from .key_walk import is_walk
+from .key_walk import WALKS_LEVEL, is_walk
 from .pipeline import Pipeline
 from .plans import Plan
 from .responses import describe, fill_messages, fill_stored
@@ -113,6 +114,10 @@ async def _count(
     asking: Asking,
     response: kv_pb2.GetByIndexResponse,
 ) -> None:
+    if request.counted_prefix:
+        pipeline.coverage.limits.check_key(request.counted_prefix)
+        selection = _within(selection, request.counted_prefix, asking.topology, request.page_token)
+        response.is_within_prefix = True
     plan = selection.plan
     leading: list[int] = []
     counted = 0
@@ -120,7 +125,7 @@ async def _count(
         leading = [len(each.any_of.values) for each in fields_of(request, plan.definition) if each.HasField("any_of")]
         fields = len(plan.definition.fields) if plan.definition else 1
         counted = min(fields, len(leading) + 1) if fields > 1 else WHOLE_VALUE
-    checksum = plan_checksum(plan, "values" if counted else "count")
+    checksum = plan_checksum(plan, "values" if counted else "count", *plan.spec.test.key_prefixes)
     found = await pipeline.count(selection, asking, request.page_token, checksum, fields=counted)
     describe(response, found, plan, asking.topology, checksum)
     response.next_page_token = found.count_token
@@ -133,6 +138,16 @@ async def _count(
             )
 
     await fill_messages(fill, sorted(found.values), plan)
+
+
+def _within(selection: Selection, prefix: bytes, topology: Topology, token: bytes) -> Selection:
+    """Raises Unsupported while a gateway may ignore the prefix. A token shows that another one knows the level."""
+    if topology.feature_level < WALKS_LEVEL and not token:
+        raise not_enabled(WALKS_LEVEL, topology.feature_level)
+    spec = selection.plan.spec.with_test(key_prefixes=(prefix,))
+    if (value := spec.source.before_keys) is not None:
+        spec = spec.with_source(bounds=keys_with_prefix(value + prefix))
+    return replace(selection, plan=selection.plan._replace(spec=spec))
 
 
 async def _list_entries(

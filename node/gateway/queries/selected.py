@@ -1,6 +1,7 @@
 """What enters the pipeline, whichever request it has come as, and what leaves it. See pipeline.py."""
 
 from collections.abc import Mapping, Sequence
+from os.path import commonprefix
 from types import MappingProxyType
 
 from msgspec import Struct
@@ -38,6 +39,11 @@ class Selection(Struct, frozen=True):
     def key_prefix(self) -> bytes:
         """One that all keys have."""
         return self.criteria_prefix or (self.plan.definition.prefix if self.plan.definition else b"")
+
+    @property
+    def scanned_prefix(self) -> bytes:
+        """The longest that all matches are known to have."""
+        return max(self.key_prefix, commonprefix(self.plan.spec.test.key_prefixes) or b"", key=len)
 
 
 def by_criteria(criteria: queries_pb2.Criteria, planned: QueryPlan, claimed_by: Sequence[str] = ()) -> Selection:

@@ -174,11 +174,6 @@ class UniqueLookups:
         return Holder(found.key, found.row, found.partitions, found.catalog_version) if found.partitions else None
 
 
-def is_compound(plan: Plan) -> bool:
-    return plan.definition is not None and len(plan.definition.fields) > 1
-
-
 def stored_value(plan: Plan) -> bytes:
     """The one value of a query as a pair begins with it. The range of a compound one is that of a prefix."""
-    start = plan.spec.source.bounds.start
-    return start + END if is_compound(plan) else start
+    return plan.spec.source.bounds.start.partition(END)[0] + END
