@@ -1,27 +1,44 @@
-"""Answers DeleteRange with a filter: each call deletes the keys in its token if they still match, and scans for more.
+"""Deletes by a filter: each call deletes the keys in its token if they still match, and walks on to find more.
 
 Replicas parse no JSON, so they can't find these records as they do those of a plain range (delete_range.py). The tokens
-and commands are those of key_pages.py. A key can't move, so the scan misses no record that matches all the time.
+and commands are those of key_pages.py. The walk misses no record that matches all the time.
 """
 
+from functools import partial
+
+import msgspec
+
 from ...api._internal.access_rules import Permissions
-from ...api._internal.filters.parsing import Filter
-from ...api.proto.ringhold.v1 import kv_pb2
+from ...api._internal.filters.parsing import Filter, invalid_filter, parse_filter
+from ...api._internal.wire.page_token import query_checksum
+from ...api._internal.wire.positions import position_in, token_of
+from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...ring.topology import Topology
+from ..statemachine.levels import not_enabled
 from ..storage.keyspace import Bounds
 from .key_pages import KeyPages, PendingKeys, Recheck
 from .queries.coverage import Coverage
-from .queries.key_walk import KeyWalk
+from .queries.criteria_plans import check_criteria
+from .queries.key_walk import WALKS_LEVEL, KeyWalk, walk_criteria
+from .queries.planner import Planner
 from .queries.scan import scanned
-from .queries.selected import plan_checksum
+from .queries.selected import is_selected_key, plan_checksum
 from .queries.walk_positions import WalkPosition
 
 
-class FilteredDeletes:
-    """Deletes the records in a range of keys that match a filter."""
+class DeletePage(msgspec.Struct, array_like=True, frozen=True):
+    """The content of a token of DeleteByCriteria. `following` is None after the last keys."""
 
-    def __init__(self, *, coverage: Coverage, deletes: KeyPages) -> None:
+    pending: PendingKeys
+    following: WalkPosition | None
+
+
+class FilteredDeletes:
+    """Answers DeleteRange with a filter, and DeleteByCriteria."""
+
+    def __init__(self, *, coverage: Coverage, planner: Planner, deletes: KeyPages) -> None:
         self._coverage = coverage
+        self._planner = planner
         self._deletes = deletes
 
     async def delete_page(
@@ -54,6 +71,40 @@ class FilteredDeletes:
         # The walk of a scan takes all partitions at once, so a key is its whole position.
         pending = PendingKeys(self._deletes.new_request_id(), keys, following.last_key if following else b"")
         return kv_pb2.DeleteRangeResponse(count=count, next_page_token=pending.token(checksum))
+
+    async def by_criteria(
+        self,
+        request: queries_pb2.DeleteByCriteriaRequest,
+        topology: Topology,
+        deadline: float,
+        user: Permissions | None,
+    ) -> queries_pb2.DeleteByCriteriaResponse:
+        """Raises as `Planner.run_criteria`. Raises Incomplete if the same request should be repeated."""
+        criteria, limits = request.criteria, self._coverage.limits
+        if topology.feature_level < WALKS_LEVEL:
+            raise not_enabled(WALKS_LEVEL, topology.feature_level)
+        if not criteria.filter:  # often a variable that was not set
+            raise invalid_filter("a delete needs a filter; {} matches all records")
+        check_criteria(criteria, topology, limits)
+        wanted = parse_filter(criteria.filter)
+        recheck = Recheck.of((), wanted)
+        identity = [wanted.text.encode(), criteria.prefix, criteria.hash_tag, b"%d" % topology.partitions]
+        checksum = query_checksum("", "delete by criteria", identity, descending=False)
+        response = queries_pb2.DeleteByCriteriaResponse()
+        start = None
+        if request.page_token:
+            page = position_in(request.page_token, checksum, DeletePage)
+            self._deletes.check_keys(page.pending, partial(is_selected_key, criteria))
+            response.count = await self._deletes.delete(page.pending, recheck, topology, deadline, user)
+            if (start := page.following) is None:
+                return response
+        find = partial(walk_criteria, self._coverage, criteria, recheck.page_limits(limits), start, deadline)
+        found, following = await self._planner.run_criteria(criteria, topology, deadline, user, find)
+        if found or following is not None:
+            keys = await self._deletes.anchored(found, topology, deadline)
+            pending = PendingKeys(self._deletes.new_request_id(), keys, b"")
+            response.next_page_token = token_of(DeletePage(pending, following), checksum)
+        return response
 
 
 def scan_of(request: kv_pb2.DeleteRangeRequest) -> kv_pb2.ScanRequest:

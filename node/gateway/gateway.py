@@ -169,7 +169,7 @@ class Gateway:
         self._coverage = Coverage(router=router, local_queries=self.local_queries, limits=limits)
         self._planner = Planner(self._coverage)
         key_pages = KeyPages(submitter=self.submitter, limits=limits, rng=rng)
-        self._filtered_deletes = FilteredDeletes(coverage=self._coverage, deletes=key_pages)
+        self._filtered_deletes = FilteredDeletes(coverage=self._coverage, planner=self._planner, deletes=key_pages)
         self.local_claims = LocalClaims(
             router=router,
             local_queries=self.local_queries,
@@ -364,6 +364,12 @@ class Gateway:
     ) -> kv_pb2.DeleteMatchesResponse:
         """Delete one page of the records that a query finds, or count it. Raises as `get_by_index`."""
         return await self._match_deletes.delete_page(request, self._topology(), deadline, user)
+
+    async def delete_by_criteria(
+        self, request: queries_pb2.DeleteByCriteriaRequest, deadline: float, user: Permissions | None = None
+    ) -> queries_pb2.DeleteByCriteriaResponse:
+        """Delete one page of the records that match a filter. Raises as `query`."""
+        return await self._filtered_deletes.by_criteria(request, self._topology(), deadline, user)
 
     async def patch_matches(
         self, request: queries_pb2.PatchMatchesRequest, deadline: float, user: Permissions | None = None

@@ -21,7 +21,6 @@ from ...api._internal.wire.positions import position_in, token_of
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InvalidRequest, Reason, error_for
 from ...api.proto.ringhold.v1 import queries_pb2
-from ...ring.hashing import hashed_part
 from ...ring.topology import Topology
 from ..runtime.slices import with_pauses
 from ..statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
@@ -31,10 +30,10 @@ from .key_pages import KeyPages, PendingKeys, Recheck
 from .mutations import checked_ttl, refusal_of, requested_edits
 from .outcomes import applied_outcome, read_outcome
 from .queries.coverage import Coverage
-from .queries.criteria_plans import QueryPlan, asked_groups, check_criteria
-from .queries.key_walk import KeyWalk
+from .queries.criteria_plans import asked_groups, check_criteria
+from .queries.key_walk import walk_criteria
 from .queries.planner import Planner
-from .queries.selected import by_criteria
+from .queries.selected import is_selected_key
 from .queries.walk_positions import WalkPosition
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
@@ -117,7 +116,8 @@ class MatchPatches:
                 await self._patch(request, page.pending, recheck, response, topology, deadline, user)
             if (position := page.following) is None:
                 return response
-        find = partial(self._find, request, recheck, position, deadline)
+        page_limits = None if request.dry_run else recheck.page_limits(limits)
+        find = partial(walk_criteria, self._coverage, criteria, page_limits, position, deadline)
         keys, following = await self._planner.run_criteria(criteria, topology, deadline, user, find)
         if request.dry_run:
             response.count, keys = len(keys), []
@@ -154,15 +154,13 @@ class MatchPatches:
 
     def _decode(self, request: queries_pb2.PatchMatchesRequest, checksum: bytes) -> PatchPage:
         """Raises InvalidRequest. Anybody can make a token (P11), so it must stay within the criteria."""
-        prefix, hash_tag = request.criteria.prefix, request.criteria.hash_tag
+        prefix = request.criteria.prefix
         try:
             page = position_in(request.page_token, checksum, PatchPage)
         except InvalidRequest as error:
             message = "the page token is damaged, or belongs to other criteria, other edits or another user"
             raise page_token.invalid_token(message) from error
-        self._pages.check_keys(
-            page.pending, lambda key: key.startswith(prefix) and (not hash_tag or hashed_part(key) == hash_tag != key)
-        )
+        self._pages.check_keys(page.pending, partial(is_selected_key, request.criteria))
         last_key = page.following.last_key if page.following else b""
         is_within = last_key.startswith(prefix) and len(last_key) <= self._coverage.limits.key_bytes_max
         if (last_key and not is_within) or (page.turn is None) != request.dry_run:
@@ -215,16 +213,3 @@ class MatchPatches:
             elif result.refusal not in NO_LONGER_MATCHING:
                 error = to_operation_error(refusal_of(result, anchors[key], user))
                 response.left.add(key=key, anchor=anchors[key], error=error)
-
-    async def _find(
-        self,
-        request: queries_pb2.PatchMatchesRequest,
-        recheck: Recheck,
-        position: WalkPosition | None,
-        deadline: float,
-        planned: QueryPlan,
-    ) -> tuple[list[bytes], WalkPosition | None]:
-        limits = None if request.dry_run else recheck.page_limits(self._coverage.limits)
-        selection = by_criteria(request.criteria, planned)
-        walk = KeyWalk(coverage=self._coverage, selection=selection, deadline=deadline, limits=limits)
-        return await walk.next_keys(position)

@@ -207,6 +207,7 @@ class ClientService:
             "Query": (queries_pb2.QueryRequest, gateway.query),
             "Aggregate": (queries_pb2.AggregateRequest, gateway.aggregate),
             "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
+            "DeleteByCriteria": (queries_pb2.DeleteByCriteriaRequest, gateway.delete_by_criteria),
             "PatchMatches": (queries_pb2.PatchMatchesRequest, gateway.patch_matches),
             "DeleteMatches": (kv_pb2.DeleteMatchesRequest, gateway.delete_matches),
             "CreateIndex": (indexes_pb2.CreateIndexRequest, node.indexes.create),

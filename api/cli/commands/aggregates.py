@@ -1,6 +1,5 @@
 """`aggregate`: counts, sums, averages, minimums and maximums, also by group."""
 
-import os
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 from ..declarations import Commands, argument, option
@@ -9,20 +8,13 @@ from ..index_hints import warnings_as_notes
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, show_table, write_stdout
 from ..parsers import RecordCommand
-from .records import PANEL, KeyPrefix
+from .planned_queries import KeyOptions
+from .records import PANEL
 
 if TYPE_CHECKING:
     from ...client import Aggregate
 
 app = Commands(PANEL)
-
-
-class KeyOptions(NamedTuple):
-    """The options that say which records may be read."""
-
-    prefix: KeyPrefix = None
-    hash_tag: Annotated[str | None, option("--hash-tag TAG", "Use only keys with this tag, in one partition.")] = None
-    allow_scan: Annotated[bool, option("--allow-scan", "Read all records under the prefix if no index helps.")] = False
 
 
 class MeasureOptions(NamedTuple):
@@ -72,10 +64,8 @@ def aggregate_records(
         result = client.aggregate(
             columns.measures(),
             filter=wanted,
-            prefix=os.fsencode(keys.prefix or ""),
-            hash_tag=None if keys.hash_tag is None else os.fsencode(keys.hash_tag),
+            **keys.arguments(),
             group_by=group_by or (),
-            allow_scan=keys.allow_scan,
             skip_invalid=skip_invalid,
             groups_max=groups_max,
         )

@@ -1,6 +1,5 @@
 """`patch-matches`: changes some fields of all records that match a filter."""
 
-import os
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 from ...errors import PartlyPatched
@@ -10,25 +9,13 @@ from ..options import ClientOptions
 from ..output import count_text, number_view, printable
 from ..parsers import RecordCommand
 from .patches import EditFlags, merge_of
-from .records import PANEL, KeyPrefix, confirm_or_fail
+from .planned_queries import KeyOptions
+from .records import PANEL, confirm_or_fail
 
 if TYPE_CHECKING:
     from ...client import Client, PatchProgress
 
 app = Commands(PANEL)
-
-
-class Selected(NamedTuple):
-    """The options that say where the records are."""
-
-    prefix: KeyPrefix = None
-    hash_tag: Annotated[str | None, option("--hash-tag TAG", "Patch only keys with this tag.")] = None
-    allow_scan: Annotated[bool, option("--allow-scan", "Read all records under the prefix if no index helps.")] = False
-
-    def arguments(self) -> dict[str, Any]:
-        """For the client."""
-        hash_tag = None if self.hash_tag is None else os.fsencode(self.hash_tag)
-        return {"prefix": os.fsencode(self.prefix or ""), "hash_tag": hash_tag, "allow_scan": self.allow_scan}
 
 
 class Guards(NamedTuple):
@@ -52,7 +39,7 @@ def patch_matches(
         str | None, argument("FIELDS", "A JSON object to merge. `-` reads it from stdin, `@path` from a file.")
     ] = None,
     *,
-    selected: Selected,
+    selected: KeyOptions,
     edits: EditFlags,
     guards: Guards,
 ) -> None:

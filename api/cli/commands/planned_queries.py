@@ -1,7 +1,7 @@
 """`query`: finds records by a filter, and lets the cluster choose the index."""
 
 import os
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 from ..declarations import Commands, argument, option
 from ..errors import UsageError
@@ -11,12 +11,32 @@ from ..output import count_text, number_view
 from ..parsers import RecordCommand
 from ..views.records import query_explanation_view, scan_view
 from .queries import Limit, PageToken, Paging, show_results
-from .records import PANEL, KeyPrefix, Stale, consistency_of
+from .records import PANEL, KeyPrefix, Stale, confirm_or_fail, consistency_of
 
 if TYPE_CHECKING:
     from ...client import Query, Record
 
 app = Commands(PANEL)
+
+
+class KeyOptions(NamedTuple):
+    """The options that say where the records are."""
+
+    prefix: KeyPrefix = None
+    hash_tag: Annotated[str | None, option("--hash-tag TAG", "Use only keys with this tag, in one partition.")] = None
+    allow_scan: Annotated[bool, option("--allow-scan", "Read all records under the prefix if no index helps.")] = False
+
+    def arguments(self) -> dict[str, Any]:
+        """For the client."""
+        hash_tag = None if self.hash_tag is None else os.fsencode(self.hash_tag)
+        return {"prefix": os.fsencode(self.prefix or ""), "hash_tag": hash_tag, "allow_scan": self.allow_scan}
+
+
+class Deleting(NamedTuple):
+    """The options that delete the records instead of showing them."""
+
+    delete: Annotated[bool, option("--delete", "Delete the matches instead, if you confirm their number.")] = False
+    yes: Annotated[bool, option("--yes -y", "Delete them without asking.")] = False
 
 
 class QueryOutput(NamedTuple):
@@ -43,15 +63,12 @@ def query_records(
     options: ClientOptions,
     wanted: Annotated[str | None, argument("FILTER", "Show the records that match this JSON filter.")] = None,
     *,
-    prefix: KeyPrefix = None,
-    hash_tag: Annotated[
-        str | None, option("--hash-tag TAG", "Match only keys with this tag, in one partition.")
-    ] = None,
-    allow_scan: Annotated[bool, option("--allow-scan", "Read all records under the prefix if no index helps.")] = False,
+    keys: KeyOptions,
     shown: QueryOutput,
     stale: Stale = False,
     count: Annotated[bool, option("--count", "Show the number of matches instead.")] = False,
     explain: Annotated[bool, option("--explain", "Show the index, the route and the work instead.")] = False,
+    deleting: Deleting,
 ) -> None:
     """Find JSON records by a filter.
 
@@ -59,22 +76,34 @@ def query_records(
     """
     if count and (explain or any(shown)):
         raise UsageError("--count can't be combined with --order-by, --limit, --page-token, --field or --explain")
+    if deleting.delete and (count or explain or stale or any(each is not None for each in shown) or not wanted):
+        raise UsageError("--delete needs a filter, and goes only with --prefix, --hash-tag, --allow-scan and --yes")
+    if deleting.yes and not deleting.delete:
+        raise UsageError("--yes needs --delete")
     with options.connect() as client, warnings_as_notes():
         results: Query[Record | bytes] = client.query(
             wanted,
-            prefix=os.fsencode(prefix or ""),
-            hash_tag=None if hash_tag is None else os.fsencode(hash_tag),
-            allow_scan=allow_scan,
+            **keys.arguments(),
             order_by=shown.order_by,
             limit=shown.limit,
             page_token=shown.page_token,
             fields=shown.fields or None,
             consistency=consistency_of(stale),
         )
-        if count:
+        if deleting.delete:
+            deleted = results.delete() if deleting.yes or is_confirmed(results.count()) else 0
+            options.show(number_view(deleted, f"deleted {count_text(deleted, 'record')}", {"deleted": deleted}))
+        elif count:
             matches = results.count()
             options.show(number_view(matches, count_text(matches, "record"), {"count": matches}))
         elif explain:
             options.show(query_explanation_view(results.explain(), is_chosen=True))
         else:
             show_results(options.output, results, scan_view(results), "records", Paging(shown.limit, shown.page_token))
+
+
+def is_confirmed(matches: int) -> bool:
+    """False if there is nothing to delete. Raises if the user declines."""
+    if matches:
+        confirm_or_fail(f"Delete {count_text(matches, 'record')}?", "nothing was deleted")
+    return matches > 0

@@ -764,7 +764,7 @@ class AsyncClient:
         order depends on the index. If no index serves the filter or gives the order, the iterator raises InvalidRequest
         (INDEX_NEEDED), which says what to create. With `allow_scan` and without an order, all records are read instead.
 
-        The result can also `count` and `explain`. See `find` for the other options.
+        The result can also `count`, `delete` and `explain`. See `find` for the other options.
         """
         from .._core.query_pages import QueryPages, criteria_of, query_request
 
@@ -775,6 +775,7 @@ class AsyncClient:
         results: AsyncQuery[Record] = AsyncQuery(
             pages=pages,
             page_token=page_token,
+            delete=lambda sent: self._delete_pages(sent, timeout_s),
             send=lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)),
         )
         if request.criteria.filter and not page_token and limit != 0:
@@ -1144,7 +1145,7 @@ class AsyncClient:
             async for page in self._all_pages(request, timeout_s):
                 count += page.count
         except TRANSIENT_ERRORS as error:
-            if request.dry_run or not request.page_token:
+            if getattr(request, "dry_run", False) or not request.page_token:
                 raise
             message = f"at least {count} records were deleted, and others may be left ({error.reason})"
             raise Incomplete(Reason.INCOMPLETE, message, {**error.details, "deleted": str(count)}) from error

@@ -5,7 +5,8 @@ from copy import copy
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
+from ...errors import InvalidRequest, Reason
+from ...proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, QueryRequest, QueryResponse
 from ..results import QueryExplanation
 from .iterators import AsyncResults, Item
 
@@ -15,17 +16,20 @@ if TYPE_CHECKING:
 Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
 """Sends a request, and returns what a function makes of the response."""
 
+Delete: TypeAlias = Callable[[DeleteByCriteriaRequest], Awaitable[int]]
+
 
 class AsyncQuery(AsyncResults[Item]):
-    """An iterator over the records that match a filter. It can also count them, and say how it finds them."""
+    """An iterator over the records that match a filter. It can also count, delete and explain them."""
 
-    def __init__(self, *, pages: "QueryPages", page_token: str | None, send: Send) -> None:
+    def __init__(self, *, pages: "QueryPages", page_token: str | None, send: Send, delete: Delete) -> None:
         super().__init__(pages, partial(fetch_page, send, pages))
         self._convert = lambda match: match.record
         self._query_pages = pages
         self._request = copy(pages.request)
         self._page_token = page_token
         self._send = send
+        self._delete = delete
         self._count: Callable[[], Awaitable[int]] | None = None
         """A collection sets it if the nodes can't count alone."""
         pages.begin(page_token)
@@ -47,6 +51,15 @@ class AsyncQuery(AsyncResults[Item]):
                     await self._end()
                 return count
             request.page_token = page.next_page_token
+
+    async def delete(self) -> int:
+        """Removes all records that match, each only if it still does then, and returns their number.
+
+        The query needs a filter, and must have no order, limit or page token. It is not atomic: see `delete_range`.
+        """
+        if self._request.order_by or self._page_token or self._query_pages.has_limit:
+            raise InvalidRequest(Reason.QUERY_INVALID, "delete() removes all matches: it takes no order, limit or page")
+        return await self._delete(DeleteByCriteriaRequest(criteria=self._request.criteria))
 
     async def explain(self) -> QueryExplanation:
         """Runs the query up to its `limit`, or else for `page_size` results, and returns how they were found."""

@@ -764,7 +764,25 @@ class Collection(Generic[Model]):
             results._after_each_page(check_order)
         if not wanted.is_plain:
             results._count = partial(self._count_planned, selection, options)
+        results._delete = lambda _: self._delete_planned(filter, options)
         return results._of_records(in_order)
+
+    def _delete_planned(self, filter: Filter | None, options: Mapping[str, Any]) -> int:
+        """See `delete_range` for records that do not fit."""
+        if filter is None:
+            raise InvalidRequest(Reason.FILTER_INVALID, "a delete needs a filter; {} matches all records")
+        selection = PlannedSelection(keys=self._keys, given=filter)
+        selection.filter.check_for_changes()
+        options = {**options, "consistency": "linearizable"}
+
+        def delete(chosen: PlannedSelection) -> int:
+            if selection.filter.is_plain:
+                return self._unordered(chosen, options)(chosen.criteria()["filter"]).delete()
+            is_meant = partial(SelectedEntries(self.model, ()).is_to_be_deleted, selection.filter)
+            deletion = Deletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
+            return deletion.run(partial(self._walked, chosen, options, partial(self._each_once, chosen, options)))
+
+        return self._indexes.planned(selection, delete, options.get("timeout"))
 
     def _stored_query(self, **arguments: Any) -> Query[Record]:
         """The model has chosen the types of the operands, so the client's warning about them does not apply."""

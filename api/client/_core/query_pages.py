@@ -61,6 +61,10 @@ class QueryPages(Pages):
         self.explanation: QueryExplanation | None = None
         """Of all pages so far, if the request has `explain`."""
 
+    @property
+    def has_limit(self) -> bool:
+        return self._options["limit"] is not None
+
     def explaining(self, request: queries_pb2.QueryRequest) -> "QueryPages":
         """The pages of the same query from its beginning, which end with the limit or else with one page's size."""
         limit = self._options["limit"] or self._options["page_size"]

@@ -18,7 +18,8 @@ from ...statemachine.queries import FILTERS_MAX, has_hash_tag
 from ...statemachine.query_spec import NO_INDEX, Edges, PageLimits, QuerySpec, RecordTest, Source, selected_entries
 from ...storage.keyspace import END, bounds_after, keys_with_prefix
 from .coverage import Coverage, Reading
-from .selected import Selection
+from .criteria_plans import QueryPlan
+from .selected import Selection, by_criteria
 from .visible_matches import skipping_until
 from .walk_positions import WalkPosition
 
@@ -134,3 +135,16 @@ class KeyWalk:
     async def _read(self, groups: Sequence[int], spec: QuerySpec) -> Page:
         gathered = await self._coverage.gather(groups, spec, Reading(), self._deadline)
         return gathered.merge(spec, groups)
+
+
+async def walk_criteria(
+    coverage: Coverage,
+    criteria: queries_pb2.Criteria,
+    limits: PageLimits | None,
+    start: WalkPosition | None,
+    deadline: float,
+    planned: QueryPlan,
+) -> tuple[list[bytes], WalkPosition | None]:
+    """`KeyWalk.next_keys` as an answer for the planner."""
+    walk = KeyWalk(coverage=coverage, selection=by_criteria(criteria, planned), deadline=deadline, limits=limits)
+    return await walk.next_keys(start)

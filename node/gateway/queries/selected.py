@@ -14,6 +14,7 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
+from ...statemachine.queries import has_hash_tag
 from .coverage import GatheredPage, Reading
 from .criteria_plans import QueryPlan
 from .plans import Plan
@@ -46,8 +47,12 @@ class Selection(Struct, frozen=True):
         return max(self.key_prefix, commonprefix(self.plan.spec.test.key_prefixes) or b"", key=len)
 
 
-def by_criteria(criteria: queries_pb2.Criteria, planned: QueryPlan, claimed_by: Sequence[str] = ()) -> Selection:
-    return Selection(planned.plan, tag_of(criteria) is not None, planned.hides_keys, claimed_by, criteria.prefix)
+def by_criteria(criteria: queries_pb2.Criteria, planned: QueryPlan) -> Selection:
+    return Selection(planned.plan, tag_of(criteria) is not None, planned.hides_keys, criteria_prefix=criteria.prefix)
+
+
+def is_selected_key(criteria: queries_pb2.Criteria, key: bytes) -> bool:
+    return key.startswith(criteria.prefix) and (not criteria.hash_tag or has_hash_tag(key, criteria.hash_tag))
 
 
 class Asking(Struct, frozen=True):

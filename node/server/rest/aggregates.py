@@ -9,17 +9,16 @@ from ....api._internal.aggregates.aggregations import GROUP_FIELDS_MAX, MEASURES
 from ....api._internal.aggregates.merging import GROUPS_MAX
 from ....api._internal.aggregates.notation import NamedAggregation
 from ....api._internal.aggregates.results import AggregateGroup, Report
-from ....api._internal.documents.json_forms import parse_bytes
 from ....api._internal.filters.parsing import FILTER_BYTES_MAX
 from ....api.errors import Reason, error_for
 from ....api.limits import too_large
-from ....api.proto.ringhold.v1.queries_pb2 import AggregateRequest, Criteria
+from ....api.proto.ringhold.v1.queries_pb2 import AggregateRequest
 from ...runtime.slices import with_pauses
 from ..methods import QUERIES
 from . import models
 from .call import RestCall, Route
+from .criteria import criteria_of_body
 from .parameters import Parameters
-from .problems import malformed
 from .values import decode_json
 
 BODY_BYTES_MAX = 2 * FILTER_BYTES_MAX
@@ -72,16 +71,8 @@ async def aggregate(call: RestCall, _given: Parameters) -> AggregateJson:
     if len(call.body) > BODY_BYTES_MAX:
         raise too_large(Reason.MESSAGE_TOO_LARGE, "the body", len(call.body), BODY_BYTES_MAX)
     body = decode_json(call.body, AggregationJson, "the body")
-    try:
-        wanted = bytes(body.filter).decode()
-    except UnicodeDecodeError as error:
-        raise malformed("the filter is not UTF-8") from error
+    criteria = criteria_of_body(body)
     named = NamedAggregation.parse(body.measures, body.group_by, skip_invalid=body.skip_invalid)
-    criteria = Criteria(filter=wanted, prefix=parse_bytes(body.prefix), allow_scan=body.allow_scan)
-    if body.hash_tag is not None:
-        criteria.hash_tag = parse_bytes(body.hash_tag)
-        if not criteria.hash_tag:  # often a variable that was not set, and it would select all
-            raise error_for(Reason.QUERY_INVALID, "hash_tag is empty")
     report = Report(named, GROUPS_MAX)
     await merge_pages(call, AggregateRequest(criteria=criteria, aggregation=named.aggregation.message()), report)
 

@@ -4,15 +4,15 @@ from typing import Final
 
 from msgspec import UNSET, UnsetType
 
-from ....api._internal.documents.json_forms import json_bytes, parse_bytes, resumed_token, token_text
+from ....api._internal.documents.json_forms import json_bytes, resumed_token, token_text
 from ....api.errors import InvalidRequest, Reason
-from ....api.proto.ringhold.v1.queries_pb2 import Criteria, PatchMatchesRequest
+from ....api.proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
 from ..methods import QUERIES
 from . import models
 from .batches import json_body
 from .call import RestCall, Route
+from .criteria import criteria_of_body
 from .parameters import Parameters
-from .problems import malformed
 from .records import ChangesJson, JsonObject, edits_of
 
 
@@ -52,16 +52,7 @@ async def patch_matches(call: RestCall, _given: Parameters) -> PatchedPageJson:
     body = await json_body(call, PatchMatchesJson)
     if body.keep_ttl and body.ttl_s is not None:
         raise InvalidRequest(Reason.PATCH_INVALID, 'a patch keeps the TTL: with ttl_s, add "keep_ttl": false')
-    try:
-        criteria = Criteria(filter=bytes(body.filter).decode(), allow_scan=body.allow_scan)
-    except UnicodeDecodeError as error:
-        raise malformed("the filter is not UTF-8") from error
-    criteria.prefix = parse_bytes(body.prefix)
-    if body.hash_tag is not None:
-        criteria.hash_tag = parse_bytes(body.hash_tag)
-        if not criteria.hash_tag:  # often a variable that was not set, and it would select all
-            raise InvalidRequest(Reason.QUERY_INVALID, "hash_tag is empty")
-    request = PatchMatchesRequest(criteria=criteria, edits=edits_of(body), dry_run=body.dry_run)
+    request = PatchMatchesRequest(criteria=criteria_of_body(body), edits=edits_of(body), dry_run=body.dry_run)
     if body.page_token is not None:
         request.page_token = resumed_token(body.page_token)
     page = await call.run(request)

@@ -5,28 +5,20 @@ from typing import Annotated, Final
 from msgspec import UNSET, Meta, UnsetType
 
 from ....api._internal.documents.json_forms import parse_token, token_text
-from ....api._internal.filters.parsing import invalid_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.indexes.index_fields import split_field_list
 from ....api.errors import Reason
 from ....api.proto.ringhold.v1 import queries_pb2
 from ..methods import QUERIES
 from . import models
+from .batches import json_body
 from .call import RestCall, Route
-from .parameters import Stale
+from .criteria import CriteriaParameters, criteria_of_body, criteria_of_parameters
+from .parameters import Parameters
 from .problems import malformed
-from .queries import CountJson, ExplanationJson, Limit, PageParameters, count_pages, explanation_json
+from .queries import CountJson, ExplanationJson, Limit, count_pages, explanation_json
+from .records import JsonObject
 from .values import consistency_of, raw_bytes
-
-
-class CriteriaParameters(PageParameters, kw_only=True):
-    filter: Annotated[str, Meta(description='Select the records that match JSON such as {"city":"Paris"}.')] = "{}"
-    prefix: Annotated[str, Meta(description="Select only the keys that begin with this.")] = ""
-    hash_tag: (
-        Annotated[str, Meta(min_length=1, description="Select only keys with this hash tag, in one partition.")] | None
-    ) = None
-    allow_scan: Annotated[bool, Meta(description="Read all records under the prefix if no index serves.")] = False
-    stale: Stale = False
 
 
 class PlannedParameters(CriteriaParameters, kw_only=True):
@@ -58,6 +50,23 @@ class QueryPageJson(models.ReadModel, kw_only=True):
     explanation: PlanJson | UnsetType = UNSET
 
 
+class DeleteByCriteriaJson(models.RequestModel, kw_only=True):
+    """The records under `prefix` that match `filter`."""
+
+    filter: JsonObject
+    prefix: models.Bytes = ""
+    hash_tag: models.Bytes | None = None
+    allow_scan: bool = False
+    page_token: str | None = None
+
+
+class DeletedPageJson(models.AnswerModel, kw_only=True):
+    """`count` has the records that this page has deleted. All are deleted only if there is no `next_page_token`."""
+
+    count: int
+    next_page_token: str | UnsetType = UNSET
+
+
 def utf8(parameter: str, name: str) -> str:
     try:
         return raw_bytes(parameter).decode()
@@ -66,14 +75,7 @@ def utf8(parameter: str, name: str) -> str:
 
 
 def request_of(given: CriteriaParameters) -> queries_pb2.QueryRequest:
-    if not given.filter:  # often a variable that was not set
-        raise invalid_filter("the filter is empty; {} matches all records")
-    criteria = queries_pb2.Criteria(
-        filter=utf8(given.filter, "filter"),
-        prefix=raw_bytes(given.prefix),
-        hash_tag=raw_bytes(given.hash_tag or ""),
-        allow_scan=given.allow_scan,
-    )
+    criteria = criteria_of_parameters(given)
     token = parse_token(given.page_token, Reason.BAD_PAGE_TOKEN)
     return queries_pb2.QueryRequest(criteria=criteria, consistency=consistency_of(stale=given.stale), page_token=token)
 
@@ -114,7 +116,23 @@ async def count_records(call: RestCall, given: CriteriaParameters) -> CountJson:
     return await count_pages(call, request)
 
 
+async def delete_by_criteria(call: RestCall, _given: Parameters) -> DeletedPageJson:
+    """Delete one page of the records that match a filter.
+
+    The first call changes nothing. Repeat it with each `next_page_token` as the `page_token` of the body.
+    """
+    body = await json_body(call, DeleteByCriteriaJson)
+    request = queries_pb2.DeleteByCriteriaRequest(criteria=criteria_of_body(body))
+    if body.page_token is not None:
+        request.page_token = parse_token(body.page_token, Reason.BAD_PAGE_TOKEN)
+    page = await call.run(request)
+    return DeletedPageJson(count=page.count, next_page_token=token_text(page.next_page_token) or UNSET)
+
+
 ROUTES: Final = (
     Route("GET", "/v1/query", "Query", query, service=QUERIES),
     Route("GET", "/v1/query-count", "Query", count_records, service=QUERIES),
+    Route(
+        "POST", "/v1/query-delete", "DeleteByCriteria", delete_by_criteria, service=QUERIES, body=DeleteByCriteriaJson
+    ),
 )

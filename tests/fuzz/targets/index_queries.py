@@ -118,6 +118,13 @@ async def patch_with_any_token(choices: Choices, cluster: SmallCluster) -> None:
     request.page_token = page_token.encode(choices.pick((msgspec.msgpack.encode(page), choices.octets())), checksum)
     with suppress(RingholdError):
         await gateway.patch_matches(request, cluster.deadline)
+    deletion = queries_pb2.DeleteByCriteriaRequest(criteria={**criteria, "filter": "{}"})
+    checksum = (await gateway.delete_by_criteria(deletion, cluster.deadline)).next_page_token[
+        1 : page_token.HEADER_BYTES
+    ]
+    deletion.page_token = page_token.encode(msgspec.msgpack.encode(page[:2]), checksum)
+    with suppress(RingholdError):
+        await gateway.delete_by_criteria(deletion, cluster.deadline)
     assert b'"a":1.5' in (await gateway.get(kv_pb2.GetRequest(key=KEPT), cluster.deadline)).value
 
 

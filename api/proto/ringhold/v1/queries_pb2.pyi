@@ -138,3 +138,19 @@ class LeftRecord(_message.Message):
     error: _kv_pb2.OperationError
     anchor: int
     def __init__(self, key: _Optional[bytes] = ..., error: _Optional[_Union[_kv_pb2.OperationError, _Mapping]] = ..., anchor: _Optional[int] = ...) -> None: ...
+
+class DeleteByCriteriaRequest(_message.Message):
+    __slots__ = ("criteria", "page_token")
+    CRITERIA_FIELD_NUMBER: _ClassVar[int]
+    PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    criteria: Criteria
+    page_token: bytes
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., page_token: _Optional[bytes] = ...) -> None: ...
+
+class DeleteByCriteriaResponse(_message.Message):
+    __slots__ = ("count", "next_page_token")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    next_page_token: bytes
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ...) -> None: ...

@@ -30,6 +30,11 @@ class QueriesStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesResponse.FromString,
                 )
+        self.DeleteByCriteria = channel.unary_unary(
+                '/ringhold.v1.Queries/DeleteByCriteria',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.DeleteByCriteriaRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.DeleteByCriteriaResponse.FromString,
+                )
 
 
 class QueriesServicer(object):
@@ -60,6 +65,14 @@ class QueriesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DeleteByCriteria(self, request, context):
+        """DeleteByCriteria deletes each record that meets the criteria, in pages like those of PatchMatches. It needs feature
+        level 4, and also the right to write.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_QueriesServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -77,6 +90,11 @@ def add_QueriesServicer_to_server(servicer, server):
                     servicer.PatchMatches,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesResponse.SerializeToString,
+            ),
+            'DeleteByCriteria': grpc.unary_unary_rpc_method_handler(
+                    servicer.DeleteByCriteria,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.DeleteByCriteriaRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.DeleteByCriteriaResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -137,5 +155,22 @@ class Queries(object):
         return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Queries/PatchMatches',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def DeleteByCriteria(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Queries/DeleteByCriteria',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.DeleteByCriteriaRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.DeleteByCriteriaResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)

@@ -43,7 +43,7 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
     """Refusals are in the audit log and the metrics, under the method of the route."""
     operation = [{"op": "delete", "key": "k"}]
     bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}, "CreateIndex": {"fields": ["a"]}}
-    bodies |= {"Patch": {"merge": {}}, "PatchMatches": {"filter": {}}}
+    bodies |= {"Patch": {"merge": {}}, "PatchMatches": {"filter": {}}, "DeleteByCriteria": {"filter": {}}}
     bodies |= {"Aggregate": {"allow_scan": True}, "ChangeQuota": {"bytes_max": 1}}
     needed = {"Touch": ["Ringhold-TTL: 1s"], "Resolve": ["Ringhold-Request-Id: 01", "Ringhold-Anchor: 1"]}
     async with rest_node(rules=RULES) as node:

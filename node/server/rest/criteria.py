@@ -1,0 +1,62 @@
+"""The criteria by which routes select records, in a body or as parameters."""
+
+from typing import Annotated, Protocol
+
+from msgspec import Meta, Raw
+
+from ....api._internal.documents.json_forms import parse_bytes
+from ....api._internal.filters.parsing import invalid_filter
+from ....api.errors import InvalidRequest, Reason
+from ....api.proto.ringhold.v1.queries_pb2 import Criteria
+from . import models
+from .parameters import Stale
+from .problems import malformed
+from .queries import PageParameters
+from .values import raw_bytes
+
+
+class CriteriaParameters(PageParameters, kw_only=True):
+    filter: Annotated[str, Meta(description='Select the records that match JSON such as {"city":"Paris"}.')] = "{}"
+    prefix: Annotated[str, Meta(description="Select only the keys that begin with this.")] = ""
+    hash_tag: (
+        Annotated[str, Meta(min_length=1, description="Select only keys with this hash tag, in one partition.")] | None
+    ) = None
+    allow_scan: Annotated[bool, Meta(description="Read all records under the prefix if no index serves.")] = False
+    stale: Stale = False
+
+
+class CriteriaBody(Protocol):
+    """A struct can have the fields of only one base, so each body lists these itself."""
+
+    @property
+    def filter(self) -> Raw: ...
+    @property
+    def prefix(self) -> models.Bytes: ...
+    @property
+    def hash_tag(self) -> models.Bytes | None: ...
+    @property
+    def allow_scan(self) -> bool: ...
+
+
+def criteria_of_parameters(given: CriteriaParameters) -> Criteria:
+    """Raises InvalidRequest."""
+    tag = None if given.hash_tag is None else raw_bytes(given.hash_tag)
+    return _criteria(raw_bytes(given.filter), raw_bytes(given.prefix), tag, allow_scan=given.allow_scan)
+
+
+def criteria_of_body(body: CriteriaBody) -> Criteria:
+    """Raises InvalidRequest."""
+    tag = None if body.hash_tag is None else parse_bytes(body.hash_tag)
+    return _criteria(bytes(body.filter), parse_bytes(body.prefix), tag, allow_scan=body.allow_scan)
+
+
+def _criteria(wanted: bytes, prefix: bytes, hash_tag: bytes | None, *, allow_scan: bool) -> Criteria:
+    """An empty filter or tag is often a variable that was not set, and it would select all."""
+    if not wanted:
+        raise invalid_filter("the filter is empty; {} matches all records")
+    if hash_tag == b"":
+        raise InvalidRequest(Reason.QUERY_INVALID, "hash_tag is empty")
+    try:
+        return Criteria(filter=wanted.decode(), prefix=prefix, hash_tag=hash_tag, allow_scan=allow_scan)
+    except UnicodeDecodeError as error:
+        raise malformed("the filter is not UTF-8") from error
