@@ -1,5 +1,6 @@
 """`ringhold query`, and the bounds and tokens that it shares with `find` and `scan`, on a real node."""
 
+import io
 import json
 import shlex
 
@@ -7,7 +8,7 @@ from ringhold import Client, Set
 from ringhold.node.cli.app import main
 
 
-def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys):
+def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys, monkeypatch):
     with Client(shared_one.grpc) as client:
         client.batch([Set(f"song/{n}", json.dumps({"genre": "xy"[n % 2], "year": n})) for n in range(8)])
 
@@ -34,5 +35,10 @@ def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys):
         assert run(*newest, "--count")[0] == 2
         assert run("find", "by_genre_year", "x", "--after", "4", "-o", "plain")[1] == "song/6\n"
         assert run("scan", "--after", "song/6", "--to", "song0", "--keys-only", "-o", "plain")[1] == "song/7\n"
+        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"n\n")))
+        for refused in ((*newest, "--delete", "--yes"), (*query, "--yes"), ("query", "--delete"), (*query, "--delete")):
+            assert run(*refused)[0]
+        assert lines(*query, "--delete", "--yes") == [{"deleted": 4}]
+        assert run(*query, "--delete", "-o", "plain")[:2] == (0, "0\n")
     finally:
         run("index", "drop", "by_genre_year", "--yes")

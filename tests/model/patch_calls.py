@@ -1,4 +1,4 @@
-"""`patch_matches` in the model test."""
+"""`patch_matches` and the delete of a query in the model test."""
 
 import json
 from dataclasses import dataclass
@@ -69,3 +69,28 @@ class PatchMatches(QuietQuery):
             answers = [Patch(key, None, edits=(self.edit,)).answer(each.copy(), world) for each in (before, model)]
             refused[key] = next((each.args[0] for each in answers if isinstance(each, Refused)), "no reason")
         return "duplicates" if model.has_duplicates() else (len(keys) - len(refused), tuple(sorted(refused.items())))
+
+
+@dataclass(frozen=True, repr=False)
+class DeleteQuery(QuietQuery):
+    weight = 0.4
+    seconds_max = 5.0
+
+    filter: str
+    prefix: bytes = b""
+
+    @classmethod
+    def draw(cls, palette: Palette) -> Self:
+        like = PatchMatches.draw(palette)
+        return cls(like.filter, like.prefix)
+
+    async def send(self, session: Session) -> Any:
+        return await session.client.query(self.filter, prefix=self.prefix, allow_scan=True).delete()
+
+    def expect(self, model: Model, world: World) -> Any:
+        records = model.records.items()
+        keys = [key for key, it in records if key.startswith(self.prefix) and filters.matches(self.filter, it.value)]
+        for key in keys:
+            model.check_writable()
+            model.remove(key)
+        return len(keys)

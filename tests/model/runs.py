@@ -15,7 +15,7 @@ from .backup_calls import ChangeMode, TakePoint
 from .calls import CANCELLED, Call, Failure, Session, plain
 from .checker import Checker, Observed
 from .cluster import Cluster
-from .patch_calls import PatchMatches
+from .patch_calls import DeleteQuery, PatchMatches
 from .planned_calls import PLANNED_CALLS
 from .query_calls import QUERY_CALLS, CreateIndex, ReadWatches, Watch
 from .record_calls import RECORD_CALLS, Batch, GetMany, Transact, bound
@@ -73,7 +73,7 @@ def draw_steps(world: World) -> list[Step]:
     steps: list[Step] = [(Start(kind.draw(palette)),) for kind in (CreateIndex, CreateIndex, Watch) if dice.chance(0.6)]
     while len(steps) < STEPS:
         if dice.chance(query_chance):
-            steps.append((Start(palette.one_of((*QUERY_CALLS, *PLANNED_CALLS, Aggregate, PatchMatches))),))
+            steps.append((Start(palette.one_of((*QUERY_CALLS, *PLANNED_CALLS, Aggregate, PatchMatches, DeleteQuery))),))
         else:
             others = dice.randint(1, 3) if dice.chance(overlap_chance) else 0
             steps.append((draw_start(0), *(draw_start(dice.uniform(0, call_s)) for _ in range(others))))

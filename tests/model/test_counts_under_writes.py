@@ -1,6 +1,5 @@
 """A count has each record that matches throughout exactly once, however it moves between the pages."""
 
-import asyncio
 import json
 from contextlib import ExitStack, asynccontextmanager
 from itertools import count
@@ -8,7 +7,7 @@ from itertools import count
 import pytest
 from model.cluster import client_of, replaced
 from model.test_collections_under_writes import between_requests
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Set
 from ringhold.node.gateway.leader.kept_views import KEPT_S_MAX, KeptViews
@@ -95,7 +94,7 @@ async def test_a_slow_caller_loses_its_views_and_without_writes_keeps_the_quick_
     dropped, drop = [], KeptViews._drop
     monkeypatch.setattr(KeptViews, "_drop", lambda self, view: dropped.append(view) or drop(self, view))
     async with jobs(nodes=1) as client:
-        between_requests(client, lambda: asyncio.sleep(KEPT_S_MAX + 1))
+        between_requests(client, lambda: pass_time(KEPT_S_MAX + 1))
         assert await client.count_matches("by_state", "open", hash_tag="0") == JOBS
     assert dropped
     assert not pages_by_key

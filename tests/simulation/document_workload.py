@@ -242,6 +242,9 @@ class DocumentClient(WorkloadClient):
             (self._touch, 3, "ttls"),
             (self._delete_some, 3, "deletes_by_query"),
             (self._aggregate, 8, "aggregates"),
+            (self._count_query, 8, "criteria"),
+            (self._query_by_shares, 6, "criteria"),
+            (self._delete_query, 2 * draw.has("deletes_by_query"), "criteria"),
             (self._scan_with_filter, 6, "filters"),
             (self._delete_with_filter, 2 * draw.has("deletes_by_query"), "filters"),
         ]
@@ -651,6 +654,50 @@ class DocumentClient(WorkloadClient):
         self._report(query, query.problems(self._ledger, began, records, is_lookup=is_lookup))
         self._trace.count("found by a chosen index" if pages.explanation.index else "found by a scan", len(records))
 
+    async def _criteria_page(self, request: queries_pb2.QueryRequest, accept: Callable[..., Any]) -> Any:
+        """None after a failure. Without an explanation it is unknown which index may have been dropped."""
+        page = await self._outcome(b"query", self._core.query(request, self._settings.timeout_s, accept))
+        if not isinstance(page, RingholdError):
+            return page
+        may_lack_index = request.page_token or request.order_by
+        if not (may_lack_index and page.reason in ("BAD_PAGE_TOKEN", "INDEX_NEEDED", "INDEX_NOT_READY")):
+            self._check_failure(page, Incomplete)
+        return None
+
+    async def _query_by_shares(self) -> None:
+        query = PlannedQuery.draw(self._rng, TEXTS, self._address())
+        pages, began, records = query.pages(self._rng.choice([4, 200]), explain=False), self._now, []
+        while (request := pages.next_request()) is not None:
+            if (matches := await self._criteria_page(request, pages.accept)) is None:
+                return
+            records += [match.record for match in matches]
+        self._report(query, query.problems(self._ledger, began, records, is_lookup="email" in query.filter))
+
+    async def _count_query(self) -> None:
+        """Between its pages it moves matches. One hash tag keeps the bounds of the count close together."""
+        rng, began, count = self._rng, self._now, 0
+        wanted = {rng.choice(("city", "city", "tags")): {"$gte": ""}, "write": {"$prefix": "#"}}
+        query = PlannedQuery(wanted, b"order/", None, str(rng.choice(self._tags)) if rng.random() < 0.7 else None)
+        request = query.pages(1, explain=False).request
+        request.count_only = True
+        while (page := await self._criteria_page(request, lambda response, _=(): response)) is not None:
+            count += page.count
+            certain, possible = query.matching_keys(self._ledger, began)
+            request.page_token = page.next_page_token
+            if not request.page_token:
+                self._trace.count("counted by criteria", count)
+                if not len(certain) <= count <= len(possible):
+                    self._report(query, [f"it counts {count}, not {len(certain)} to {len(possible)}"])
+                return
+            if certain:
+                await self._send_one(self._set_of(rng.choice(certain), {"city": rng.choice(TEXTS)}))
+
+    async def _delete_query(self) -> None:
+        query, began = PlannedQuery.draw(self._rng, TEXTS, self._address()), self._now
+        request = queries_pb2.DeleteByCriteriaRequest(criteria=query.pages(1).request.criteria)
+        if await self._delete_pages(request, lambda key, state: query.selects(key, state.value)):
+            self._report(query, (f"{key!r} is not deleted" for key in query.matching_keys(self._ledger, began)[0]))
+
     async def _look_up(self) -> None:
         """One value of a unique index, which goes through its claim (P19)."""
         rng = self._rng
@@ -805,22 +852,27 @@ class DocumentClient(WorkloadClient):
     async def _delete_with_filter(self) -> None:
         """As `delete_matches`."""
         scan, began = self._random_scan(), self._now
-        self._ledger.deletions.append(is_match := lambda key, state: bool(scan.entries({}, key, state)))
         request = with_filter(kv_pb2.DeleteRangeRequest(prefix=scan.prefix), scan.filter)
+        if await self._delete_pages(request, lambda key, state: bool(scan.entries({}, key, state))):
+            left = expected_matches(self._ledger, scan, {}, began).certain
+            self._report(scan, (f"{key!r} is not deleted" for _, key in left))
+
+    async def _delete_pages(self, request: Any, is_match: Callable[[bytes, RecordState], bool]) -> bool:
+        """Whether it has got to the end."""
+        self._ledger.deletions.append(is_match)
         while True:
             page = await self._outcome(b"delete", self._core.bulk_read(request, self._settings.timeout_s))
             if isinstance(page, RingholdError):
                 if not has_reason(page, "REQUEST_EXPIRED"):
                     self._check_failure(page, Incomplete)
-                return
+                return False
             self._trace.count("deleted with a filter", page.count)
             request.page_token = page.next_page_token
             if not request.page_token:
                 break
             await asyncio.sleep(self._rng.uniform(0, 0.3))
         self._ledger.deletions.remove(is_match)
-        left = expected_matches(self._ledger, scan, {}, began).certain
-        self._report(scan, (f"{key!r} is not deleted" for _, key in left))
+        return True
 
     async def _patch_some(self) -> None:
         """It patches each record once, only if it matches then, and all that match throughout unless they refuse."""

@@ -37,13 +37,24 @@ class PlannedQuery(NamedTuple):
         hash_tag = str(rng.choice(TAGS)) if rng.random() < 0.25 else None
         return cls(wanted | own, rng.choice((b"", b"order/", b"order/")), None, hash_tag)
 
-    def pages(self, page_size: int) -> QueryPages:
+    def pages(self, page_size: int, *, explain: bool = True) -> QueryPages:
         criteria = criteria_of(self.filter, self.prefix, self.hash_tag, allow_scan=True)
-        return QueryPages(query=query_request(criteria, self.order_by, None), page_size=page_size, explain=True)
+        return QueryPages(query=query_request(criteria, self.order_by, None), page_size=page_size, explain=explain)
 
     def selects(self, key: bytes, value: bytes | None) -> bool:
         has_tag = not self.hash_tag or f"{{{self.hash_tag}}}".encode() in key
         return value is not None and key.startswith(self.prefix) and has_tag and filters.matches(self.filter, value)
+
+    def matching_keys(self, ledger: Ledger, began: float) -> tuple[list[bytes], list[bytes]]:
+        """Those whose records have matched all the time since then, and at any time."""
+        certain, possible = [], []
+        for key in KEYS:
+            states = ledger.records_since(key, began)
+            if any(matched := [self.selects(key, each.value) for each in states]):
+                possible.append(key)
+            if all(matched) and not any(each.may_expire for each in states):
+                certain.append(key)
+        return certain, possible
 
     def problems(self, ledger: Ledger, began: float, records: Sequence[Record], *, is_lookup: bool) -> Iterator[str]:
         """A record that changes may move within the index, so only one that stays as it is must come exactly once."""

@@ -16,7 +16,8 @@ from ringhold.api._internal.documents import json_texts
 from ringhold.api._internal.wire import commands
 from ringhold.node.backups import restoring
 from ringhold.node.gateway import batches, gateway, key_pages
-from ringhold.node.gateway.leader import local_query, service
+from ringhold.node.gateway.leader import kept_views, local_query, service
+from ringhold.node.gateway.queries import counts
 from ringhold.node.gateway.routing import ordered_commands, router
 from ringhold.node.gateway.transactions import claims, coordinator, resolver, shared_claims
 from ringhold.node.peers import links
@@ -24,7 +25,7 @@ from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.runtime import slices
 from ringhold.node.snapshots import brake, changed_keys, installer, live_copy
-from ringhold.node.statemachine import aggregates, filtered_queries, journals, parts, rehearsal
+from ringhold.node.statemachine import aggregates, continued_counts, filtered_queries, journals, parts, rehearsal
 
 from . import machines, seams
 from .patches import Replace, patched
@@ -71,6 +72,7 @@ FEATURES: Mapping[str, Feature] = {
     "rebuilds": Feature(0.5, needs=("documents",)),
     "partial_indexes": Feature(0.3, needs=("documents",), excludes=("previous_level",)),  # and caseless ones
     "many_indexes": Feature(0.08, needs=("documents",), excludes=("previous_level",)),  # and long lists
+    "criteria": Feature(0.4, needs=("documents",), excludes=("previous_level",)),
     "aggregates": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
     "filters": Feature(0.6, needs=("documents",), excludes=("previous_level",)),
     "continuous_backup": Feature(0.33, excludes=("previous_level",)),
@@ -199,6 +201,10 @@ LIMITS: Mapping[str, Limit] = {
             *constants("KEYS_BYTES_MAX", 40, aggregates),
         ],
     ),
+    "count_pages": Limit(
+        0.4, constants("SORTED_ENTRIES_MAX", 4, continued_counts), {"page_counted_max": 2, "page_examined_max": 2}
+    ),
+    "kept_views": Limit(0.4, [*constants("KEPT_VIEWS_MAX", 0, kept_views), *constants("BEGINNINGS_MAX", 1, counts)]),
     "filter_work": Limit(
         0.5,
         [

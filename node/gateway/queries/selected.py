@@ -1,7 +1,6 @@
 """What enters the pipeline, whichever request it has come as, and what leaves it. See pipeline.py."""
 
 from collections.abc import Mapping, Sequence
-from os.path import commonprefix
 from types import MappingProxyType
 
 from msgspec import Struct
@@ -44,7 +43,8 @@ class Selection(Struct, frozen=True):
     @property
     def scanned_prefix(self) -> bytes:
         """The longest that all matches are known to have."""
-        return max(self.key_prefix, commonprefix(self.plan.spec.test.key_prefixes) or b"", key=len)
+        given = self.plan.spec.test.key_prefixes
+        return max(self.key_prefix, given[0], key=len) if len(given) == 1 else self.key_prefix
 
 
 def by_criteria(criteria: queries_pb2.Criteria, planned: QueryPlan) -> Selection:

@@ -59,6 +59,18 @@ async def test_what_is_wrong_is_refused(parameters, reason):
         assert (await node.ask(query(**parameters))).problem[1] == reason
 
 
+async def test_a_delete_goes_by_pages_that_can_be_repeated():
+    async with rest_node() as node:
+        await fill(node)
+        body = {"filter": {"n": {"$gt": 1}}, "prefix": "a/", "allow_scan": True}
+        body["page_token"] = (await node.ask("POST /v1/query-delete", body)).json["next_page_token"]
+        for wrong, reason in (({"hash_tag": ""}, "QUERY_INVALID"), ({"filter": {}}, "BAD_PAGE_TOKEN")):
+            assert (await node.ask("POST /v1/query-delete", body | wrong)).problem[1] == reason
+        for _ in range(2):
+            assert (await node.ask("POST /v1/query-delete", body)).json == {"count": 6}
+        assert (await node.ask(query("/v1/query-count", filter="{}"))).json["count"] == 2
+
+
 async def test_a_query_needs_the_level_at_which_all_leaders_filter():
     async with rest_node() as node:
         node.cluster.topology = replace(node.cluster.topology, feature_level=2)

@@ -1,0 +1,101 @@
+"""Gateways of 0.3.0 and of this release continue each other's pages, and old tokens outlast the upgrade (P14, P15)."""
+
+import json
+from copy import copy
+from itertools import cycle
+
+import grpc
+import pytest
+from support.nodes import node_processes, running_nodes
+from support.releases import FORMAT_4
+
+from ringhold import Client, RaiseFeatureLevel, Set, Unsupported
+from ringhold.api.proto.ringhold.v1 import kv_pb2, kv_pb2_grpc, queries_pb2, queries_pb2_grpc
+
+RECORDS = 24
+LIMITS = {f"RINGHOLD_LIMITS__PAGE_{name}_MAX": "3" for name in ("ITEMS", "COUNTED", "EXAMINED")}
+ODD = '{"odd": 1}'
+CRITERIA = {"filter": '{"n": {"$gte": 0}}', "prefix": b"a/"}
+WHOLE = {"index": "by_n", "select": {}}
+READS = [
+    kv_pb2.ScanRequest(prefix=b"a/", descending=True),
+    kv_pb2.ScanRequest(filtered={"prefix": b""}, filter=ODD),
+    kv_pb2.ScanRequest(prefix=b"", count_only=True, segment={"number": 1, "total": 2}),
+    kv_pb2.GetByIndexRequest(**WHOLE, descending=True),
+    kv_pb2.GetByIndexRequest(index="by_n", filtered={}, filter=ODD, where=[WHOLE]),
+    kv_pb2.GetByIndexRequest(**WHOLE, count_only=True),
+    kv_pb2.GetByIndexRequest(**WHOLE, count_by_value=True),
+    kv_pb2.ListIndexesRequest(),
+    kv_pb2.DeleteMatchesRequest(query=WHOLE, whole_index=True, key_prefix=b"a/", dry_run=True),
+    queries_pb2.QueryRequest(criteria=CRITERIA, order_by=["-n"]),
+    queries_pb2.QueryRequest(criteria={"filter": ODD, "allow_scan": True}),
+    queries_pb2.QueryRequest(criteria=CRITERIA, count_only=True),
+    queries_pb2.AggregateRequest(criteria=CRITERIA),
+]
+
+
+def changes(prefix):
+    """Each changes half of the records under the prefix."""
+    return [
+        queries_pb2.PatchMatchesRequest(
+            criteria={"filter": '{"n": {"$gte": 12}}', "prefix": prefix}, edits={"merge": b'{"seen": 1}'}
+        ),
+        kv_pb2.DeleteRangeRequest(filtered={"prefix": prefix}, filter='{"odd": 0}'),
+        kv_pb2.DeleteMatchesRequest(
+            query={"index": "by_n", "filtered": {}, "filter": ODD}, whole_index=True, key_prefix=prefix
+        ),
+    ]
+
+
+def send(node, request, token=b""):
+    request = copy(request)
+    request.page_token = token
+    with grpc.insecure_channel(node.grpc) as channel:
+        stub = queries_pb2_grpc.QueriesStub if hasattr(request, "criteria") else kv_pb2_grpc.KVStub
+        return getattr(stub(channel), type(request).__name__.removesuffix("Request"))(request, timeout=60)
+
+
+def result(nodes, request, first=None):
+    """The keys and the sum of all pages. Each goes to the next node."""
+    gateways = cycle(nodes)
+    pages = [first or send(next(gateways), request)]
+    while pages[-1].next_page_token:
+        assert len(pages) < 20 * RECORDS, request
+        pages.append(send(next(gateways), request, pages[-1].next_page_token))
+    assert len(pages) > 1, request
+    keys = [each.key for page in pages for name in ("records", "matches") for each in getattr(page, name, ())]
+    numbers = [getattr(page, "count", 0) for page in pages]
+    numbers += [each.entries for page in pages for each in getattr(page, "indexes", ())]
+    numbers += [page.examined for page in pages if hasattr(page, "parts")]
+    return keys, sum(numbers)
+
+
+def upgrade(node):
+    assert node.terminate() == 0
+    node.release = None
+    node.start()
+    node.wait_until_ready()
+
+
+@pytest.mark.long
+def test_tokens_pass_between_the_releases(tmp_path):
+    old, new = nodes = node_processes(tmp_path, 2, ["--partitions", "2"])
+    old.environment = new.environment = LIMITS
+    old.release = FORMAT_4
+    with running_nodes(nodes), Client([node.grpc for node in nodes], timeout=60) as client:
+        client.create_index("by_n", fields=["n"])
+        client.batch([Set(f"{at}/{n}", json.dumps({"n": n, "odd": n % 2})) for at in "abcd" for n in range(RECORDS)])
+        for prefix, gateways in ((b"b/", [old, new]), (b"c/", [new, old])):
+            assert [result(gateways, each)[1] for each in changes(prefix)] == [RECORDS // 2] * 3
+        expected = [result([old], each) for each in READS]
+        assert [result([new, old], each) for each in READS] == expected
+        for node in nodes:
+            with Client([node.grpc], timeout=60) as own:
+                assert len(list(own.query(**CRITERIA, page_size=3))) == RECORDS
+                with pytest.raises(Unsupported):
+                    own.query(**CRITERIA).delete()
+
+        begun = [(each, send(old, each)) for each in (*READS, *changes(b"d/"))]
+        upgrade(old)
+        client.admin.change(RaiseFeatureLevel())
+        assert [result(nodes, *each) for each in begun] == [*expected, *[([], RECORDS // 2)] * 3]
