@@ -201,7 +201,7 @@ def filtered_query(
         if spec.result.fields and spec.result.with_records
         else found.matches
     )
-    return found._replace(matches=matches, examined=examination.examined)
+    return NodeMatches(matches, found.has_more, examination.examined, found.read_until)
 
 
 def _index_matches(

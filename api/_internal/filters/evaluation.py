@@ -185,6 +185,8 @@ def _folds(operands: Sequence[Operand]) -> bool:
 
 
 def _needs_steps(operands: Sequence[Operand]) -> bool:
+    if len(operands) == 1:
+        return _readings(operands[0]) > _READINGS_PER_STEP
     within = sum(_readings(each) for each in operands if each.is_composite)
     return within + len(_by_kind(operands)) > _READINGS_PER_STEP
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from difflib import get_close_matches
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any
 from uuid import UUID
 
@@ -54,18 +54,28 @@ _LATEST = datetime.max.replace(tzinfo=UTC)
 _encode_canonical = msgspec.json.Encoder(decimal_format="number", order="sorted").encode
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Filter:
     """`text` is the same for all filters that differ only in spaces, escapes and the order of names."""
 
     text: str
     root: Condition = field(compare=False, repr=False)
     reader: FieldReader = field(compare=False, repr=False)
-    test: Test = field(compare=False, repr=False)
-    """For a caller that has decoded the record already, with all fields that `paths_of(root)` names."""
-    test_flat: FlatTest = field(compare=False, repr=False)
     transitions_bytes: int = field(compare=False, repr=False)
     """How much of `text` is the transitions of zones with a name."""
+
+    @cached_property
+    def test(self) -> Test:
+        """For a caller that has decoded the record already, with all fields that `paths_of(root)` names.
+
+        It is compiled on demand: a client never runs it, and for most records a leader needs only `test_flat`.
+        """
+        return compiled(self.root)
+
+    @cached_property
+    def test_flat(self) -> FlatTest:
+        """Compiling can't pause, so a long filter has only its `test`."""
+        return compiled_flat(self.root) if len(self.text.encode()) <= KIB else undecided
 
     @property
     def has_named_zone(self) -> bool:
@@ -102,7 +112,7 @@ def filter_text(given: Mapping[str, Any] | str) -> str:
     if not isinstance(given, Mapping):
         raise wrong_type("filter", "a dict or its JSON text", given)
     try:
-        return json.dumps(given, separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_extended_json)
+        return _encode_given(given)
     except (ValueError, RecursionError) as error:
         raise invalid_filter(f"the filter has no form in JSON: {error}") from None
 
@@ -134,11 +144,9 @@ def _parse(text: str) -> Filter:
     canonical = _encode_canonical(written)
     if len(canonical) > FILTER_BYTES_MAX:  # it is what other nodes get
         raise _too_large()
-    # Parsing can't pause, so a long filter is compiled only once.
-    test_flat = compiled_flat(root) if len(canonical) <= KIB else undecided
     first_names = frozenset([path[:1] for path in paths_of(root)])
     reader = _shared_reader(first_names) if len(canonical) <= 2 * KIB else FieldReader(first_names)
-    return Filter(canonical.decode(), root, reader, compiled(root), test_flat, parser.transitions_bytes)
+    return Filter(canonical.decode(), root, reader, parser.transitions_bytes)
 
 
 # Making a decoder takes longer than all the rest, and filters that differ only in their values can share one.
@@ -154,9 +162,7 @@ def parse_json(text: str) -> Any:
     if is_too_deep(text.encode(errors="replace")):
         raise invalid_filter(f"the filter is nested more than {DEPTH_MAX} levels deep")
     try:
-        written = json.loads(
-            text, object_pairs_hook=_members, parse_int=_integer, parse_float=_number, parse_constant=_constant
-        )
+        written = _decode(text)
         _encode_canonical(written)
     except json.JSONDecodeError as error:
         example = '{"city": "Paris", "age": {"$gte": 18}}'
@@ -189,6 +195,15 @@ def _number(text: str) -> Decimal:
 
 def _constant(text: str) -> None:
     raise invalid_filter(f"{text} is not JSON, and no operand of a filter")
+
+
+# With options, `json.loads` and `json.dumps` would make these anew for each filter.
+_decode = json.JSONDecoder(
+    object_pairs_hook=_members, parse_int=_integer, parse_float=_number, parse_constant=_constant
+).decode
+_encode_given = json.JSONEncoder(
+    separators=(",", ":"), ensure_ascii=False, allow_nan=False, default=_extended_json
+).encode
 
 
 class ConditionParser:

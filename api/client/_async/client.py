@@ -45,7 +45,7 @@ from ...proto.ringhold.v1.kv_pb2 import (
 from .._core import wire
 from .._core.access import AuthenticatedUser, authenticated_user_of
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
-from .._core.client_core import ClientCore, find_tracer
+from .._core.client_core import ClientCore, find_tracer, query_pages_module
 from .._core.config import ClientConfig
 from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import (
@@ -766,11 +766,10 @@ class AsyncClient:
 
         The result can also `count`, `delete` and `explain`. See `find` for the other options.
         """
-        from .._core.query_pages import QueryPages, criteria_of, query_request
-
+        queries = query_pages_module()
         self._connections.check_usable()
-        request = query_request(criteria_of(filter, prefix, hash_tag, allow_scan), order_by, fields)
-        pages = QueryPages(query=request, page_size=page_size, limit=limit, consistency=consistency)
+        request = queries.query_request(queries.criteria_of(filter, prefix, hash_tag, allow_scan), order_by, fields)
+        pages = queries.QueryPages(query=request, page_size=page_size, limit=limit, consistency=consistency)
         timeout_s = self._core.call_timeout_s(timeout)
         results: AsyncQuery[Record] = AsyncQuery(
             pages=pages,

@@ -26,7 +26,8 @@ class AsyncQuery(AsyncResults[Item]):
         super().__init__(pages, partial(fetch_page, send, pages))
         self._convert = lambda match: match.record
         self._query_pages = pages
-        self._request = copy(pages.request)
+        self._request = QueryRequest()
+        self._request.CopyFrom(pages.request)  # `copy` would serialize it
         self._page_token = page_token
         self._send = send
         self._delete = delete

@@ -8,6 +8,7 @@ import random
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
+from types import ModuleType
 from typing import TYPE_CHECKING, Any, cast
 
 from google.protobuf.message import Message
@@ -81,6 +82,14 @@ def _page_call_maker() -> Callable[[CallContext, Any, float, Callable[..., Any]]
     from .page_calls import page_call
 
     return page_call
+
+
+@cache
+def query_pages_module() -> ModuleType:
+    """It is loaded at the first `query`, and an import in each would be slow."""
+    from . import query_pages
+
+    return query_pages
 
 
 class ClientCore:

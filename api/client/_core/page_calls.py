@@ -209,7 +209,7 @@ def _merge_planned(
 ) -> MergedPage | None:
     """Each leader has planned for itself, so they may have chosen different indexes while one is built."""
     first = shares[0].share
-    if any(each.share.choice != first.choice for each in shares[1:]):
+    if len({each.share.choice for each in shares}) > 1:
         return None
     response.first_page_token = shares[0].first_page_token
     matches: Sequence[Match] = ()

@@ -43,7 +43,9 @@ def order_fields(order_by: OrderBy | None) -> list[str]:
 def query_request(
     criteria: queries_pb2.Criteria, order_by: OrderBy | None, fields: Iterable[str] | None
 ) -> queries_pb2.QueryRequest:
-    request = queries_pb2.QueryRequest(criteria=criteria, order_by=order_fields(order_by), stored_format=STORED_FORMAT)
+    request = queries_pb2.QueryRequest(criteria=criteria, stored_format=STORED_FORMAT)
+    if order_by is not None:
+        request.order_by.extend(order_fields(order_by))
     if fields is not None:
         request.fields.extend(wire.with_fields(kv_pb2.GetByIndexRequest(), fields).fields)
     return request

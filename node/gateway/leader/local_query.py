@@ -324,7 +324,7 @@ class LocalQueries:
             if groups:
                 pause: Callable[[], Awaitable[None]]
                 pause = next_slice if spec.test.filter is None and spec.result.aggregate is None else next_idle_slice
-                if spec.test.filter is not None or spec.test.once:
+                if spec.test.once or (spec.test.filter is not None and spec.source.before_keys is None):
                     spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
                 if self._groups.page_warming.needs_keys():
                     page = PageWarming(engine=self._replica_set.engine, warming=self._groups.page_warming, pause=pause)

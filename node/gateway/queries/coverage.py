@@ -295,7 +295,7 @@ class PageQuestion(Question):
 
 def groups_of(topology: Topology) -> Sequence[int]:
     """The groups of all partitions, in order."""
-    return [group_of_partition(partition) for partition in range(topology.partitions)]
+    return range(group_of_partition(0), group_of_partition(topology.partitions))
 
 
 def node_spec(

@@ -87,8 +87,9 @@ class QueryPages:
         if is_walk(request, topology):
             walk = partial(self._walk, request, deadline)
             return await self._planner.run_criteria(request.criteria, topology, deadline, user, walk)
-        check_query_lists(request, limits)
-        check_paths(request.fields)
+        if request.fields:
+            check_query_lists(request, limits)
+            check_paths(request.fields)
         page_limit(request.limit, limits)
         order = parse_order(request.order_by) if request.order_by else NO_ORDER
         if request.count_only and (order.fields or request.fields or request.start_at or request.reversed):
@@ -190,7 +191,7 @@ class QueryPages:
             source=replace(source, bounds=bounds, descending=descending),
             limits=replace(plan.spec.limits, matches_max=limit),
             test=plan.spec.test,
-            result=Output(with_records=not request.count_only, fields=tuple(request.fields)),
+            result=Output(with_records=not request.count_only, fields=tuple(request.fields[:])),
         )
 
 
