@@ -98,6 +98,7 @@ from .operations import (
     Touch,
 )
 from .results import (
+    BackupSlot,
     Change,
     ChangeKind,
     ClusterActivity,
@@ -203,6 +204,7 @@ __all__ = [
     "AsyncViewTransaction",
     "AsyncWatch",
     "AuthenticatedUser",
+    "BackupSlot",
     "Between",
     "Change",
     "ChangeKind",

@@ -431,6 +431,15 @@ class CompletedBackup:
 
 
 @dataclass(frozen=True, slots=True)
+class BackupSlot:
+    """One destination of a continuous backup. The nodes keep at most `bytes` of changes for it, in each replica."""
+
+    name: str
+    last_point_ms: int
+    bytes: int
+
+
+@dataclass(frozen=True, slots=True)
 class ContinuousBackup:
     """The times of points since the Unix epoch, by the clock of `ringhold backup follow`.
 
@@ -441,6 +450,7 @@ class ContinuousBackup:
     last_point_ms: int = 0
     is_standby: bool = False
     standby_point_ms: int = 0
+    slots: tuple[BackupSlot, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

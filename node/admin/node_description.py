@@ -9,7 +9,7 @@ from ... import __version__
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, LedGroup, ScrubState, UnreachablePeer
 from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
-from ..backups.last_backup import last_backup, last_points
+from ..backups.last_backup import journal_bytes, last_backup, last_points
 from ..backups.unfinished import find_unfinished_restores
 from ..context import NodeSettings
 from ..own_records.topology_store import TopologyStore
@@ -107,6 +107,7 @@ def describe_node(
         last_backup=backup.SerializeToString(),
         last_backup_index=backup_index,
         continuous_backup=last_points(groups).SerializeToString(),
+        journal_bytes=journal_bytes(states),
         read_only_partitions=sum(state.mode.kind in READ_ONLY_MODES for state in states),
         failed_indexes=sorted({each.name for each in failed if not each.is_successor}),
         failed_rebuilds=sorted({each.name for each in failed if each.is_successor}),

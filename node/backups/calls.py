@@ -42,10 +42,14 @@ class BackupPeers:
         self, group: int, instant: bytes, deadline: float, command: BackupCommand | None = None
     ) -> tuple[str, BackupReply]:
         """The leader of a group, and what it keeps after it has logged the command. Raises RingholdError."""
-        router = self.router
         asked = BackupRequest(group=group, instant=instant)
         if command is not None:
             asked.command = command.SerializeToString()
+        return await self.send_to_leader(asked, deadline)
+
+    async def send_to_leader(self, asked: BackupRequest, deadline: float) -> tuple[str, BackupReply]:
+        """As `ask_leader`, for any request."""
+        router, group = self.router, asked.group
         began = router.retry_policy.clock.now()
 
         async def ask(leader: str, _: float = 0.0) -> tuple[str, BackupReply]:

@@ -218,18 +218,20 @@ class InstantCoordinator:
             if len(part.partitions) != len(marked):
                 raise RequestLost("the reply lacks a partition")
             partitions.update(zip(marked, part.partitions, strict=True))
-            if marked:
+            if marked and (reply.release.has_ready_ids or wanted.kept_from is not None):
                 ready_on_nodes.append(set(reply.release.ready_ids))
             if SYSTEM_GROUP in groups:
                 definition_ids.extend(reply.release.definition_ids)
                 response.definitions.extend(part.definitions)
                 response.access = part.access
                 response.was_never_backed_up = part.was_never_backed_up
+                if part.HasField("quotas"):
+                    response.quotas.CopyFrom(part.quotas)
 
         for failure in filter(None, await asyncio.gather(*map(mark, led), return_exceptions=True)):
             raise failure
         response.partitions.extend(partitions[group] for group in self.partitions)
-        if wanted.kept_from is not None:
+        if ready_on_nodes:
             ready = set.intersection(*ready_on_nodes)
             for definition, index_id in zip(response.definitions, definition_ids, strict=False):
                 definition.is_unready = index_id not in ready

@@ -1,14 +1,18 @@
 """The last completed backup and the last points, which the system group stores."""
 
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Collection, Iterable
 
 from google.protobuf.message import DecodeError
 
+from ...api._internal.wire.slots import UNNAMED_SLOT
 from ...api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode
-from ...api.proto.ringhold.v1.cluster_pb2 import CompletedBackup, ContinuousBackup
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState, Slot
+from ...api.proto.ringhold.v1.cluster_pb2 import BackupSlot, CompletedBackup, ContinuousBackup
 from ...ring.topology import SYSTEM_GROUP
 from ..replication.groups import Groups
+from ..statemachine.backup_commands import NUMBER_MAX
+from ..statemachine.journals import is_kept
 
 
 def last_backup(groups: Groups) -> tuple[int, CompletedBackup]:
@@ -36,16 +40,41 @@ def last_points(groups: Groups) -> ContinuousBackup:
         return ContinuousBackup()
     state = groups.state_machine(SYSTEM_GROUP).state
     is_standby = state.mode.kind == GroupMode.KIND_STANDBY
+    slots = slots_in(state)
     return ContinuousBackup(
-        last_point_ms=state.last_point_ms,
+        last_point_ms=max((each.last_point_ms for each in slots), default=0),
         is_standby=is_standby,
         standby_point_ms=state.mode.point_ms if is_standby else 0,
+        slots=[
+            BackupSlot(name=each.name, last_point_ms=each.last_point_ms, journal=each.journal.hex()) for each in slots
+        ],
     )
 
 
-def reported_points(descriptions: Iterable[DescribeReply]) -> ContinuousBackup | None:
+def slots_in(state: GroupState) -> list[Slot]:
+    unnamed = [Slot(name=UNNAMED_SLOT, last_point_ms=state.last_point_ms)] if state.last_point_ms else []
+    return sorted([*state.slots, *unnamed], key=lambda each: each.name)
+
+
+def journal_bytes(states: Iterable[GroupState]) -> dict[str, int]:
+    """See `DescribeReply.journal_bytes`."""
+    sizes = Counter[str]()
+    for state in states:
+        for journal in filter(is_kept, state.journals):
+            sizes[journal.id.hex()] += journal.earlier_bytes + journal.current_bytes
+    return sizes
+
+
+def reported_points(descriptions: Collection[DescribeReply]) -> ContinuousBackup | None:
     encoded = next((each.continuous_backup for each in descriptions if each.continuous_backup), None)
+    if encoded is None:
+        return None
     try:
-        return None if encoded is None else ContinuousBackup.FromString(encoded)
+        points = ContinuousBackup.FromString(encoded)
     except DecodeError:
         return None  # as in `newest_backup`
+    sizes = sum((Counter(dict(each.journal_bytes)) for each in descriptions), Counter[str]())
+    without_name = sizes.total() - sum(sizes[journal] for journal in {each.journal for each in points.slots})
+    for slot in points.slots:
+        slot.bytes = min(NUMBER_MAX, sizes[slot.journal] if slot.journal else without_name)
+    return points

@@ -33,10 +33,11 @@ from ..statemachine.catalog import READY, Outline, load_catalog
 from ..statemachine.contract import UnknownCommand
 from ..statemachine.encoding import decode_outcome
 from ..statemachine.journals import lasting_keys, tag_of
-from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, WITNESSES_LEVEL
+from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL, WITNESSES_LEVEL
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.topology import TopologyStateMachine
 from ..storage.checksums import Damaged
+from .last_backup import slots_in
 from .pages import after_damage
 
 HOLD_S_MAX = 0.2
@@ -49,6 +50,8 @@ writes wait for all of it. Version 0.3.0 grants a factor of 9."""
 COMMITTED_PARTS_MAX = 32_768
 """In the reply of one node, so that it fits into a frame."""
 
+AWAITED_S_MAX = 120.0
+
 
 class BackupLeader:
     """Serves the groups that this node leads."""
@@ -60,6 +63,7 @@ class BackupLeader:
         self._proposals = replication.proposals
         self._holds = replication.proposals.holds
         self._replica_set = replication.replica_set
+        self._whole_point_awaited_until = 0.0
 
     async def hold(self, sent: Request) -> Reply:
         """Hold groups, and return when they have applied every command that came before."""
@@ -68,7 +72,8 @@ class BackupLeader:
         unique = self._context.rng.randbytes(INSTANT_BYTES)
         barrier = self._checked(encode_backup_command(BackupCommand(instant=unique, barrier=True)))
         barriers, holds = [], []
-        hold_s_max = self.hold_s_max * min(sent.hold.stretch or 1, STRETCH_MAX)
+        stretched_s = self.hold_s_max * min(sent.hold.stretch, STRETCH_MAX)
+        hold_s_max = max(self.hold_s_max, min(stretched_s, sent.timeout_ms / 1000))  # no longer than its gateway waits
         try:
             for group in groups:
                 if group in self._holds.by_group:
@@ -90,7 +95,7 @@ class BackupLeader:
         """End holds. With a lease, each group first logs a marker, and this returns when all of them are applied."""
         request, part, markers = sent.release, BeginInstantResponse(), []
         rules = AccessRules()
-        reply = ReleaseReply()
+        reply = ReleaseReply(has_ready_ids=True)
         marked = request.groups if request.lease_ms else ()
         kept_from = dict(zip(request.groups, request.kept_from, strict=False))
         partitions: dict[int, PartitionAtInstant] = {}
@@ -115,9 +120,8 @@ class BackupLeader:
                         each for each in committed.get(group, ()) if each.id in machine.parts.prepared
                     )
                     partitions[group] = partition_in_mode(machine.state.mode)
-                    if kept_from:
-                        outlines.add(self._outline_of(group, machine))
-                    elif self._context.topology_store.topology.feature_level >= WITNESSES_LEVEL:
+                    outlines.add(self._outline_of(group, machine))
+                    if not kept_from and self._context.topology_store.topology.feature_level >= WITNESSES_LEVEL:
                         marker.is_witnessed = True
                         partitions[group].tag = tag_of(request.instant)
                 command = self._checked(encode_backup_command(BackupCommand(instant=request.instant, marker=marker)))
@@ -163,6 +167,12 @@ class BackupLeader:
             if (journal := machine.journals.find(request.instant)) is not None:
                 reply.first_interval = journal.first
                 reply.current_interval = journal.current
+        else:
+            now = self._context.clock.now()
+            if request.HasField("wants_whole_point_ms"):
+                self._whole_point_awaited_until = now + min(request.wants_whole_point_ms / 1000, AWAITED_S_MAX)
+            reply.is_whole_point_awaited = now < self._whole_point_awaited_until
+            reply.journals_by_slot.update({each.name: each.journal for each in slots_in(machine.state)})
         return Reply(backup=reply)
 
     def _checked(self, command: bytes) -> bytes:
@@ -172,6 +182,8 @@ class BackupLeader:
         except UnknownCommand as error:
             raise RingholdError("UNKNOWN_REQUEST", str(error)) from error
         level = CONTINUOUS_BACKUPS_LEVEL if is_for_continuous_backup(parsed) else BACKUPS_LEVEL
+        if parsed.HasField("slot") or parsed.mode.stops_expiry:
+            level = SLOTS_LEVEL
         topology = self._context.topology_store.current
         if topology is None or topology.feature_level < level:  # the sender has learned of the level first
             raise error_for(Reason.NOT_READY, f"a leader does not know feature level {level} yet")
@@ -201,7 +213,7 @@ class BackupLeader:
             self._holds.release(group, number)
 
     def _read_system_group(self, part: BeginInstantResponse, reply: ReleaseReply) -> AccessRules:
-        """Add what the group knows of indexes and backups to `part` and `reply`, and return the rules."""
+        """Add what the group knows of indexes, quotas and backups to `part` and `reply`, and return the rules."""
         machine = self._groups.state_machine(SYSTEM_GROUP)
         assert isinstance(machine, TopologyStateMachine)
         try:
@@ -216,6 +228,9 @@ class BackupLeader:
                 (definition.partial_fields if entry.filter else definition.fields).extend(entry.fields)
                 reply.definition_ids.append(entry.id)
         part.was_never_backed_up = not machine.state.last_backup.index
+        part.quotas.SetInParent()
+        for quota in machine.topology.quotas:
+            part.quotas.entries.add(prefix=quota.prefix, bytes_max=quota.bytes_max)
         return machine.topology.access
 
     def _outline_of(self, group: int, machine: RecordStateMachine) -> Outline:

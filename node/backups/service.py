@@ -3,9 +3,10 @@
 from contextlib import suppress
 
 from ...api._internal.access_rules import Permissions
+from ...api._internal.wire.slots import SLOT_RULE, UNNAMED_SLOT
 from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, error_for
-from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, InstantPageRequest, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, LastBackup
+from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, BackupRequest, InstantPageRequest, Request
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, LastBackup, Slot
 from ...api.proto.ringhold.v1 import backups_pb2 as pb2
 from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partition_of_group
 from ..context import NodeContext
@@ -21,9 +22,10 @@ from ..statemachine.backup_commands import (
     REQUEST_BYTES,
     RESTORE_ID_BYTES,
     is_valid_backup,
+    is_valid_slot,
 )
-from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, not_enabled
-from .calls import BackupPeers, decode_reply, for_groups
+from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL, not_enabled
+from .calls import BackupPeers, decode_reply, for_groups, mode_in
 from .coordinator import InstantCoordinator, WantedInstant, journal_lost, keeps_interval
 from .leader import BackupLeader
 from .modes import ClusterModes
@@ -169,23 +171,38 @@ class BackupService:
     async def record_point(self, request: pb2.RecordPointRequest, deadline: float) -> pb2.RecordPointResponse:
         if request.created_ms > NUMBER_MAX:
             raise invalid(f"the time of a point is at most {NUMBER_MAX}")
-        self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
-        await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, BackupCommand(last_point_ms=request.created_ms))
+        slot = Slot(name=request.slot, journal=request.journal, last_point_ms=request.created_ms)
+        is_named = slot.name not in ("", UNNAMED_SLOT)
+        if is_named and not is_valid_slot(slot):
+            raise invalid(f"{SLOT_RULE}, and it has a journal of {INSTANT_BYTES} bytes unless it is removed")
+        if self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).feature_level >= SLOTS_LEVEL and is_named:
+            command = BackupCommand(slot=slot)
+        else:
+            command = BackupCommand(last_point_ms=request.created_ms)
+        await self._peers.ask_leader(SYSTEM_GROUP, b"", deadline, command)
         return pb2.RecordPointResponse()
 
-    async def get_mode(self, _request: pb2.GetModeRequest, deadline: float) -> pb2.GetModeResponse:
+    async def get_mode(self, request: pb2.GetModeRequest, deadline: float) -> pb2.GetModeResponse:
         self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
-        return pb2.GetModeResponse(mode=await self.modes.read(deadline))
+        asked = BackupRequest(group=SYSTEM_GROUP)
+        if request.HasField("wants_whole_point_ms"):
+            asked.wants_whole_point_ms = request.wants_whole_point_ms
+        _, reply = await self._peers.send_to_leader(asked, deadline)
+        return pb2.GetModeResponse(
+            mode=mode_in(reply),
+            is_whole_point_awaited=reply.is_whole_point_awaited,
+            journals_by_slot=reply.journals_by_slot,
+        )
 
     async def change_mode(
         self, request: pb2.ChangeModeRequest, deadline: float, _author: Author | None = None
     ) -> pb2.ChangeModeResponse:
-        await self.modes.change(request.mode, self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).cluster_id, deadline)
+        await self.modes.change(request.mode, self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL), deadline)
         return pb2.ChangeModeResponse()
 
     async def advance_standby(self, request: pb2.AdvanceStandbyRequest, deadline: float) -> pb2.AdvanceStandbyResponse:
-        cluster_id = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL).cluster_id
-        return pb2.AdvanceStandbyResponse(lasting_keys=await self.modes.advance(request.mode, cluster_id, deadline))
+        topology = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL)
+        return pb2.AdvanceStandbyResponse(lasting_keys=await self.modes.advance(request.mode, topology, deadline))
 
     async def prepare_restore(
         self, request: pb2.PrepareRestoreRequest, deadline: float, _author: Author | None = None

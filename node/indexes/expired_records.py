@@ -11,6 +11,7 @@ from ..context import NodeContext
 from ..gateway.outcomes import check_answered
 from ..gateway.routing.router import Router
 from ..statemachine.encoding import split_expiry
+from ..statemachine.expiry import expiry_time_ms
 from ..statemachine.operations import CHECK, Command, encode_operation
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import verify_checksum
@@ -24,7 +25,8 @@ def is_expired(key: bytes, group: int, context: NodeContext, router: Router) -> 
     if not machine.state.expiring_keys or key in machine.parts.locks.holders:
         return False
     stored = context.engine.get(row_key(group, key))
-    return stored is not None and 0 < split_expiry(verify_checksum(stored))[1] <= router.groups.log_time_ms(group)
+    now_ms = expiry_time_ms(machine.state, router.groups.log_time_ms(group))
+    return stored is not None and 0 < split_expiry(verify_checksum(stored))[1] <= now_ms
 
 
 async def remove_expired(keys: Iterable[bytes], group: int, context: NodeContext, router: Router) -> None:

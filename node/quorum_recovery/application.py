@@ -8,7 +8,7 @@ import secrets
 from dataclasses import replace
 
 from ...api.proto.ringhold.storage.v1 import records_pb2 as stored
-from ...ring.topology import SYSTEM_GROUP, Topology
+from ...ring.topology import SYSTEM_GROUP
 from ..datadir.verification import accept_engine, stage_accepted_position
 from ..own_records.rebuilt_engine import REBUILT_ENGINE_KEY, load_rebuilt_engine
 from ..own_records.topology_store import FIRST_TOPOLOGY_KEY, FORMED_KEY, TOPOLOGY_KEY
@@ -27,6 +27,7 @@ from ..storage.replica_records import GONE, HEALTHY, RECOVERY_REASON, put_replic
 from ..storage.sequenced import load_position
 from ..storage.synced_position import new_engine_id
 from .inspection import StoppedNode, UnusableFolder, inspect_node
+from .modes import set_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan, ReplicaTask
 
 
@@ -96,20 +97,20 @@ def stage_plan(engine: Engine, node_id: str, plan: RecoveryPlan) -> WriteBatch:
     """All changes to the engine of a node, except for the first topology of the cluster."""
     batch = WriteBatch()
     for group in plan.groups:
-        _stage_group(engine, node_id, group, plan.topology, batch)
+        _stage_group(engine, node_id, group, plan, batch)
     batch.put(TOPOLOGY_KEY, add_checksum(plan.topology.to_json()))
     batch.put(FORMED_KEY, b"")
     return batch
 
 
-def _stage_group(engine: Engine, node_id: str, group: GroupPlan, topology: Topology, batch: WriteBatch) -> None:
+def _stage_group(engine: Engine, node_id: str, group: GroupPlan, plan: RecoveryPlan, batch: WriteBatch) -> None:
     replica_id = group.replicas[node_id].replica_id if node_id in group.replicas else 0
     match group.task_for(node_id):
         case ReplicaTask.KEEP:
-            _stage_kept_replica(engine, group, topology, batch)
+            _stage_kept_replica(engine, group, plan, batch)
         case ReplicaTask.CREATE_EMPTY:
             _stage_removal(group.group, batch)
-            _stage_empty_replica(group, topology, batch)
+            _stage_empty_replica(group, plan, batch)
         case ReplicaTask.DESTROY:
             _stage_removal(group.group, batch)
             _stage_tombstone(group.group, replica_id, batch)
@@ -117,13 +118,13 @@ def _stage_group(engine: Engine, node_id: str, group: GroupPlan, topology: Topol
             _stage_tombstone(group.group, replica_id, batch)
 
 
-def _stage_kept_replica(engine: Engine, group: GroupPlan, topology: Topology, batch: WriteBatch) -> None:
+def _stage_kept_replica(engine: Engine, group: GroupPlan, plan: RecoveryPlan, batch: WriteBatch) -> None:
     """Replace the configuration in the state and in all log entries, as on all other surviving nodes."""
     encoded = engine.get(keyspace.state_key(group.group))
     assert encoded is not None, "a healthy replica has a state"
     state = decode_message(stored.GroupState, encoded)
     state.configuration.CopyFrom(group.configuration.encode())
-    _stage_state(state, group, topology, batch)
+    _stage_state(state, group, plan, batch)
     for _, entry in scan_entries(engine, group.group):
         if entry is not None and entry.content.HasField("configuration"):
             content = decode_entry(0, entry.encoded).content  # index, term and log time stay
@@ -131,7 +132,7 @@ def _stage_kept_replica(engine: Engine, group: GroupPlan, topology: Topology, ba
             batch.put(keyspace.log_key(group.group, entry.index), add_checksum(content.SerializeToString()))
 
 
-def _stage_empty_replica(group: GroupPlan, topology: Topology, batch: WriteBatch) -> None:
+def _stage_empty_replica(group: GroupPlan, plan: RecoveryPlan, batch: WriteBatch) -> None:
     assert group.verdict is GroupVerdict.RESTARTED
     state = stored.GroupState(
         applied_index=group.start_index,
@@ -140,16 +141,17 @@ def _stage_empty_replica(group: GroupPlan, topology: Topology, batch: WriteBatch
         configuration=group.configuration.encode(),
         configuration_index=group.start_index,
     )
-    _stage_state(state, group, topology, batch)
+    _stage_state(state, group, plan, batch)
     vote = stored.HardState(term=group.start_term)
     batch.put(keyspace.vote_key(group.group), add_checksum(vote.SerializeToString()))
     put_replica_record(batch, group.group, stored.ReplicaRecord(status=HEALTHY, replica_id=group.start_index))
 
 
-def _stage_state(state: stored.GroupState, group: GroupPlan, topology: Topology, batch: WriteBatch) -> None:
+def _stage_state(state: stored.GroupState, group: GroupPlan, plan: RecoveryPlan, batch: WriteBatch) -> None:
     """Store the state, and for the system group also the new topology, which is the same on all surviving nodes."""
+    set_mode(state, group, plan)
     if group.group == SYSTEM_GROUP:
-        row = StoredRecord(topology.to_json(), group.revision, create_version=1).encode()
+        row = StoredRecord(plan.topology.to_json(), group.revision, create_version=1).encode()
         state.revision, state.keys, state.bytes = group.revision, 1, record_bytes(TOPOLOGY_ROW, row[ROW_HEAD_BYTES:])
         batch.put(keyspace.row_key(SYSTEM_GROUP, TOPOLOGY_ROW), add_checksum(row))
     batch.put(keyspace.state_key(group.group), add_checksum(state.SerializeToString()))

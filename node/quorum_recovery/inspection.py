@@ -23,6 +23,7 @@ from ..storage.keyspace import Kind
 from ..storage.opening import EngineUnavailable, open_engine
 from ..storage.replica_records import load_replica_record
 from ..storage.scanning import scan_all
+from .modes import last_mode
 from .reports import NodeReport, OpenTransactions, ReplicaHealth, ReplicaReport
 
 HEALTH = {
@@ -154,6 +155,7 @@ def inspect_node(node: StoppedNode) -> NodeReport:
             for group in groups_with_replicas(node.engine)
         ),
         data_loss=node.data_loss,
+        has_modes=True,
     )
 
 
@@ -202,6 +204,7 @@ def inspect_replica(engine: Engine, group: int) -> ReplicaReport:
         revision=state.revision,
         configuration=found.configurations[-1][1],
         transactions=transactions,
+        mode=last_mode(engine, group, state),
     )
 
 

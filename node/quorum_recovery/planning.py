@@ -17,6 +17,7 @@ from ...ring.topology import (
     Topology,
 )
 from ..raft.configuration import Configuration, ReplicaDescriptor
+from .modes import plan_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import NO_MEMBERS, NodeReport, ReplicaHealth, ReplicaReport
 from .verdicts import SALVAGE_ADVICE
@@ -71,6 +72,7 @@ def plan_recovery(reports: Sequence[NodeReport], cluster_id: str, *, restart_emp
         fingerprints={node_id: report.fingerprint for node_id, report in survivors.items()},
         removed_nodes=tuple(node.name for node in lost),
         vacated_nodes=tuple(node.id for node in newest.nodes if node.state is NodeState.VACATED),
+        mode=plan_mode(groups, newest.cluster_id) if all(each.has_modes for each in reports) else None,
     )
 
 

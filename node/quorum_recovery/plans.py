@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from ...ring.topology import SYSTEM_GROUP, partition_of_group
 from ..raft.configuration import Configuration
-from .reports import ReplicaHealth, ReplicaReport, StoredTopology
+from .reports import ModeReport, ReplicaHealth, ReplicaReport, StoredTopology
 
 
 class GroupVerdict(StrEnum):
@@ -88,7 +88,7 @@ class RecoveryPlan:
 
     topology: that of the new cluster, whose new id also identifies the plan. fingerprints: by the id of each surviving
     node, the fingerprint of the report that the plan is based on. removed_nodes: the names of the lost nodes.
-    vacated_nodes: the ids of the nodes that were VACATED.
+    vacated_nodes: the ids of the nodes that were VACATED. mode: the one that all groups get, if it was ever changed.
     """
 
     KIND: ClassVar[str] = "recovery plan"
@@ -99,6 +99,7 @@ class RecoveryPlan:
     fingerprints: Mapping[str, str]
     removed_nodes: tuple[str, ...]
     vacated_nodes: tuple[str, ...] = ()
+    mode: ModeReport | None = None
 
     @property
     def cluster_id(self) -> str:

@@ -44,6 +44,18 @@ class OpenTransactions:
 
 
 @dataclass(frozen=True, slots=True)
+class ModeReport:
+    """A storage.v1.GroupMode, whose positions are in hexadecimal. The step 0 says that it was never changed."""
+
+    kind: int = 0
+    step: int = 0
+    cluster_id: str = ""
+    stops_expiry: bool = False
+    position: str = ""
+    brief_position: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class ReplicaReport:
     """The replica of one group on one node. If it is GONE, only `replica_id` and `reason` may be known.
 
@@ -63,6 +75,8 @@ class ReplicaReport:
     configuration: Configuration = NO_MEMBERS
     data_loss: str = ""
     transactions: OpenTransactions = field(default_factory=OpenTransactions)
+    mode: ModeReport = ModeReport()
+    """The last one in its state and its log."""
 
     @property
     def log_position(self) -> tuple[int, int]:
@@ -92,9 +106,12 @@ class NodeReport:
     topology: StoredTopology
     replicas: tuple[ReplicaReport, ...]
     data_loss: str = ""
+    has_modes: bool = False
+    """False if version 0.3.0 has made it, which would not apply the mode of a plan either."""
 
     @property
     def fingerprint(self) -> str:
         """Changes whenever the node has run, or a recovery has changed it. Earlier releases compute the same."""
-        later_fields: dict[str, Any] = {"replicas": {"__all__": {"transactions": True, "configuration": {"outgoing"}}}}
+        of_replicas = {"transactions": True, "mode": True, "configuration": {"outgoing"}}
+        later_fields: dict[str, Any] = {"has_modes": True, "replicas": {"__all__": of_replicas}}
         return fingerprint(TypeAdapter(NodeReport).dump_python(self, mode="json", exclude=later_fields))

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 from ...ring.topology import SYSTEM_GROUP
 from ..statemachine.levels import TRANSACTIONS_LEVEL
+from .modes import explain_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import ReplicaHealth
 
@@ -101,6 +102,7 @@ def summarize(plan: RecoveryPlan) -> list[str]:
         paragraphs.append(f"{SALVAGE_ADVICE}.")
     paragraphs += explain_vacated(plan)
     paragraphs += explain_transactions(plan)
+    paragraphs += explain_mode(plan)
     paragraphs.append(f"The surviving nodes form a new cluster with the same name and the id {plan.cluster_id}.")
     if plan.removed_nodes:
         removed = ", ".join(sorted(plan.removed_nodes))

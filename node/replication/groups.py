@@ -12,7 +12,7 @@ from ...api.limits import too_large
 from ..raft.support import DRIFT_MAX
 from ..runtime.clock import Clock
 from ..statemachine.contract import StateMachine
-from ..statemachine.expiry import ReadTime
+from ..statemachine.expiry import ReadTime, expiry_time_ms
 from ..statemachine.locks import Locks
 from ..statemachine.records import RecordStateMachine
 from ..storage import keyspace
@@ -273,7 +273,7 @@ class Groups:
         """The log times of a view that is opened now, for those of the groups that have records with a TTL."""
         times: dict[int, ReadTime] = {}
         for group, machine in expiring(self._state_machines, groups):
-            applied_ms = machine.state.log_time_ms
+            applied_ms = expiry_time_ms(machine.state, machine.state.log_time_ms)
             expired = machine.expiry_index.due_keys(self._engine, applied_ms, 1)
             locked = frozenset(machine.parts.locks.holders)  # as of the view
             times[group] = ReadTime(applied_ms, self.log_time_ms(group), bool(expired), locked)
@@ -302,5 +302,7 @@ class Groups:
         state = self._state_machines[group].state
         if not state.expiring_keys:
             return rows
-        time = ReadTime(state.log_time_ms, self.log_time_ms(group), locked=self._locks(group).holders)
+        time = ReadTime(
+            expiry_time_ms(state, state.log_time_ms), self.log_time_ms(group), locked=self._locks(group).holders
+        )
         return [row and time.as_read(key, row) for key, row in zip(keys, rows, strict=False)]

@@ -14,6 +14,7 @@ from ...api.errors import Overloaded, Reason, RingholdError
 from ...api.limits import KIB
 from ..runtime.clock import Clock
 from ..statemachine.encoding import split_expiry
+from ..statemachine.expiry import expiry_time_ms
 from ..statemachine.locks import LockName, Locks, Wanted, wanted_locks
 from ..statemachine.operations import DELETE_RANGE, ParsedCommand
 from ..statemachine.records import RecordStateMachine
@@ -165,8 +166,9 @@ class LockQueues:
 
     def _has_outlived_ttl(self, group: int, machine: RecordStateMachine, key: LockName) -> bool:
         stored = self._replica_set.engine.get(row_key(group, key)) if isinstance(key, bytes) else None
+        now_ms = expiry_time_ms(machine.state, machine.state.log_time_ms)
         try:
-            return stored is not None and 0 < split_expiry(verify_checksum(stored))[1] <= machine.state.log_time_ms
+            return stored is not None and 0 < split_expiry(verify_checksum(stored))[1] <= now_ms
         except Damaged:
             return False  # applying the command reports the damage
 

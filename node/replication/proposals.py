@@ -20,6 +20,7 @@ from ..statemachine import cost
 from ..statemachine.dedupe import DEDUPE_WINDOW_MS, OWNED_ANCHOR_AHEAD_MS_MAX
 from ..statemachine.derivation import additions_to
 from ..statemachine.encoding import Verdict, encode_outcome
+from ..statemachine.expiry import expiry_time_ms
 from ..statemachine.locks import wanted_locks
 from ..statemachine.operations import (
     PREDECESSOR,
@@ -291,7 +292,7 @@ class Proposals:
     def _expected_rows(self, group: int, machine: RecordStateMachine) -> Callable[[bytes], bytes]:
         """See `Predictions.row`."""
         log_time_ms = self._replicas[group].log_time_ms(self._clock.now())
-        return partial(self._predictions.row, group, log_time_ms, machine.parts.locks)
+        return partial(self._predictions.row, group, expiry_time_ms(machine.state, log_time_ms), machine.parts.locks)
 
     def _rehearse(
         self,

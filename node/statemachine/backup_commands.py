@@ -2,8 +2,9 @@
 
 from google.protobuf.message import DecodeError
 
+from ...api._internal.wire.slots import is_slot_name
 from ...api.limits import MIB
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LastBackup, Slot
 from .contract import UnknownCommand
 from .steps import is_valid_committed
 
@@ -26,6 +27,9 @@ NAME_CHARACTERS_MAX = 200
 POSITION_BYTES_MAX = MIB
 """That of a standby names its users, roles and tokens, which take at most as much."""
 
+BRIEF_POSITION_BYTES_MAX = 256
+"""A partition writes it with each entry."""
+
 
 def encode_backup_command(command: BackupCommand) -> bytes:
     return BACKUP_COMMAND + command.SerializeToString()
@@ -47,6 +51,7 @@ def parse_backup_command(encoded: bytes) -> BackupCommand:
         or max(command.marker.lease_ms, command.keep_ms) > LEASE_MS_MAX
         or max(command.marker.log_time_ms, command.revision_floor, command.last_point_ms) > NUMBER_MAX
         or (kind == "mode" and not is_valid_mode(command.mode))
+        or (kind == "slot" and not is_valid_slot(command.slot))
         or not all(map(is_valid_committed, command.marker.committed))
         or not is_valid_backup(command.last_backup)
     ):
@@ -61,7 +66,14 @@ def is_valid_backup(backup: LastBackup) -> bool:
 
 def is_valid_mode(mode: GroupMode) -> bool:
     is_known = mode.kind in (GroupMode.KIND_NORMAL, GroupMode.KIND_FROZEN, GroupMode.KIND_STANDBY)
+    if mode.brief_position or (mode.stops_expiry and mode.kind != GroupMode.KIND_STANDBY):
+        return False
     return is_known and max(mode.step, mode.point_ms) <= NUMBER_MAX and len(mode.position) <= POSITION_BYTES_MAX
+
+
+def is_valid_slot(slot: Slot) -> bool:
+    has_journal = len(slot.journal) == (INSTANT_BYTES if slot.last_point_ms else 0)
+    return is_slot_name(slot.name) and has_journal and slot.last_point_ms <= NUMBER_MAX
 
 
 def is_for_continuous_backup(command: BackupCommand) -> bool:

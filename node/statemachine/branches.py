@@ -21,7 +21,7 @@ from .encoding import (
     encode_effect,
     encode_refusal,
 )
-from .expiry import ReadTime
+from .expiry import ReadTime, expiry_time_ms
 from .index_rows import LONG_LIST_VALUES_MAX, long_list_values
 from .locks import Locks
 from .operations import (
@@ -155,7 +155,8 @@ class Branches:
 
     def _read(self, key: bytes, staged: StagedBatch) -> bytes:
         """The effect of a READ."""
-        time = ReadTime(self._state.log_time_ms, self._state.log_time_ms, locked=self._locks.holders)
+        now_ms = self._state.log_time_ms
+        time = ReadTime(expiry_time_ms(self._state, now_ms), now_ms, locked=self._locks.holders)
         row = time.as_read(key, self._row(key, staged))
         return encode_effect(FOUND, len(row)) + row if row else NO_EFFECT
 

@@ -19,6 +19,11 @@ NEVER = 0
 """The expiry of a record without a TTL."""
 
 
+def expiry_time_ms(state: GroupState, log_time_ms: int) -> int:
+    """The time with which expiries are compared. It stands still in a standby, whose source says what has expired."""
+    return state.expiry_stopped_ms or log_time_ms
+
+
 def expiry_after_write(old_expiry_ms: int, ttl_ms: int | None, log_time_ms: int) -> int:
     if ttl_ms is None:  # the write keeps the record's TTL
         return old_expiry_ms
@@ -41,7 +46,7 @@ class ReadTime(NamedTuple):
     """The log time of a read: the applied one, and that of the replica's clock, which is later on an idle leader.
 
     `has_expired_rows` is False if it is known that all expired records have been removed. `locked` has the keys whose
-    records do not expire now.
+    records do not expire now. `applied_ms` has passed through `expiry_time_ms`.
     """
 
     applied_ms: int
@@ -92,7 +97,7 @@ class ExpiryIndex:
 
     def due_keys(self, engine: Reader, log_time_ms: int, limit: int) -> list[bytes]:
         """The first keys whose expiry is not after `log_time_ms`. The engine must have all that was applied."""
-        end = expiry_key(self._group, log_time_ms + 1, b"")
+        end = expiry_key(self._group, expiry_time_ms(self._state, log_time_ms) + 1, b"")
         if self._start >= end:
             return []
         entries = engine.scan(self._start, end, limit=limit)

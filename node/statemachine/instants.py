@@ -101,6 +101,7 @@ class Instants:
             keys=state.keys,
             bytes=state.bytes,
             until_ms=state.log_time_ms + marker.lease_ms,
+            expiry_stopped_ms=state.expiry_stopped_ms,
         )
 
     def _sweep(self, staged: StagedBatch) -> None:
@@ -159,6 +160,9 @@ class Instants:
                     kept.append(row)
             elif row and kind != EXPIRING_ROW:
                 raise Damaged("a row can't be read: it is not a row")
+            elif 0 < instant.expiry_stopped_ms < int.from_bytes(row[-NUMBER_BYTES:], "big") and row[1:9] <= revision:
+                keys.append(key)  # a standby keeps it beyond its TTL; as in a read, it has 1 ms left
+                kept.append(row[:-NUMBER_BYTES] + (instant.log_time_ms + 1).to_bytes(NUMBER_BYTES, "big"))
         return ReadStep(keys, without_derived(kept), last, sum(map(len, rows)) + sum(map(len, rows.values())))
 
 

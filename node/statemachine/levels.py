@@ -43,6 +43,9 @@ CONTINUOUS_BACKUPS_LEVEL = 3
 WITNESSES_LEVEL = 4
 """Journals note the instants between their points, which proves that both are of one history."""
 
+SLOTS_LEVEL = 4
+"""Named slots, a standby whose records expire only with those of its source, and modes that a recovery has set."""
+
 FAILED_INDEXES_LEVEL = 3
 """The catalog tells all partitions that an index has failed in one of them."""
 

@@ -3,7 +3,7 @@
 Replicas check the mode when they apply a command, so no write that was under way can slip in behind a change of it.
 """
 
-from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState, Slot
 from .history import KEEPING_HISTORY
 from .operations import CONDITIONAL, INDEX_RECORD, READING_KINDS, STANDBY_STEP, ParsedCommand, is_transaction
 
@@ -12,19 +12,46 @@ READ_ONLY_MODES = (GroupMode.KIND_FROZEN, GroupMode.KIND_STANDBY)
 ALWAYS_ALLOWED = READING_KINDS | {*KEEPING_HISTORY, INDEX_RECORD, INDEX_RECORD | CONDITIONAL}
 """Reads, watches, expiry and the builds of indexes go on in any mode."""
 
+SLOTS_MAX = 16
+"""Only four can have a journal, so the one that gives way has long been dead."""
+
 
 def commit_mode(state: GroupState, mode: GroupMode) -> None:
     """For the system group. Of two callers that have seen the same step, only one succeeds."""
     if mode.step == state.mode.step + 1:
-        state.mode.CopyFrom(mode)
-        if mode.kind == GroupMode.KIND_STANDBY:  # nobody can follow it, so no alert should wait for a point
-            state.last_point_ms = 0
+        set_cluster_mode(state, mode)
+
+
+def set_cluster_mode(state: GroupState, mode: GroupMode) -> None:
+    state.mode.CopyFrom(mode)
+    if mode.kind == GroupMode.KIND_STANDBY:  # nobody can follow it, so no alert should wait for a point
+        state.last_point_ms = 0
+        del state.slots[:]
+
+
+def commit_slot(state: GroupState, slot: Slot) -> None:
+    """For the system group. A journal has one destination, so another name for it renames its slot."""
+    if state.mode.kind == GroupMode.KIND_STANDBY:
+        return
+    replaced = [each for each in state.slots if each.name == slot.name or each.journal == slot.journal]
+    for each in replaced:
+        state.slots.remove(each)
+    if not slot.last_point_ms:
+        return
+    if not replaced:  # its archiver may have had the unnamed slot so far; any other one records its next point there
+        state.last_point_ms = 0
+    state.slots.append(slot)
+    del state.slots[:-SLOTS_MAX]
 
 
 def adopt_mode(state: GroupState, mode: GroupMode) -> None:
     """For a partition, which gets the modes that the system group has committed, in any order."""
     if mode.step > state.mode.step or mode.cluster_id != state.mode.cluster_id:
         state.mode.CopyFrom(mode)
+        if not mode.stops_expiry:
+            state.expiry_stopped_ms = 0
+        elif not state.expiry_stopped_ms:
+            state.expiry_stopped_ms = max(1, state.log_time_ms)
 
 
 def is_refused(mode: GroupMode, command: ParsedCommand) -> bool:

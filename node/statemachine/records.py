@@ -44,7 +44,7 @@ from .encoding import (
 )
 from .entry_progress import EntryProgress
 from .evaluation import PlainOperation, Refused, to_plain_operation
-from .expiry import ExpiryIndex, as_live, expiry_after_write
+from .expiry import ExpiryIndex, as_live, expiry_after_write, expiry_time_ms
 from .history import KEEPING_HISTORY, NO_EXPIRIES, Expiries, History
 from .index_rows import IndexRows
 from .instants import Instants
@@ -147,6 +147,13 @@ class RecordStateMachine:
         # Only an entry without commands can have a configuration. It may pause too, while it shortens the history.
         members_before = None if commands else (state.configuration_index, state.configuration.SerializeToString())
         advance(state, index, entry)
+        if (
+            entry.term != term_before
+            and state.HasField("recovered_mode")
+            and entry.term > state.recovered_mode.after_term
+        ):
+            self._adopt_mode(state.recovered_mode.mode)
+            state.ClearField("recovered_mode")
         if state.HasField("unfinished"):
             self._progress.resume(state, entry)
         else:
@@ -321,9 +328,7 @@ class RecordStateMachine:
         if not self.transactions.finish_committed(command.marker.committed, staged):
             return None
         if command.HasField("mode"):
-            adopt_mode(self.state, command.mode)
-            if self.state.mode.kind == GroupMode.KIND_STANDBY:  # its points could have half of a transaction
-                self.journals.end_all()
+            self._adopt_mode(command.mode)
         elif not command.HasField("revision_floor"):
             self.instants.apply(command, staged)
             self.journals.apply(command, staged)
@@ -332,6 +337,11 @@ class RecordStateMachine:
         is_point = command.marker.HasField("kept_from")
         effects = encode_details(self.journals.describe_point(command)) if is_point else b""
         return encode_outcome(Verdict.APPLIED, self.state.log_time_ms, effects=effects)
+
+    def _adopt_mode(self, mode: GroupMode) -> None:
+        adopt_mode(self.state, mode)
+        if self.state.mode.kind == GroupMode.KIND_STANDBY:  # its points could have half of a transaction
+            self.journals.end_all()
 
     def _may_follow(self, predecessor: ParsedCommand, staged: StagedBatch) -> bool:
         """Whether a request has an outcome. It is the same after a pause, because an entry evicts only before that."""
@@ -412,7 +422,7 @@ class RecordStateMachine:
     def _remove_expired(self, key: bytes, staged: StagedBatch) -> None:
         """Remove a record if it has expired. That is a revision."""
         row, expiry_ms = split_expiry(self._row(key, staged))
-        is_due = 0 < expiry_ms <= self.state.log_time_ms
+        is_due = 0 < expiry_ms <= expiry_time_ms(self.state, self.state.log_time_ms)
         # A prepared part has reported what it found under its keys, and must find the same when it commits.
         if is_due and key not in self.parts.locks.holders:
             self.instants.preserve(key, staged)
@@ -492,7 +502,7 @@ class RecordStateMachine:
             staged.cost.add_rows(written=len(key) + len(row))
             effect = NO_EFFECT if plain.versions else encode_effect(EXPIRY_SET, version_of(row))
         elif plain.versions:
-            effect = self._restore(key, plain, row, Expiries(old_expiry_ms, expiry_ms), staged)
+            effect = self._restore(key, plain, row, self._live_expiries(old_expiry_ms, expiry_ms), staged)
         else:
             expiries = self._live_expiries(old_expiry_ms, expiry_ms) if old_expiry_ms or expiry_ms else NO_EXPIRIES
             effect = self._change_records([(plain.kind, key, plain.content)], staged, expiries)

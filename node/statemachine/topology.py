@@ -23,7 +23,7 @@ from .backup_commands import BACKUP_COMMAND, parse_backup_command
 from .catalog import INDEX_COMMAND, load_catalog, parse_index_command
 from .contract import UnknownCommand, advance, initial_state, stage_state
 from .encoding import StoredRecord, decode_row, encode_content
-from .modes import commit_mode
+from .modes import commit_mode, commit_slot
 from .records import record_bytes
 from .staged import StagedBatch
 
@@ -124,6 +124,8 @@ class TopologyStateMachine:
             self.state.last_point_ms = command.last_point_ms
         elif command.HasField("mode"):
             commit_mode(self.state, command.mode)
+        elif command.HasField("slot"):
+            commit_slot(self.state, command.slot)
         return TopologyOutcome(TopologyVerdict.APPLIED, self.topology.epoch)
 
     def _replace_catalog(self, command: IndexCommand, staged: StagedBatch) -> TopologyOutcome:

@@ -48,9 +48,13 @@ class TakePoint(Query):
             found |= {key: as_read(record, partition.log_time_ms) for key, record in records[number].items()}
         if self.then == "stores":
             session.followed = point, records
+            slot = stored.instant.hex()
+            await calls.record_point(1, slot=slot, journal=stored.instant)
+            assert (await calls.state()).journals_by_slot[slot] == stored.instant
         elif self.then == "ends":
             session.followed = None
             await calls.end_journal(stored.instant)
+            await calls.record_point(0, slot=stored.instant.hex())
         lasting = sum(each.lasting_keys for each in point.partitions)
         return [*map(found.get, KEYS)], lasting, {bool(each.frozen_step) for each in point.partitions}
 

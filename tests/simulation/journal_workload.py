@@ -47,6 +47,8 @@ class Follower(Archivist):
         copy = await self.take_point()
         if self._rng.random() >= FORGETTING_CHANCE:
             self._stored = copy
+            journal = copy.instant.instant
+            await self._ask(pb2.RecordPointRequest(created_ms=1, slot=journal.hex()[:2], journal=journal))
         if self._rng.random() < STOPPING_CHANCE:
             await self.stop()
         await asyncio.sleep(self._rng.choice([0.1, 0.5, 2]))

@@ -63,6 +63,7 @@ class Rival(SteppingClient):
         if present.step < acknowledged:
             self._ledger.report(f"the mode has step {present.step} after step {acknowledged}")
         mode = pb2.ClusterMode(kind=kind, step=present.step + 1, request_id=self._rng.randbytes(16))
+        mode.stops_expiry, mode.brief_position = bool(mode.step % 3), b"%d" % mode.step
         steps.last_sent = max(steps.last_sent, mode.step)
         request = pb2.AdvanceStandbyRequest if present.kind == kind == STANDBY else pb2.ChangeModeRequest
         await self._ask(request(mode=mode), Reason.MODE_CHANGED)

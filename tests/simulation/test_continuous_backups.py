@@ -13,13 +13,17 @@ from simulation.stored_state import rows_of_kind
 from support.simulated_cluster import Cluster, cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
+from ringhold.api.backup.instants import records_in_page
 from ringhold.api.errors import Conflict, ReadOnly, Reason, RingholdError, Unavailable, Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.peers.exchange import RequestLost
 from ringhold.node.statemachine import instants, journals
+from ringhold.node.statemachine.modes import SLOTS_MAX
 from ringhold.node.storage.keyspace import Kind
+from ringhold.ring.topology import partition_of_group
 
 KEYS = {group_of(key): key for key in (b"k%d" % number for number in range(100))}
 """One in each group."""
@@ -42,8 +46,8 @@ async def take_point(node, journal):
     return (await node.backups.take_point(request, soon(node))).point
 
 
-async def change(node, kind, step, caller=0):
-    mode = pb2.ClusterMode(kind=kind, step=step, request_id=bytes([caller]) * 16)
+async def change(node, kind, step, caller=0, **fields):
+    mode = pb2.ClusterMode(kind=kind, step=step, request_id=bytes([caller]) * 16, **fields)
     await node.backups.change_mode(pb2.ChangeModeRequest(mode=mode), soon(node))
 
 
@@ -52,9 +56,12 @@ async def advance(node, step, caller=0):
     return (await node.backups.advance_standby(pb2.AdvanceStandbyRequest(mode=mode), soon(node))).lasting_keys
 
 
-async def copy(node, step, version):
+async def copy(node, step, version, ttl_ms=0):
     """A batch for a standby. The version 0 deletes."""
-    records = [{"key": key, "value": b"%d" % version, "version": version, "create_version": 1} for key in KEYS.values()]
+    records = [
+        {"key": key, "value": b"%d" % version, "version": version, "create_version": 1, "ttl_ms": ttl_ms}
+        for key in KEYS.values()
+    ]
     request = pb2.RestoreRecordsRequest(records=records, overwrite=True, standby_step=step)
     return await node.backups.restore(request, soon(node))
 
@@ -245,11 +252,7 @@ async def test_slow_commits_stop_neither_backups_nor_points(sync_s, slow, nodes)
 @virtual_time
 async def test_journals_and_modes_need_feature_level_3():
     """Both gateways and leaders refuse them, because replicas of the earlier release would store something else."""
-    made = Cluster(1)
-    made.machines[0].environment.releases.choose = lambda _: 2
-    made.machines[0].boot()
-    await eventually(lambda: made.machines[0].is_ready)
-    node, journal = made.node(0), bytes(32)
+    node, journal = await node_at(2), bytes(32)
     for call in (
         begin(node),
         take_point(node, journal),
@@ -273,3 +276,57 @@ async def test_journals_and_modes_need_feature_level_3():
         sent = Request(backup={"group": GROUPS[0], "command": command.SerializeToString()}, timeout_ms=100)
         assert await reason_of(node.backups._peers.handlers["backup"](sent)) == Reason.NOT_READY
     assert await refusing_groups(node) == ()
+
+
+async def node_at(level):
+    made = Cluster(1)
+    made.machines[0].environment.releases.choose = lambda _: level
+    made.machines[0].boot()
+    await eventually(lambda: made.machines[0].is_ready)
+    return made.node(0)
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@virtual_time
+async def test_records_of_a_standby_outlive_their_ttls_until_it_is_promoted(level):
+    """Reads, scans and instants agree. Below level 4 they expire, as in the replicas of the earlier release."""
+    node, group = await node_at(level), GROUPS[0]
+
+    async def found():
+        scanned = await node.gateway.scan(kv_pb2.ScanRequest(prefix=b"k"), soon(node))
+        instant = (await node.backups.begin(pb2.BeginInstantRequest(request_id=bytes(16)), soon(node))).instant
+        request = pb2.ReadInstantRequest(instant=instant, partition=partition_of_group(group))
+        page = await node.backups.read(request, soon(node))
+        assert all(each.expires_ms > page.log_time_ms for each in records_in_page(page))
+        (read,) = await asyncio.gather(value_of(node, KEYS[group]), return_exceptions=True)
+        return {len(scanned.records) // PARTITIONS, len(page.keys), int(read == b"5")}
+
+    await change(node, STANDBY, 1, stops_expiry=True)
+    await node.backups.prepare_restore(pb2.PrepareRestoreRequest(revisions=[99], restore_id=bytes(16)), soon(node))
+    await copy(node, 1, version=5, ttl_ms=500)
+    await pass_time(2)
+    await change(node, STANDBY, 2, stops_expiry=True)
+    assert await found() == {int(level == 4)}
+    await change(node, NORMAL, 3)
+    assert await found() == {0}
+    await eventually(lambda: not node.groups.state_machine(group).state.keys)
+
+
+@pytest.mark.parametrize("level", [3, 4])
+@virtual_time
+async def test_slots_are_limited_and_need_level_4(level):
+    node = await node_at(level)
+
+    async def record(slot, created_ms, journal=b""):
+        request = pb2.RecordPointRequest(slot=slot, created_ms=created_ms, journal=journal)
+        await node.backups.record_point(request, soon(node))
+        return set((await node.backups.get_mode(pb2.GetModeRequest(), soon(node))).journals_by_slot)
+
+    assert await record("", 1) == {"unnamed"}
+    for name in ("first", "renamed"):
+        assert await record(name, 2, bytes(32)) == {name if level == 4 else "unnamed"}
+    assert await record("renamed", 0) == set()
+    for wrong in (("a\n", 1, bytes(32)), ("a" * 201, 1, bytes(32)), ("a", 1, b"short")):
+        assert await reason_of(record(*wrong)) == Reason.ARGUMENT_INVALID
+    kept = [await record(str(number), 3, bytes([number]) * 32) for number in range(SLOTS_MAX + 1)][-1]
+    assert kept == ({str(number + 1) for number in range(SLOTS_MAX)} if level == 4 else {"unnamed"})

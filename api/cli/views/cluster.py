@@ -128,9 +128,17 @@ def notes(status: "ClusterStatus") -> "Iterator[Text]":
         when = utc_text(backup.completed_at_ms)
         yield styled(f"last backup {when}: {backup.name}, {count_text(backup.records, 'record')}", "dim")
     if (points := status.continuous_backup) is not None:
-        for title, point_ms in (("last point", points.last_point_ms), ("standby as of", points.standby_point_ms)):
-            if point_ms:
-                yield styled(f"{title} {utc_text(point_ms)}, lag {max(0, time() - point_ms / 1000):.0f} s", "dim")
+        for slot in points.slots:
+            kept = f"{size_text(slot.bytes)} kept for slot {slot.name}"
+            yield styled(f"last point {lag_text(slot.last_point_ms)}, {kept}", "dim")
+        if points.last_point_ms and not points.slots:  # from a node of version 0.3.0
+            yield styled(f"last point {lag_text(points.last_point_ms)}", "dim")
+        if points.standby_point_ms:
+            yield styled(f"standby as of {lag_text(points.standby_point_ms)}", "dim")
+
+
+def lag_text(point_ms: int) -> str:
+    return f"{utc_text(point_ms)}, lag {max(0, time() - point_ms / 1000):.0f} s"
 
 
 def utc_text(time_ms: int) -> str:

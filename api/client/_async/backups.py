@@ -103,14 +103,25 @@ class AsyncBackupCalls:
         """Ends a journal, unless it has ended."""
         await self._run(self._core.repeatable_change(pb2.EndJournalRequest(journal=journal), timeout))
 
-    async def record_point(self, created_ms: int, *, timeout: Duration | None = None) -> None:
-        """Reports a stored point, which the status of the cluster then shows."""
-        await self._run(self._core.repeatable_change(pb2.RecordPointRequest(created_ms=created_ms), timeout))
+    async def record_point(
+        self, created_ms: int, *, slot: str = "", journal: bytes = b"", timeout: Duration | None = None
+    ) -> None:
+        """Reports a stored point, which the status of the cluster then shows. The time 0 removes the slot."""
+        request = pb2.RecordPointRequest(created_ms=created_ms, slot=slot, journal=journal)
+        await self._run(self._core.repeatable_change(request, timeout))
 
     async def mode(self, *, timeout: Duration | None = None) -> pb2.ClusterMode:
         """Returns whether the cluster is normal, frozen or a standby."""
-        response: pb2.GetModeResponse = await self._run(self._core.bulk_read(pb2.GetModeRequest(), timeout))
+        response = await self.state(timeout=timeout)
         return response.mode
+
+    async def state(
+        self, *, wants_whole_point_ms: int | None = None, timeout: Duration | None = None
+    ) -> pb2.GetModeResponse:
+        """Returns the mode, the slots, and whether somebody waits for a standby to be at a whole point."""
+        request = pb2.GetModeRequest(wants_whole_point_ms=wants_whole_point_ms)
+        response: pb2.GetModeResponse = await self._run(self._core.bulk_read(request, timeout))
+        return response
 
     async def change_mode(self, mode: pb2.ClusterMode, *, timeout: Duration | None = None) -> None:
         """Gives all partitions a mode with the next step. Raises Conflict (MODE_CHANGED)."""

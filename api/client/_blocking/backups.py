@@ -102,14 +102,23 @@ class BackupCalls:
         """Ends a journal, unless it has ended."""
         self._run(self._core.repeatable_change(pb2.EndJournalRequest(journal=journal), timeout))
 
-    def record_point(self, created_ms: int, *, timeout: Duration | None = None) -> None:
-        """Reports a stored point, which the status of the cluster then shows."""
-        self._run(self._core.repeatable_change(pb2.RecordPointRequest(created_ms=created_ms), timeout))
+    def record_point(
+        self, created_ms: int, *, slot: str = "", journal: bytes = b"", timeout: Duration | None = None
+    ) -> None:
+        """Reports a stored point, which the status of the cluster then shows. The time 0 removes the slot."""
+        request = pb2.RecordPointRequest(created_ms=created_ms, slot=slot, journal=journal)
+        self._run(self._core.repeatable_change(request, timeout))
 
     def mode(self, *, timeout: Duration | None = None) -> pb2.ClusterMode:
         """Returns whether the cluster is normal, frozen or a standby."""
-        response: pb2.GetModeResponse = self._run(self._core.bulk_read(pb2.GetModeRequest(), timeout))
+        response = self.state(timeout=timeout)
         return response.mode
+
+    def state(self, *, wants_whole_point_ms: int | None = None, timeout: Duration | None = None) -> pb2.GetModeResponse:
+        """Returns the mode, the slots, and whether somebody waits for a standby to be at a whole point."""
+        request = pb2.GetModeRequest(wants_whole_point_ms=wants_whole_point_ms)
+        response: pb2.GetModeResponse = self._run(self._core.bulk_read(request, timeout))
+        return response
 
     def change_mode(self, mode: pb2.ClusterMode, *, timeout: Duration | None = None) -> None:
         """Gives all partitions a mode with the next step. Raises Conflict (MODE_CHANGED)."""

@@ -11,7 +11,7 @@ from typing import Any, Generic, Self, TypeAlias
 from ..._internal.arguments import Duration, check_seconds
 from ...errors import TRANSIENT_ERRORS, RingholdError
 from ...proto.ringhold.v1.kv_pb2 import WatchRequest
-from .._core.present_records import PresentRecords
+from .._core.present_records import PresentRecords, has_reached
 from .._core.watch_stream import WatchMultiplexer, WatchState
 from .._core.wire import change_of
 from .._transport.channels import now_s
@@ -19,6 +19,8 @@ from ..results import Change, Record, Value
 from .connections import BlockingConnections, BlockingSignal
 
 RETRY_PAUSE_S = 1.0
+PROGRESS_POLL_S = 0.05
+"""A token that advances without a change wakes nobody."""
 
 PresentPage: TypeAlias = list[Record] | None
 """None follows the last one."""
@@ -127,10 +129,33 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
             if self._unread_present:
                 return self._present.change_of(self._unread_present.popleft())
             if (page := self._read_present()) is None:
+                if self._present.may_be_copies:
+                    self._look_ahead(self._present)
                 self._read_present = None
             else:
                 self._unread_present += page
         return None
+
+    def _look_ahead(self, present: PresentRecords) -> None:
+        """Shows `present` all changes up to now. A second watch reads them, so that none is kept in memory."""
+        with self._another(b"") as from_now:
+            from_now._started()
+            end = from_now.token
+        with self._another(self._connections.watches.token_of(self._state)) as ahead:
+            while not self._state.is_closed and not has_reached(ahead.token, end):
+                for _ in range(len(ahead._state.unread) or 1):  # each token costs a pass over them
+                    if (change := ahead.poll(PROGRESS_POLL_S)) is not None:
+                        present.look_at(change)
+
+    def _another(self, token: bytes) -> "Watch[bytes]":
+        return Watch(
+            request=self._state.request,
+            token=token,
+            connections=self._connections,
+            run_stream=self._run_stream,
+            timeout_s=self._timeout_s,
+            outlasts_failures=False,
+        )
 
     def _next_change(self, deadline: float, timeout_s: float) -> Change | None:
         state = self._state

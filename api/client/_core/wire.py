@@ -44,6 +44,7 @@ from ...errors import InDoubt, InvalidRequest, Reason, RingholdError, Unsupporte
 from ...proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ..operations import AnyOf, Between, Filter, IndexSelection, MatchOptions, StartsWith, Where
 from ..results import (
+    BackupSlot,
     Change,
     ChangeKind,
     ClusterTopology,
@@ -515,6 +516,7 @@ def _value_of(message: Message, field: Any) -> object:
 NESTED: Mapping[str, type[Any]] = {
     kind.__name__: kind
     for kind in (
+        BackupSlot,
         CompletedBackup,
         ContinuousBackup,
         Healing,

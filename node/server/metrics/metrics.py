@@ -343,8 +343,9 @@ class NodeCollector:
         completed = "Unix time of the last completed backup; 0 without one, or without a replica of the system group."
         yield gauge("ringhold_last_backup_timestamp_seconds", completed, backup.completed_at_ms / 1000)
         points = last_points(self._node.groups)
-        stored = "Unix time of the last point of a continuous backup; 0 without one, or unless the node leads group 0."
-        yield gauge("ringhold_last_point_timestamp_seconds", stored, points.last_point_ms / 1000)
+        oldest_ms = min((each.last_point_ms for each in points.slots), default=0)
+        stored = "Unix time of the last point of the slot that lags most; 0 without one, or unless it leads group 0."
+        yield gauge("ringhold_last_point_timestamp_seconds", stored, oldest_ms / 1000)
         applied = "Unix time of the last point that this standby has whole; 0 without one, or unless it leads group 0."
         yield gauge("ringhold_standby_point_timestamp_seconds", applied, points.standby_point_ms / 1000)
         refusing = "Partitions that the node leads, and that refuse writes because the cluster is frozen or a standby."

@@ -34,7 +34,7 @@ def valid_requests(choices: Choices, journal: bytes, hold: int) -> dict[str, Any
         "take_point": pb2.TakePointRequest(journal=journal, kept_from=[number] * len(GROUPS)),
         "read_journal": pb2.ReadJournalRequest(journal=journal, partition=partition, interval=number),
         "end_journal": pb2.EndJournalRequest(journal=journal),
-        "record_point": pb2.RecordPointRequest(created_ms=number),
+        "record_point": pb2.RecordPointRequest(created_ms=number, slot="s" * (number // 2), journal=journal),
         "get_mode": pb2.GetModeRequest(),
         "change_mode": pb2.ChangeModeRequest(mode=mode),
         "advance_standby": pb2.AdvanceStandbyRequest(mode=mode),

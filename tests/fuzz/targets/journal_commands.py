@@ -25,6 +25,8 @@ def journal_command(choices: Choices, journal: bytes) -> BackupCommand:
         BackupCommand(sweep={"is_disk_full": bool(number)}),
         BackupCommand(last_point_ms=number),
         *(BackupCommand(mode={"kind": kind, "step": number}) for kind in range(1, 5)),
+        BackupCommand(mode={"kind": 3, "step": number, "stops_expiry": True}),
+        BackupCommand(slot={"name": "s", "journal": journal if number else b"", "last_point_ms": number}),
     )
     return choices.pick(made)
 

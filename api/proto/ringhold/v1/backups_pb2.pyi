@@ -82,6 +82,19 @@ class BackupDefinition(_message.Message):
     is_unready: bool
     def __init__(self, name: _Optional[str] = ..., prefix: _Optional[bytes] = ..., fields: _Optional[_Iterable[str]] = ..., unique: bool = ..., rules: _Optional[int] = ..., filter: _Optional[str] = ..., partial_fields: _Optional[_Iterable[str]] = ..., is_unready: bool = ...) -> None: ...
 
+class BackupQuotas(_message.Message):
+    __slots__ = ("entries",)
+    class Entry(_message.Message):
+        __slots__ = ("prefix", "bytes_max")
+        PREFIX_FIELD_NUMBER: _ClassVar[int]
+        BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
+        prefix: bytes
+        bytes_max: int
+        def __init__(self, prefix: _Optional[bytes] = ..., bytes_max: _Optional[int] = ...) -> None: ...
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[BackupQuotas.Entry]
+    def __init__(self, entries: _Optional[_Iterable[_Union[BackupQuotas.Entry, _Mapping]]] = ...) -> None: ...
+
 class RestoreFailure(_message.Message):
     __slots__ = ("key", "reason")
     KEY_FIELD_NUMBER: _ClassVar[int]
@@ -101,18 +114,20 @@ class BeginInstantRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., lease_ms: _Optional[int] = ..., begins_journal: bool = ...) -> None: ...
 
 class BeginInstantResponse(_message.Message):
-    __slots__ = ("instant", "partitions", "definitions", "access", "was_never_backed_up")
+    __slots__ = ("instant", "partitions", "definitions", "access", "was_never_backed_up", "quotas")
     INSTANT_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     DEFINITIONS_FIELD_NUMBER: _ClassVar[int]
     ACCESS_FIELD_NUMBER: _ClassVar[int]
     WAS_NEVER_BACKED_UP_FIELD_NUMBER: _ClassVar[int]
+    QUOTAS_FIELD_NUMBER: _ClassVar[int]
     instant: bytes
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionAtInstant]
     definitions: _containers.RepeatedCompositeFieldContainer[BackupDefinition]
     access: bytes
     was_never_backed_up: bool
-    def __init__(self, instant: _Optional[bytes] = ..., partitions: _Optional[_Iterable[_Union[PartitionAtInstant, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[BackupDefinition, _Mapping]]] = ..., access: _Optional[bytes] = ..., was_never_backed_up: bool = ...) -> None: ...
+    quotas: BackupQuotas
+    def __init__(self, instant: _Optional[bytes] = ..., partitions: _Optional[_Iterable[_Union[PartitionAtInstant, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[BackupDefinition, _Mapping]]] = ..., access: _Optional[bytes] = ..., was_never_backed_up: bool = ..., quotas: _Optional[_Union[BackupQuotas, _Mapping]] = ...) -> None: ...
 
 class ReadInstantRequest(_message.Message):
     __slots__ = ("instant", "partition", "after", "prefix")
@@ -259,17 +274,21 @@ class EndJournalResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class RecordPointRequest(_message.Message):
-    __slots__ = ("created_ms",)
+    __slots__ = ("created_ms", "slot", "journal")
     CREATED_MS_FIELD_NUMBER: _ClassVar[int]
+    SLOT_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_FIELD_NUMBER: _ClassVar[int]
     created_ms: int
-    def __init__(self, created_ms: _Optional[int] = ...) -> None: ...
+    slot: str
+    journal: bytes
+    def __init__(self, created_ms: _Optional[int] = ..., slot: _Optional[str] = ..., journal: _Optional[bytes] = ...) -> None: ...
 
 class RecordPointResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class ClusterMode(_message.Message):
-    __slots__ = ("kind", "step", "position", "point_ms", "request_id")
+    __slots__ = ("kind", "step", "position", "point_ms", "request_id", "stops_expiry", "brief_position")
     class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         KIND_UNSPECIFIED: _ClassVar[ClusterMode.Kind]
@@ -285,22 +304,39 @@ class ClusterMode(_message.Message):
     POSITION_FIELD_NUMBER: _ClassVar[int]
     POINT_MS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    STOPS_EXPIRY_FIELD_NUMBER: _ClassVar[int]
+    BRIEF_POSITION_FIELD_NUMBER: _ClassVar[int]
     kind: ClusterMode.Kind
     step: int
     position: bytes
     point_ms: int
     request_id: bytes
-    def __init__(self, kind: _Optional[_Union[ClusterMode.Kind, str]] = ..., step: _Optional[int] = ..., position: _Optional[bytes] = ..., point_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ...) -> None: ...
+    stops_expiry: bool
+    brief_position: bytes
+    def __init__(self, kind: _Optional[_Union[ClusterMode.Kind, str]] = ..., step: _Optional[int] = ..., position: _Optional[bytes] = ..., point_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ..., stops_expiry: bool = ..., brief_position: _Optional[bytes] = ...) -> None: ...
 
 class GetModeRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("wants_whole_point_ms",)
+    WANTS_WHOLE_POINT_MS_FIELD_NUMBER: _ClassVar[int]
+    wants_whole_point_ms: int
+    def __init__(self, wants_whole_point_ms: _Optional[int] = ...) -> None: ...
 
 class GetModeResponse(_message.Message):
-    __slots__ = ("mode",)
+    __slots__ = ("mode", "is_whole_point_awaited", "journals_by_slot")
+    class JournalsBySlotEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: bytes
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
     MODE_FIELD_NUMBER: _ClassVar[int]
+    IS_WHOLE_POINT_AWAITED_FIELD_NUMBER: _ClassVar[int]
+    JOURNALS_BY_SLOT_FIELD_NUMBER: _ClassVar[int]
     mode: ClusterMode
-    def __init__(self, mode: _Optional[_Union[ClusterMode, _Mapping]] = ...) -> None: ...
+    is_whole_point_awaited: bool
+    journals_by_slot: _containers.ScalarMap[str, bytes]
+    def __init__(self, mode: _Optional[_Union[ClusterMode, _Mapping]] = ..., is_whole_point_awaited: bool = ..., journals_by_slot: _Optional[_Mapping[str, bytes]] = ...) -> None: ...
 
 class ChangeModeRequest(_message.Message):
     __slots__ = ("mode",)

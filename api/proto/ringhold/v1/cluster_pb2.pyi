@@ -680,11 +680,25 @@ class CompletedBackup(_message.Message):
     def __init__(self, name: _Optional[str] = ..., completed_at_ms: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
 
 class ContinuousBackup(_message.Message):
-    __slots__ = ("last_point_ms", "is_standby", "standby_point_ms")
+    __slots__ = ("last_point_ms", "is_standby", "standby_point_ms", "slots")
     LAST_POINT_MS_FIELD_NUMBER: _ClassVar[int]
     IS_STANDBY_FIELD_NUMBER: _ClassVar[int]
     STANDBY_POINT_MS_FIELD_NUMBER: _ClassVar[int]
+    SLOTS_FIELD_NUMBER: _ClassVar[int]
     last_point_ms: int
     is_standby: bool
     standby_point_ms: int
-    def __init__(self, last_point_ms: _Optional[int] = ..., is_standby: bool = ..., standby_point_ms: _Optional[int] = ...) -> None: ...
+    slots: _containers.RepeatedCompositeFieldContainer[BackupSlot]
+    def __init__(self, last_point_ms: _Optional[int] = ..., is_standby: bool = ..., standby_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[BackupSlot, _Mapping]]] = ...) -> None: ...
+
+class BackupSlot(_message.Message):
+    __slots__ = ("name", "last_point_ms", "bytes", "journal")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    LAST_POINT_MS_FIELD_NUMBER: _ClassVar[int]
+    BYTES_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    last_point_ms: int
+    bytes: int
+    journal: str
+    def __init__(self, name: _Optional[str] = ..., last_point_ms: _Optional[int] = ..., bytes: _Optional[int] = ..., journal: _Optional[str] = ...) -> None: ...

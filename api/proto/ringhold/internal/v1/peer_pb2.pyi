@@ -749,27 +749,38 @@ class ReleaseRequest(_message.Message):
     def __init__(self, instant: _Optional[bytes] = ..., groups: _Optional[_Iterable[int]] = ..., number: _Optional[int] = ..., lease_ms: _Optional[int] = ..., committed: _Optional[_Iterable[bytes]] = ..., begins_journal: bool = ..., kept_from: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class ReleaseReply(_message.Message):
-    __slots__ = ("part", "definition_ids", "ready_ids")
+    __slots__ = ("part", "definition_ids", "ready_ids", "has_ready_ids")
     PART_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_IDS_FIELD_NUMBER: _ClassVar[int]
     READY_IDS_FIELD_NUMBER: _ClassVar[int]
+    HAS_READY_IDS_FIELD_NUMBER: _ClassVar[int]
     part: bytes
     definition_ids: _containers.RepeatedScalarFieldContainer[int]
     ready_ids: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, part: _Optional[bytes] = ..., definition_ids: _Optional[_Iterable[int]] = ..., ready_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+    has_ready_ids: bool
+    def __init__(self, part: _Optional[bytes] = ..., definition_ids: _Optional[_Iterable[int]] = ..., ready_ids: _Optional[_Iterable[int]] = ..., has_ready_ids: bool = ...) -> None: ...
 
 class BackupRequest(_message.Message):
-    __slots__ = ("group", "instant", "command")
+    __slots__ = ("group", "instant", "command", "wants_whole_point_ms")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     INSTANT_FIELD_NUMBER: _ClassVar[int]
     COMMAND_FIELD_NUMBER: _ClassVar[int]
+    WANTS_WHOLE_POINT_MS_FIELD_NUMBER: _ClassVar[int]
     group: int
     instant: bytes
     command: bytes
-    def __init__(self, group: _Optional[int] = ..., instant: _Optional[bytes] = ..., command: _Optional[bytes] = ...) -> None: ...
+    wants_whole_point_ms: int
+    def __init__(self, group: _Optional[int] = ..., instant: _Optional[bytes] = ..., command: _Optional[bytes] = ..., wants_whole_point_ms: _Optional[int] = ...) -> None: ...
 
 class BackupReply(_message.Message):
-    __slots__ = ("is_kept", "has_room", "has_room_for_journal", "first_interval", "current_interval", "mode", "lasting_keys")
+    __slots__ = ("is_kept", "has_room", "has_room_for_journal", "first_interval", "current_interval", "mode", "lasting_keys", "is_whole_point_awaited", "journals_by_slot")
+    class JournalsBySlotEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: bytes
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
     IS_KEPT_FIELD_NUMBER: _ClassVar[int]
     HAS_ROOM_FIELD_NUMBER: _ClassVar[int]
     HAS_ROOM_FOR_JOURNAL_FIELD_NUMBER: _ClassVar[int]
@@ -777,6 +788,8 @@ class BackupReply(_message.Message):
     CURRENT_INTERVAL_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     LASTING_KEYS_FIELD_NUMBER: _ClassVar[int]
+    IS_WHOLE_POINT_AWAITED_FIELD_NUMBER: _ClassVar[int]
+    JOURNALS_BY_SLOT_FIELD_NUMBER: _ClassVar[int]
     is_kept: bool
     has_room: bool
     has_room_for_journal: bool
@@ -784,7 +797,9 @@ class BackupReply(_message.Message):
     current_interval: int
     mode: bytes
     lasting_keys: int
-    def __init__(self, is_kept: bool = ..., has_room: bool = ..., has_room_for_journal: bool = ..., first_interval: _Optional[int] = ..., current_interval: _Optional[int] = ..., mode: _Optional[bytes] = ..., lasting_keys: _Optional[int] = ...) -> None: ...
+    is_whole_point_awaited: bool
+    journals_by_slot: _containers.ScalarMap[str, bytes]
+    def __init__(self, is_kept: bool = ..., has_room: bool = ..., has_room_for_journal: bool = ..., first_interval: _Optional[int] = ..., current_interval: _Optional[int] = ..., mode: _Optional[bytes] = ..., lasting_keys: _Optional[int] = ..., is_whole_point_awaited: bool = ..., journals_by_slot: _Optional[_Mapping[str, bytes]] = ...) -> None: ...
 
 class InstantPageRequest(_message.Message):
     __slots__ = ("request", "interval")
@@ -842,7 +857,14 @@ class HashTagLoad(_message.Message):
     def __init__(self, tag: _Optional[bytes] = ..., operations_per_s: _Optional[float] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "copies", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "healing", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "continuous_backup", "read_only_partitions", "failed_indexes", "failed_rebuilds", "transactions", "load", "usual_sync_s", "peers_sync_s")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "copies", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "healing", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "continuous_backup", "journal_bytes", "read_only_partitions", "failed_indexes", "failed_rebuilds", "transactions", "load", "usual_sync_s", "peers_sync_s")
+    class JournalBytesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     LED_GROUPS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
@@ -870,6 +892,7 @@ class DescribeReply(_message.Message):
     UNFINISHED_RESTORES_FIELD_NUMBER: _ClassVar[int]
     ABANDONED_INSTANTS_FIELD_NUMBER: _ClassVar[int]
     CONTINUOUS_BACKUP_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_BYTES_FIELD_NUMBER: _ClassVar[int]
     READ_ONLY_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     FAILED_INDEXES_FIELD_NUMBER: _ClassVar[int]
     FAILED_REBUILDS_FIELD_NUMBER: _ClassVar[int]
@@ -904,6 +927,7 @@ class DescribeReply(_message.Message):
     unfinished_restores: _containers.RepeatedCompositeFieldContainer[UnfinishedRestore]
     abandoned_instants: _containers.RepeatedCompositeFieldContainer[AbandonedInstant]
     continuous_backup: bytes
+    journal_bytes: _containers.ScalarMap[str, int]
     read_only_partitions: int
     failed_indexes: _containers.RepeatedScalarFieldContainer[str]
     failed_rebuilds: _containers.RepeatedScalarFieldContainer[str]
@@ -911,7 +935,7 @@ class DescribeReply(_message.Message):
     load: KeyLoad
     usual_sync_s: float
     peers_sync_s: float
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., copies: _Optional[_Iterable[_Union[CopyState, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ...) -> None: ...
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., copies: _Optional[_Iterable[_Union[CopyState, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., journal_bytes: _Optional[_Mapping[str, int]] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ...) -> None: ...
 
 class UnfinishedRestore(_message.Message):
     __slots__ = ("description", "makes_copies")

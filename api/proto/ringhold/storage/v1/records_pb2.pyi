@@ -79,7 +79,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., outgoing: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_mode", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields")
     class Survey(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         SURVEY_UNSPECIFIED: _ClassVar[GroupState.Survey]
@@ -115,6 +115,9 @@ class GroupState(_message.Message):
     JOURNALS_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
     LAST_POINT_MS_FIELD_NUMBER: _ClassVar[int]
+    SLOTS_FIELD_NUMBER: _ClassVar[int]
+    EXPIRY_STOPPED_MS_FIELD_NUMBER: _ClassVar[int]
+    RECOVERED_MODE_FIELD_NUMBER: _ClassVar[int]
     PREPARED_PARTS_FIELD_NUMBER: _ClassVar[int]
     PREPARED_BYTES_FIELD_NUMBER: _ClassVar[int]
     DECISIONS_FIELD_NUMBER: _ClassVar[int]
@@ -151,6 +154,9 @@ class GroupState(_message.Message):
     journals: _containers.RepeatedCompositeFieldContainer[Journal]
     mode: GroupMode
     last_point_ms: int
+    slots: _containers.RepeatedCompositeFieldContainer[Slot]
+    expiry_stopped_ms: int
+    recovered_mode: RecoveredMode
     prepared_parts: int
     prepared_bytes: int
     decisions: int
@@ -160,7 +166,7 @@ class GroupState(_message.Message):
     survey: GroupState.Survey
     survey_position: bytes
     array_fields: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_mode: _Optional[_Union[RecoveredMode, _Mapping]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TransactionStep(_message.Message):
     __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")
@@ -338,7 +344,7 @@ class CommittedPart(_message.Message):
     def __init__(self, group: _Optional[int] = ..., id: _Optional[bytes] = ..., fate: _Optional[_Union[Fate, str]] = ...) -> None: ...
 
 class KeptInstant(_message.Message):
-    __slots__ = ("id", "marker", "revision", "log_time_ms", "keys", "bytes", "until_ms", "preserved_bytes", "has_ended", "swept_until")
+    __slots__ = ("id", "marker", "revision", "log_time_ms", "keys", "bytes", "until_ms", "preserved_bytes", "has_ended", "swept_until", "expiry_stopped_ms")
     ID_FIELD_NUMBER: _ClassVar[int]
     MARKER_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -349,6 +355,7 @@ class KeptInstant(_message.Message):
     PRESERVED_BYTES_FIELD_NUMBER: _ClassVar[int]
     HAS_ENDED_FIELD_NUMBER: _ClassVar[int]
     SWEPT_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    EXPIRY_STOPPED_MS_FIELD_NUMBER: _ClassVar[int]
     id: bytes
     marker: int
     revision: int
@@ -359,7 +366,8 @@ class KeptInstant(_message.Message):
     preserved_bytes: int
     has_ended: bool
     swept_until: bytes
-    def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., preserved_bytes: _Optional[int] = ..., has_ended: bool = ..., swept_until: _Optional[bytes] = ...) -> None: ...
+    expiry_stopped_ms: int
+    def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., preserved_bytes: _Optional[int] = ..., has_ended: bool = ..., swept_until: _Optional[bytes] = ..., expiry_stopped_ms: _Optional[int] = ...) -> None: ...
 
 class Journal(_message.Message):
     __slots__ = ("id", "marker", "first", "current", "current_bytes", "until_ms", "swept_until", "earlier_bytes", "witnessed")
@@ -391,7 +399,7 @@ class Journal(_message.Message):
     def __init__(self, id: _Optional[bytes] = ..., marker: _Optional[int] = ..., first: _Optional[int] = ..., current: _Optional[int] = ..., current_bytes: _Optional[int] = ..., until_ms: _Optional[int] = ..., swept_until: _Optional[bytes] = ..., earlier_bytes: _Optional[int] = ..., witnessed: _Optional[_Iterable[_Union[Journal.Witnessed, _Mapping]]] = ...) -> None: ...
 
 class GroupMode(_message.Message):
-    __slots__ = ("kind", "step", "position", "point_ms", "request_id", "cluster_id")
+    __slots__ = ("kind", "step", "position", "point_ms", "request_id", "cluster_id", "stops_expiry", "brief_position")
     class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         KIND_UNSPECIFIED: _ClassVar[GroupMode.Kind]
@@ -408,13 +416,35 @@ class GroupMode(_message.Message):
     POINT_MS_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
+    STOPS_EXPIRY_FIELD_NUMBER: _ClassVar[int]
+    BRIEF_POSITION_FIELD_NUMBER: _ClassVar[int]
     kind: GroupMode.Kind
     step: int
     position: bytes
     point_ms: int
     request_id: bytes
     cluster_id: str
-    def __init__(self, kind: _Optional[_Union[GroupMode.Kind, str]] = ..., step: _Optional[int] = ..., position: _Optional[bytes] = ..., point_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ..., cluster_id: _Optional[str] = ...) -> None: ...
+    stops_expiry: bool
+    brief_position: bytes
+    def __init__(self, kind: _Optional[_Union[GroupMode.Kind, str]] = ..., step: _Optional[int] = ..., position: _Optional[bytes] = ..., point_ms: _Optional[int] = ..., request_id: _Optional[bytes] = ..., cluster_id: _Optional[str] = ..., stops_expiry: bool = ..., brief_position: _Optional[bytes] = ...) -> None: ...
+
+class RecoveredMode(_message.Message):
+    __slots__ = ("mode", "after_term")
+    MODE_FIELD_NUMBER: _ClassVar[int]
+    AFTER_TERM_FIELD_NUMBER: _ClassVar[int]
+    mode: GroupMode
+    after_term: int
+    def __init__(self, mode: _Optional[_Union[GroupMode, _Mapping]] = ..., after_term: _Optional[int] = ...) -> None: ...
+
+class Slot(_message.Message):
+    __slots__ = ("name", "journal", "last_point_ms")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    JOURNAL_FIELD_NUMBER: _ClassVar[int]
+    LAST_POINT_MS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    journal: bytes
+    last_point_ms: int
+    def __init__(self, name: _Optional[str] = ..., journal: _Optional[bytes] = ..., last_point_ms: _Optional[int] = ...) -> None: ...
 
 class LastBackup(_message.Message):
     __slots__ = ("name", "completed_at_ms", "records", "bytes", "index")
@@ -431,7 +461,7 @@ class LastBackup(_message.Message):
     def __init__(self, name: _Optional[str] = ..., completed_at_ms: _Optional[int] = ..., records: _Optional[int] = ..., bytes: _Optional[int] = ..., index: _Optional[int] = ...) -> None: ...
 
 class BackupCommand(_message.Message):
-    __slots__ = ("instant", "barrier", "marker", "keep_ms", "end", "sweep", "revision_floor", "last_backup", "end_journal", "last_point_ms", "mode", "restore_id")
+    __slots__ = ("instant", "barrier", "marker", "keep_ms", "end", "sweep", "revision_floor", "last_backup", "end_journal", "last_point_ms", "mode", "slot", "restore_id")
     class Marker(_message.Message):
         __slots__ = ("log_time_ms", "lease_ms", "committed", "begins_journal", "kept_from", "is_witnessed")
         LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
@@ -463,6 +493,7 @@ class BackupCommand(_message.Message):
     END_JOURNAL_FIELD_NUMBER: _ClassVar[int]
     LAST_POINT_MS_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
+    SLOT_FIELD_NUMBER: _ClassVar[int]
     RESTORE_ID_FIELD_NUMBER: _ClassVar[int]
     instant: bytes
     barrier: bool
@@ -475,8 +506,9 @@ class BackupCommand(_message.Message):
     end_journal: bool
     last_point_ms: int
     mode: GroupMode
+    slot: Slot
     restore_id: bytes
-    def __init__(self, instant: _Optional[bytes] = ..., barrier: bool = ..., marker: _Optional[_Union[BackupCommand.Marker, _Mapping]] = ..., keep_ms: _Optional[int] = ..., end: bool = ..., sweep: _Optional[_Union[BackupCommand.Sweep, _Mapping]] = ..., revision_floor: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., end_journal: bool = ..., last_point_ms: _Optional[int] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., restore_id: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, instant: _Optional[bytes] = ..., barrier: bool = ..., marker: _Optional[_Union[BackupCommand.Marker, _Mapping]] = ..., keep_ms: _Optional[int] = ..., end: bool = ..., sweep: _Optional[_Union[BackupCommand.Sweep, _Mapping]] = ..., revision_floor: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., end_journal: bool = ..., last_point_ms: _Optional[int] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., slot: _Optional[_Union[Slot, _Mapping]] = ..., restore_id: _Optional[bytes] = ...) -> None: ...
 
 class Catalog(_message.Message):
     __slots__ = ("version", "entries")

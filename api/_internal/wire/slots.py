@@ -1,0 +1,11 @@
+"""The names of slots, which stand for the destinations of continuous backups."""
+
+UNNAMED_SLOT = "unnamed"
+"""Shared by all archivers of version 0.3.0, and by all archivers below feature level 4."""
+
+SLOT_CHARACTERS_MAX = 200
+SLOT_RULE = f"the name of a slot has 1 to {SLOT_CHARACTERS_MAX} printable characters"
+
+
+def is_slot_name(name: str) -> bool:
+    return 0 < len(name) <= SLOT_CHARACTERS_MAX and name.isprintable()

@@ -1,0 +1,117 @@
+"""Gives all groups of a recovered cluster the last mode that any survivor knows, so that a standby stays one.
+
+A group may have missed a change of the mode, or restart empty. See docs/internals/continuous-backup.md.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState
+from ...ring.topology import SYSTEM_GROUP
+from ..replication.raft_storage import scan_entries
+from ..statemachine.backup_commands import BACKUP_COMMAND, REQUEST_BYTES, parse_backup_command
+from ..statemachine.contract import UnknownCommand
+from ..statemachine.levels import SLOTS_LEVEL
+from ..statemachine.modes import READ_ONLY_MODES, adopt_mode, commit_mode, set_cluster_mode
+from ..storage.engine import Engine
+from .plans import GroupPlan, GroupVerdict, RecoveryPlan
+from .reports import ModeReport
+
+STEP_INCREASE = 2**32
+"""No unapplied command has the step after the new one, and no lost node has given it to a ticket or a batch."""
+
+
+def last_mode(engine: Engine, group: int, state: GroupState) -> ModeReport:
+    """The mode that a replica would have at the end of its log."""
+    replayed = GroupState(mode=state.mode)
+    change = commit_mode if group == SYSTEM_GROUP else adopt_mode
+    for logged in _logged_modes(engine, group, state.applied_index + 1):
+        change(replayed, logged)
+    # The node may not have run since another recovery.
+    mode = max(replayed.mode, state.recovered_mode.mode, key=lambda each: each.step)
+    report = ModeReport(mode.kind, mode.step, mode.cluster_id, mode.stops_expiry)
+    if group == SYSTEM_GROUP:
+        return replace(report, position=mode.position.hex(), brief_position=mode.brief_position.hex())
+    return replace(report, brief_position=mode.position.hex())
+
+
+def _logged_modes(engine: Engine, group: int, first: int) -> Iterator[GroupMode]:
+    for _, entry in scan_entries(engine, group, first):
+        for encoded in entry.content.commands if entry else ():
+            if not encoded.startswith(BACKUP_COMMAND):
+                continue
+            try:
+                command = parse_backup_command(encoded)
+            except UnknownCommand:
+                return  # the replica stops there too
+            if command.HasField("mode"):
+                yield command.mode
+
+
+def plan_mode(groups: Sequence[GroupPlan], cluster_id: str) -> ModeReport | None:
+    """A partition logs only what the system group has committed, so any replica is a witness."""
+
+    def age(mode: ModeReport) -> tuple[bool, int]:
+        return bool(mode.step) and mode.cluster_id in ("", cluster_id), mode.step
+
+    def newest_in(some: Sequence[GroupPlan]) -> ModeReport:
+        return max((each.mode for group in some for each in group.replicas.values()), key=age, default=ModeReport())
+
+    of_system, of_partitions = newest_in(groups[:1]), newest_in(groups[1:])
+    newest = max(of_system, of_partitions, key=age)
+    if not newest.step:
+        return None
+    return replace(
+        newest,
+        step=newest.step + STEP_INCREASE,
+        position=of_system.position,
+        brief_position=newest.brief_position or of_partitions.brief_position,
+    )
+
+
+def set_mode(state: GroupState, group: GroupPlan, plan: RecoveryPlan) -> None:
+    """Change the state of a replica, so that all replicas of its group still apply each entry in the same way."""
+    if plan.mode is None:
+        return
+    kind = GroupMode.Kind.Name(plan.mode.kind)
+    mode = GroupMode(kind=kind, step=plan.mode.step, stops_expiry=plan.mode.stops_expiry)
+    position, brief = bytes.fromhex(plan.mode.position), bytes.fromhex(plan.mode.brief_position)
+    if group.group == SYSTEM_GROUP:
+        # Without a `point_ms`, a standby is DEGRADED until it has compared its records.
+        mode.position, mode.request_id = position or brief, bytes(REQUEST_BYTES)
+        is_from_partition = bool(plan.mode.cluster_id)
+        if mode.kind == GroupMode.KIND_STANDBY and is_from_partition:
+            mode.brief_position = brief
+        set_cluster_mode(state, mode)
+        return
+    mode.position, mode.cluster_id = brief, plan.cluster_id
+    if group.verdict is GroupVerdict.RESTARTED:
+        adopt_mode(state, mode)
+    elif plan.topology.feature_level >= SLOTS_LEVEL:
+        state.recovered_mode.mode.CopyFrom(mode)
+        state.recovered_mode.after_term, _ = group.best_position
+
+
+def explain_mode(plan: RecoveryPlan) -> Iterator[str]:
+    if plan.mode is None:
+        if any(each.mode.step for group in plan.groups for each in group.replicas.values()):
+            yield (
+                "The cluster is or was frozen or a standby, and version 0.3.0 has inspected a node. So partitions may "
+                "take or refuse writes wrongly: inspect all nodes with this version."
+            )
+        return
+    command = "unfreeze"
+    if plan.mode.kind == GroupMode.KIND_STANDBY:
+        command = "restore --follow"
+        yield "The cluster stays a standby. `ringhold backup restore --follow` brings back what it has lost."
+    elif plan.mode.kind == GroupMode.KIND_FROZEN:
+        command = "freeze"
+        yield "The cluster stays frozen until `ringhold backup unfreeze`."
+    is_read_only = plan.mode.kind in READ_ONLY_MODES
+    kinds = (group.replicas[group.best_node].mode.kind for group in plan.groups[1:] if group.best_node)
+    missed = sum((kind in READ_ONLY_MODES) != is_read_only for kind in kinds)
+    if missed and plan.topology.feature_level < SLOTS_LEVEL:
+        yield (
+            f"Partitions that have missed a change of the mode: {missed}. Below feature level {SLOTS_LEVEL} they "
+            f"{'take' if is_read_only else 'refuse'} writes until you run `ringhold backup {command}`."
+        )
