@@ -154,7 +154,7 @@ class Reason(StrEnum):
     """The cluster no longer keeps the changes since the last point of a continuous backup; begin with a new backup."""
     MODE_CHANGED = "MODE_CHANGED"
     """Another command has frozen, unfrozen, promoted or advanced the cluster meanwhile; read its mode again."""
-    STANDBY_INCOMPLETE = "STANDBY_INCOMPLETE"
+    POINT_INCOMPLETE = "POINT_INCOMPLETE"
     """A standby has only a part of a point, so an export can't be consistent; let `restore --follow` catch up."""
     READ_ONLY = "READ_ONLY"
     """The cluster is frozen or a standby, and the write was not applied; send it to the cluster that takes writes."""
@@ -574,7 +574,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.TOO_MANY_INSTANTS: Conflict,
     Reason.JOURNAL_LOST: Conflict,
     Reason.MODE_CHANGED: Conflict,
-    Reason.STANDBY_INCOMPLETE: Conflict,
+    Reason.POINT_INCOMPLETE: Conflict,
     Reason.READ_ONLY: ReadOnly,
     Reason.SCRUB_RUNNING: Conflict,
     Reason.OTHER_NODE: InvalidRequest,

@@ -13,12 +13,12 @@ from itertools import count
 from pathlib import Path
 
 from ringhold import AsyncClient, Client, Delete, Set
-from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api.backup import BackupDestination, BackupManifest
 from ringhold.api.backup.contents import (
     INVENTORY,
     MANIFEST,
     RECORD_ENCODER,
+    ArchivedAccess,
     ArchivedRecord,
     BackupInventory,
     BackupSegment,
@@ -187,7 +187,7 @@ def write_small_records(place: Path, records: int) -> None:
             size += files.write(chunk_name(segment, number), encode_chunk(chunk))
         segments.append(BackupSegment(chunks=len(firsts), records=held, revision=held))
     manifest = BackupManifest(files.id, None, now_ms(), False, records, size)
-    files.write_document(INVENTORY, BackupInventory(manifest, (), AccessRules(), tuple(segments)))
+    files.write_document(INVENTORY, BackupInventory(manifest, (), ArchivedAccess(), tuple(segments)))
     files.write_document(MANIFEST, manifest)
 
 

@@ -9,11 +9,13 @@ Nothing is printed. Messages call the options what the commands of `ringhold bac
 
 from .chains import verify_backup
 from .contents import BackupManifest
-from .continuous.following import FollowOptions, follow_cluster, stop_following
-from .continuous.freezing import freeze_cluster, unfreeze_cluster
+from .continuous.following import FollowOptions, follow_cluster
+from .continuous.freezing import FrozenPoint, freeze_cluster, unfreeze_cluster
 from .continuous.keeping import keep_standby
 from .continuous.promoting import Promotion, promote_standby
+from .continuous.promotion_plans import PromotionPlan, plan_promotion
 from .continuous.retention import ListedSeries, list_series, prunable_series, remove_series
+from .continuous.slots import stop_following
 from .continuous.states import VerifiedPoints, verify_points
 from .creating import BackupOptions, create_backup
 from .destination import BackupDestination
@@ -59,10 +61,12 @@ __all__ = [
     "DestinationTaken",
     "FollowOptions",
     "FollowerSuperseded",
+    "FrozenPoint",
     "InvalidBackupOptions",
     "ListedBackup",
     "ListedSeries",
     "Promotion",
+    "PromotionPlan",
     "RestoreCounts",
     "RestoreIncomplete",
     "RestoreOptions",
@@ -79,6 +83,7 @@ __all__ = [
     "keep_standby",
     "list_backups",
     "list_series",
+    "plan_promotion",
     "plan_restore",
     "promote_standby",
     "prunable_backups",

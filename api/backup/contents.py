@@ -6,12 +6,14 @@ nodes, or to what an engine stores.
 
 import re
 from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 from typing import Annotated, TypeVar
 
 import msgspec
 
 from ...ring.hashing import check_partition_count
+from ...ring.topology import Quota
 from .._internal.access_rules import AccessRules
 from .._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
 from .errors import BackupDamaged
@@ -74,6 +76,8 @@ class BackupManifest(msgspec.Struct, frozen=True):
     after: PointName | None = None
     """The newest point that the destination had when it began."""
     key_id: bytes = b""
+    unready: tuple[Amount, ...] = ()
+    """The positions in the inventory of the indexes that were being built or had failed."""
 
     def __post_init__(self) -> None:
         if self.parent is not None and self.parent >= self.id:  # so a chain has no circle
@@ -121,12 +125,19 @@ class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omi
         IndexDefinition.parse(self.name, self.prefix, self.fields, self.unique, self.rules, self.filter or "")
 
 
+@dataclass(frozen=True, slots=True)
+class ArchivedAccess(AccessRules):
+    """The rules with the quotas, or None if those are unknown. Only here does version 0.3.0 ignore a new field."""
+
+    quotas: tuple[Quota, ...] | None = None
+
+
 class BackupInventory(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """All that a backup has besides its records. It repeats the manifest, which the key thereby protects too."""
 
     manifest: BackupManifest
     indexes: tuple[ArchivedIndex, ...]
-    access: AccessRules
+    access: ArchivedAccess
     segments: tuple[BackupSegment, ...]
 
     def __post_init__(self) -> None:

@@ -12,6 +12,7 @@ from itertools import dropwhile
 import msgspec
 from msgspec.structs import replace
 
+from ...ring.topology import Quota
 from .._internal.access_rules import AccessRules
 from .._internal.indexes.index_definitions import FIRST_RULES
 from .._internal.restore_positions import POSITION_PREFIX, position_in
@@ -31,6 +32,7 @@ from .contents import (
     RECORD_ENCODER,
     SERIES_PREFIX,
     Amount,
+    ArchivedAccess,
     ArchivedIndex,
     ArchivedRecord,
     BackupInventory,
@@ -41,6 +43,7 @@ from .contents import (
     encode_chunk,
 )
 from .continuous.series import PointFile, newest_point_after, newest_points
+from .continuous.whole_instants import begin_whole_instant, is_of_standby
 from .destination import BackupDestination, BackupFiles
 from .errors import (
     BackupDamaged,
@@ -55,6 +58,7 @@ from .errors import (
 )
 from .instants import LEASE_S, LeasedInstant, begin_instant, records_in_page
 from .origins import continued_origin
+from .restored_quotas import present_quotas
 from .workers import BackupEvents, SegmentWorkers
 
 CHUNK_BYTES = 1 * MIB
@@ -77,7 +81,8 @@ class BackupOptions:
 
     `resume` continues the newest backup if it is unfinished. `bytes_per_s_max` limits what is read from the nodes.
     `new_cluster` allows a destination whose newest backup is of another cluster. `during_restore` allows a cluster in
-    which a restore is unfinished, or a standby. With `begins_journal`, `follow_cluster` can continue from the backup.
+    which a restore is unfinished, or a standby with a part of a point.
+    With `begins_journal`, `follow_cluster` can continue from the backup.
     """
 
     incremental: bool = False
@@ -197,13 +202,13 @@ def begin_backup(
     backup_id = next_id([each.id for each in destination.backups()])
     cluster_id = client.admin.topology().cluster_id
     last_point = next(newest_points(destination), None)
-    begun = begin_instant(client, begins_journal=options.begins_journal)
+    begun = instant_for(client, options, note)
     begun_ms = now_ms()
     try:
-        if any(each.is_standby for each in begun.partitions):
-            if not options.during_restore:
-                raise RestoreUnfinished(f"{IS_STANDBY}; add --during-restore to back up what is there")
-            note(f"warning: {IS_STANDBY}")
+        if options.begins_journal and is_of_standby(begun):
+            raise RestoreUnfinished(IS_STANDBY)
+        if not begun.HasField("quotas") and present_quotas(client):
+            note("warning: the backup has no quotas, because a node of version 0.3.0 has served it")
         for problem in unfinished_restores(client, begun):
             if not options.during_restore:
                 raise RestoreUnfinished(f"{problem}; {HOW_TO_FINISH}")
@@ -231,6 +236,7 @@ def begin_backup(
             instant=tag,
             after=point_before(destination, last_point, tag),
             key_id=destination.key_id,
+            unready=tuple(at for at, each in enumerate(begun.definitions) if each.is_unready),
         )
         estimate, positions = sum(each.keys for each in begun.partitions), [SegmentPosition()] * len(begun.partitions)
         saved = SavedBackup(begun.instant, estimate, first_inventory(manifest, begun), positions)
@@ -251,6 +257,20 @@ def point_before(destination: BackupDestination, earlier: PointFile | None, tag:
     later = newest_point_after(destination, earlier.name if earlier else SERIES_PREFIX) if tag else None
     point = later or earlier
     return point.name if point else None
+
+
+def instant_for(client: Client, options: BackupOptions, note: Callable[[str], object]) -> BeginInstantResponse:
+    if options.begins_journal:
+        return begin_instant(client, begins_journal=True)
+    try:
+        return begin_whole_instant(client, note)
+    except RingholdError as error:
+        if error.reason != Reason.POINT_INCOMPLETE:
+            raise
+        if not options.during_restore:
+            raise RestoreUnfinished(f"{error.message}; or add --during-restore to back up what is there") from error
+        note(f"warning: {error.message}")
+    return begin_instant(client)
 
 
 def unfinished_restores(client: Client, begun: BeginInstantResponse) -> list[str]:
@@ -328,8 +348,10 @@ def indexes_at(begun: BeginInstantResponse) -> tuple[ArchivedIndex, ...]:
     )
 
 
-def access_at(begun: BeginInstantResponse) -> AccessRules:
-    return AccessRules().changed(map(operation_of, ChangeAccessRequest.FromString(begun.access).operations))
+def access_at(begun: BeginInstantResponse) -> ArchivedAccess:
+    rules = AccessRules().changed(map(operation_of, ChangeAccessRequest.FromString(begun.access).operations))
+    quotas = tuple(Quota(each.prefix, each.bytes_max) for each in begun.quotas.entries)
+    return ArchivedAccess(rules.users, rules.roles, rules.tokens, quotas=quotas if begun.HasField("quotas") else None)
 
 
 class BackupWriter:

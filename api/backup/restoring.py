@@ -1,4 +1,4 @@
-"""Writes a backup into a cluster: the definitions of indexes, the records, and at last the users.
+"""Writes a backup into a cluster: the definitions of indexes, the records, and at last users and quotas.
 
 Every step can be repeated, so a resumed restore runs all of them. It reports only what it has seen itself (P20).
 """
@@ -15,7 +15,7 @@ from .._internal.indexes.index_definitions import why_outdated
 from .._internal.wire.changes import OPERATIONS_MAX
 from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
-from ..errors import Reason, RingholdError
+from ..errors import Reason, RingholdError, format_key
 from .admissibility import check_no_rebuild, definition_of
 from .batch_writer import BatchWriter
 from .contents import ArchivedIndex, ArchivedRecord
@@ -25,6 +25,7 @@ from .patience import Patience
 from .pins import Pin, check_not_pruned
 from .restore_counts import RestoreCounts, RestoreIncomplete
 from .restore_plans import CLOCK_SKEW_MS_MAX, RestorePlan, stands_for
+from .restored_quotas import change_quota, own_quotas_text, plan_quotas, present_quotas
 from .saved_positions import PositionRecord, count_records, delete_records
 from .selection import size_of
 from .workers import BackupEvents, SegmentWorkers
@@ -102,6 +103,7 @@ class BackupRestorer:
         for first in range(0, len(plan.access), OPERATIONS_MAX):
             call(admin.change_access, *plan.access[first : first + OPERATIONS_MAX])
         vanished = self._count_vanished()
+        self._add_quotas()
         call(self._record.remove)
         self._pin.release()
         for rejection in tally.first_rejections:
@@ -198,15 +200,28 @@ class BackupRestorer:
             error = self._create(index, wait=True)
             if error is None:
                 continue
-            # By P15, an index that can't take a record of the backup was not ready in the original either. A unique
-            # one may have been, with a duplicate of 0.2.0, and programs rely on it without ever querying it.
-            had_failed = index.name in self._plan.unfit_indexes and self._rules_of(index) == index.rules
-            if had_failed and not index.unique and error.reason == Reason.INDEX_NOT_READY:
+            if self._had_failed(index, error):
                 self._events.note(f"warning: as in the original, {error.message}")
             else:
                 self._events.note(error.message)
                 failed[index.name] = self._explain_failure(index, error)
         return failed
+
+    def _had_failed(self, index: ArchivedIndex, error: RingholdError) -> bool:
+        """By P15, an index that can't take a record of the backup was not ready in the original either.
+
+        A unique one may have been, with a duplicate of 0.2.0, and programs rely on it without ever querying it.
+        """
+        if index.name not in self._plan.unfit_indexes or self._rules_of(index) != index.rules:
+            return False
+        inventory = self._plan.chain.inventory
+        if index.unique and inventory.indexes.index(index) not in inventory.manifest.unready:
+            return False
+        if error.reason == Reason.INDEX_NOT_READY:
+            return True
+        # An explicit entry under its name has failed it there, and keeps it from being declared here.
+        is_declared = any(each.name == index.name for each in self._patience.call(self._client.list_indexes))
+        return not is_declared and index.name in self._patience.call(self._client.index_sizes)
 
     def _explain_failure(self, index: ArchivedIndex, error: RingholdError) -> str:
         declared = self._patience.call(self._client.list_indexes)
@@ -218,6 +233,18 @@ class BackupRestorer:
         if error.reason == Reason.INDEX_NOT_READY:
             return f"index {index.name!r} has failed: correct its records and create it again"
         return f"index {index.name!r} was not restored: {error.message}"
+
+    def _add_quotas(self) -> None:
+        """They come last, because the records may exceed them. Like users, they are no part of a prefix."""
+        archived = self._plan.chain.inventory.access.quotas
+        if not archived or self._plan.selection.target:
+            return
+        plan = plan_quotas(archived, self._patience.call(present_quotas, self._client), frozenset())
+        if plan.own:
+            self._events.note(f"warning: {own_quotas_text(plan)}")
+        for prefix, bytes_max in plan.changes.items():
+            problem = self._patience.call(change_quota, self._client, prefix, bytes_max)
+            self._events.note(f"warning: {problem}" if problem else f"restored the quota of {format_key(prefix)}")
 
     def _count_vanished(self) -> int:
         """A lower bound, because the other records under the prefix can hide a deletion."""

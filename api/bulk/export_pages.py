@@ -47,9 +47,10 @@ def live_pages(client: Client, start: bytes, end: bytes | None, position: Export
 
 def instant_pages(client: Client, start: bytes, end: bytes | None, position: ExportPosition) -> RecordPages:
     """The `segment_pages` with start <= key < end at the instant of `position`, or at a new one."""
-    from ..backup.instants import LeasedInstant, begin_instant, records_in_page
+    from ..backup.continuous.whole_instants import begin_whole_instant
+    from ..backup.instants import LeasedInstant, records_in_page
 
-    position.instant = position.instant or begin_instant(client).instant
+    position.instant = position.instant or begin_whole_instant(client).instant
     instant = LeasedInstant(client, position.instant)
 
     def pages(number: int, first: bytes) -> Iterator[list[Record]]:

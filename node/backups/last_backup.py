@@ -66,8 +66,8 @@ def journal_bytes(states: Iterable[GroupState]) -> dict[str, int]:
 
 
 def reported_points(descriptions: Collection[DescribeReply]) -> ContinuousBackup | None:
-    encoded = next((each.continuous_backup for each in descriptions if each.continuous_backup), None)
-    if encoded is None:
+    encoded = next((each.continuous_backup for each in descriptions if each.continuous_backup), b"")
+    if not encoded:
         return None
     try:
         points = ContinuousBackup.FromString(encoded)

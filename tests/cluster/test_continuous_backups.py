@@ -4,117 +4,39 @@ import json
 import os
 import shutil
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from threading import Event
 
 import pytest
-from support.backups import TTL_S, assert_same_records, entries_in_hex, fill, flip_bit, index_contents
+from support import standby_pair
+from support.backups import TTL_S, assert_same_records, entries_in_hex, fill, flip_bit
 from support.command_line import runner_for
-from support.nodes import metrics_of, node_processes, running_nodes, wait_until
+from support.nodes import metrics_of, wait_until
 from support.releases import FORMAT_3
+from support.standby_pair import KEY, Pair, apply_half, moment, one_node
 from support.transcripts import check_commands, check_transcript
 
 from ringhold import AccessDenied, Client, DeleteUser, DuplicateValue, PartlyPatched, ReadOnly, RingholdError, Set, User
 from ringhold.api import backup
 from ringhold.api._internal.restore_positions import RestorePosition, position_key
 from ringhold.api.backup import creating
-from ringhold.api.backup.continuous import copied_records, following, promoting, standby
+from ringhold.api.backup.continuous import (
+    following,
+    promoting,
+    promotion_plans,
+    standby,
+)
 from ringhold.api.backup.continuous.modes import next_mode
-from ringhold.api.backup.continuous.moments import time_text
+from ringhold.api.backup.continuous.moments import LATEST_MS, time_text
 from ringhold.api.errors import Reason, error_for
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord, ClusterMode
 
 PAGES = Path(__file__).resolve().parents[2] / "docs" / "operate"
 FIXTURE = Path(__file__).resolve().parents[1] / "releases" / "fixtures" / "points-format-1"
-KEY = backup.BackupKey(bytes(32))
 
-
-@contextmanager
-def one_node(folder, partitions, engine):
-    with running_nodes(node_processes(folder, 1, ["--partitions", str(partitions), "--engine", engine])) as (node,):
-        yield node
-
-
-class Pair:
-    """A source and a target. Points are stored and applied only when a test says so."""
-
-    def __init__(self, folder, nodes, source, target):
-        self.folder = folder
-        self.nodes = nodes
-        self.source = source
-        self.target = target
-        self.destination = backup.BackupDestination(folder, KEY)
-        self.notes = []
-        self.events = backup.BackupEvents(note=self.notes.append)
-        self.restart_follower()
-
-    def restart_follower(self, **options):
-        self.follower = following.Follower(
-            client=self.source,
-            destination=self.destination,
-            options=backup.FollowOptions(**options),
-            events=self.events,
-        )
-
-    def point(self):
-        return self.follower.store_point()
-
-    def apply(self, **options):
-        stop = Event()
-        stop.set()
-        backup.keep_standby(self.target, self.destination, backup.RestoreOptions(**options), self.events, stop)
-
-    def copy(self):
-        point = self.point()
-        self.apply()
-        self.assert_equal()
-        return point
-
-    def freeze(self):
-        with ThreadPoolExecutor(1) as threads:
-            freezing = threads.submit(backup.freeze_cluster, self.source, self.destination)
-            wait_until(lambda: self.point() and freezing.done(), "the last point is stored")
-        freezing.result()
-
-    def assert_equal(self):
-        assert_same_records(list(self.source.scan()), self.target)
-        wait_until(lambda: all(each.state == "READY" for each in self.target.list_indexes()), "the indexes are built")
-        assert index_contents(self.target) == index_contents(self.source)
-
-    def plan(self, point, **options):
-        wanted = backup.RestoreOptions(at=moment(point), overwrite=True, **options)
-        return backup.plan_restore(self.target, self.destination, wanted, self.events)
-
-    def changes_of(self, point):
-        series, name = point.name.split("/")
-        return self.folder / series / f"{name[:6]}-000000.changes"
-
-
-def moment(point):
-    return datetime.fromisoformat(time_text(point.created_ms))
-
-
-@pytest.fixture
-def pair(tmp_path):
-    (old,) = node_processes(tmp_path / "old", 1, ["--replication-factor", "1", "--partitions", "4"])
-    (new,) = node_processes(
-        tmp_path / "new", 1, ["--replication-factor", "1", "--partitions", "8", "--engine", "rocksdb"]
-    )
-    with running_nodes([old, new]), Client(old.grpc, timeout=60) as source, Client(new.grpc, timeout=60) as target:
-        fill(source, 60)
-        yield Pair(tmp_path / "backups", (old, new), source, target)
-
-
-@pytest.fixture
-def admins(pair):
-    old_node, new_node = pair.nodes
-    root = pair.source.admin.create_user("root", roles=["admin"])
-    rescue = pair.target.admin.create_user("rescue", roles=["admin"])
-    with Client(old_node.grpc, token=root, timeout=60) as old, Client(new_node.grpc, token=rescue, timeout=60) as new:
-        yield old, new
+pair, admins = standby_pair.pair, standby_pair.admins
 
 
 def change_in_every_way(client):
@@ -133,19 +55,6 @@ def set_names(client, names):
     client.transact().then(
         *[Set(f"name/{number}", json.dumps({"name": name})) for number, name in enumerate(names)]
     ).commit()
-
-
-def apply_half(pair, monkeypatch):
-    copy = copied_records.RecordCopier.copy
-
-    def copy_half(self, changes, *steps):
-        copy(self, list(changes)[::2], *steps)
-        raise KeyboardInterrupt
-
-    with monkeypatch.context() as patch:
-        patch.setattr(copied_records.RecordCopier, "copy", copy_half)
-        with pytest.raises(KeyboardInterrupt):
-            pair.apply()
 
 
 def test_each_point_is_restored(pair):
@@ -209,8 +118,7 @@ def test_a_standby_follows_and_is_promoted(pair):
     status = target.admin.status()
     assert (status.health, status.continuous_backup.standby_point_ms) == ("HEALTHY", point.created_ms)
     assert "\nringhold_read_only_partitions 8" in metrics_of(pair.nodes[1])
-    with pytest.raises(backup.RestoreUnfinished, match="is a standby"):
-        backup.create_backup(target, backup.BackupDestination(pair.folder / "other"))
+    assert backup.create_backup(target, backup.BackupDestination(pair.folder / "other")).records == source.count()
     step = target.admin.backups.mode().step
 
     source.set("last", "")
@@ -373,7 +281,7 @@ def test_a_promotion_is_never_undone(pair):
 def test_a_promotion_hides_no_loss(pair, monkeypatch):
     """A later backup than the last point, a restore into the source, and an index that the standby has lost."""
     first = pair.copy()
-    monkeypatch.setattr(promoting, "LATE_POINT_MS_MAX", -first.every_ms)
+    monkeypatch.setattr(promotion_plans, "LATE_POINT_MS_MAX", -first.every_ms)
     later = backup.create_backup(pair.source, pair.destination)
     for at in ("latest", moment(later)):
         with pytest.raises(backup.RestoreRefused, match=f"{later.id} is later"):
@@ -695,9 +603,9 @@ def test_no_point_of_the_old_cluster_hides_a_backup_of_the_new_one(pair, monkeyp
 def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeypatch):
     newest, late = take_over_after_a_move(pair, monkeypatch, KEY)
     with pytest.raises(backup.RestoreRefused, match=f"{newest.id} is later than the last point"):
-        backup.promote_standby(pair.target, pair.destination)
-    assert promoting.last_point(pair.destination, late.created_ms) == late
-    frozen = promoting.last_point(pair.destination, newest.created_ms - 1)
+        promotion_plans.last_point(pair.destination, LATEST_MS)
+    assert promotion_plans.last_point(pair.destination, late.created_ms) == late
+    frozen = promotion_plans.last_point(pair.destination, newest.created_ms - 1)
     pair.plan(frozen)
     assert pair.notes[-1].startswith("warning: the cluster was frozen at that point")
     flip_bit(pair.folder / newest.id / "manifest")

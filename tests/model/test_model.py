@@ -36,7 +36,7 @@ LEFT_OUT = {
     "the model has no leases, restores or standbys; the simulator checks them": [
         f"{BACKUPS}/{name}" for name in ("KeepInstant", "PrepareRestore", "RestoreRecords", "AdvanceStandby")
     ],
-    "they change only the status": [f"{BACKUPS}/RecordBackup", f"{BACKUPS}/RecordPoint"],
+    "it changes only the status": [f"{BACKUPS}/RecordBackup"],
     "the client does not call them": [f"{LEGACY}/{name}" for name in ("Get", "Set", "Delete", "GetByIndex")],
 }
 

@@ -224,6 +224,7 @@ class ClientService:
             "RestoreRecords": (backups_pb2.RestoreRecordsRequest, node.backups.restore),
             "TakePoint": (backups_pb2.TakePointRequest, node.backups.take_point),
             "ReadJournal": (backups_pb2.ReadJournalRequest, node.backups.read_journal),
+            "RecordPoint": (backups_pb2.RecordPointRequest, node.backups.record_point),
             "EndJournal": (backups_pb2.EndJournalRequest, node.backups.end_journal),
             "GetMode": (backups_pb2.GetModeRequest, node.backups.get_mode),
             "ChangeMode": (backups_pb2.ChangeModeRequest, node.backups.change_mode),

@@ -75,7 +75,7 @@ class MemorySource:
             del disk.state.journals[:]
 
     def begin(self, _lease_s, *, begins_journal=False, **_):
-        begun = pb2.BeginInstantResponse(instant=next(self._numbers).to_bytes(8) * 4)
+        begun = pb2.BeginInstantResponse(instant=next(self._numbers).to_bytes(8) * 4, quotas={})
         time_ms = self._note_truth()
         if begins_journal:  # as if the leases of the others were over
             self.lose_journals()

@@ -10,13 +10,14 @@ from pathlib import Path
 from threading import Event
 
 from ringhold import Client, Record, Set
-from ringhold.api._internal.access_rules import AccessRules, Role
+from ringhold.api._internal.access_rules import Role
 from ringhold.api.backup import BackupDestination, BackupManifest
 from ringhold.api.backup.chains import BackupChain
 from ringhold.api.backup.contents import (
     INVENTORY,
     MANIFEST,
     RECORD_ENCODER,
+    ArchivedAccess,
     ArchivedIndex,
     ArchivedRecord,
     BackupInventory,
@@ -56,7 +57,7 @@ def handmade_backup(
     created_ms = now_ms() - int(1000 * age_s)
     manifest = BackupManifest(files.id, parent, created_ms, destination.key is not None, records, size, origin)
     segment = BackupSegment(chunks=len(chunks), records=records, revision=revision)
-    access = AccessRules(roles=tuple(roles))
+    access = ArchivedAccess(roles=tuple(roles))
     files.write_document(INVENTORY, BackupInventory(manifest, tuple(indexes), access, (segment,)))
     files.write_document(MANIFEST, manifest)
     return files.id

@@ -5,9 +5,7 @@ It keeps nothing but its files, so any process on any machine can continue. See 
 
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
-from itertools import islice
 from math import inf
 from threading import Event
 from typing import NamedTuple
@@ -23,7 +21,6 @@ from ..creating import IS_STANDBY, BackupOptions, access_at, create_backup, inde
 from ..destination import BackupDestination
 from ..errors import (
     BackupDamaged,
-    BackupNotFound,
     BackupStopped,
     FollowerSuperseded,
     InvalidBackupOptions,
@@ -40,8 +37,9 @@ from .modes import moved_from
 from .moments import time_text
 from .pacing import STEP_MS_MIN, pause_after_gap_s, time_of_point
 from .points import BackupPoint, PlannedMove, PointId, PointSegment, SeriesHead
-from .series import point_named, series_ids, series_named
+from .series import point_named, series_ids
 from .series_writer import SeriesWriter
+from .slots import check_slot_name, default_slot, end_journals
 
 EVERY_S_MIN = 0.1
 LAG_S_MAX = 3600.0
@@ -54,9 +52,6 @@ FROZEN_EVERY_S_MAX = 10.0
 """A repeated freeze waits for a point with the users and indexes that have changed since the first."""
 
 NOT_A_STANDBY = f"{IS_STANDBY}, so it can't be followed: name its source with --endpoints"
-
-ENDED_JOURNALS_MAX = 4
-"""A cluster keeps no more."""
 
 
 class Stopped(Exception):
@@ -75,6 +70,8 @@ class FollowOptions:
     chain_max: int = 30
     bytes_per_s_max: int | None = None
     new_cluster: bool = False
+    slot: str | None = None
+    """Names the destination in the status of the cluster. The default is its address."""
 
 
 class Stored(NamedTuple):
@@ -118,27 +115,6 @@ def follow_cluster(
         while (left_s := began + every_s - time.monotonic()) > 0 and not stop.wait(min(left_s, MODE_POLL_S)):
             if follower.is_frozen_since(point):
                 break
-
-
-def stop_following(client: Client, destination: BackupDestination) -> None:
-    """Tell the cluster that nobody follows it to this destination any longer. Raises BackupError and RingholdError."""
-    if not end_journals(client, destination):
-        raise BackupNotFound(f"{destination} has no continuous backup of this cluster")
-    client.admin.backups.record_point(0)
-
-
-def end_journals(client: Client, destination: BackupDestination) -> bool:
-    """End those that the cluster may keep for a destination, and return whether there are any. It needs no key."""
-    cluster_id = client.admin.topology().cluster_id
-    own = (each for each in readable_manifests(destination) if each.origin and each.origin.cluster_id == cluster_id)
-    journals = set(islice((each.journal for each in own if each.journal), ENDED_JOURNALS_MAX))
-    for series_id in series_ids(destination)[-1:]:  # its base may be pruned
-        with suppress(BackupDamaged):  # then its lease ends it
-            if (head := series_named(destination, series_id).head()).cluster_id == cluster_id:
-                journals.add(head.journal)
-    for journal in journals:
-        client.admin.backups.end_journal(journal)
-    return bool(journals)
 
 
 def last_stored(destination: BackupDestination) -> Stored | None:
@@ -198,6 +174,7 @@ class Follower:
         self._calls = client.admin.backups
         self._destination = destination
         self._options = options
+        self._slot = default_slot(destination) if options.slot is None else check_slot_name(options.slot)
         self._events = events
         self._patience = Patience(inf, events.note)
         self._stored: Stored | None = None
@@ -220,7 +197,7 @@ class Follower:
             self._check_is_only_one()
             stored = self._find_start(lost=lost, stop=stop)
         self._stored = stored_point(point)
-        self._patience.call(self._calls.record_point, point.created_ms)
+        self._patience.call(self._calls.record_point, point.created_ms, slot=self._slot, journal=point.journal)
         self._events.progress(f"last point {time_text(point.created_ms)}", 0, 0)
         return point
 

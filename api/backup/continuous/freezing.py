@@ -11,11 +11,13 @@ from ..admissibility import check_no_rebuild
 from ..creating import now_ms
 from ..destination import BackupDestination
 from ..errors import BackupError, BackupInterrupted, BackupNotFound, BackupStopped, WrongMode
+from ..restored_quotas import present_quotas
 from .copied_indexes import digest_of
 from .modes import next_mode
 from .moments import time_text
 from .points import BackupPoint
 from .series import newest_points
+from .tickets import Ticket
 
 POLL_S = 0.1
 OVERDUE_MS_MAX = 60_000
@@ -24,10 +26,16 @@ OVERDUE_MS_MAX = 60_000
 HOW_TO_GO_ON = "the cluster may refuse writes now: freeze it again, or run `ringhold backup unfreeze`"
 
 
-def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float = 60.0) -> int:
+class FrozenPoint(int):
+    """The time of a point in ms since the Unix epoch. With its `ticket`, `promote_standby` loses no write."""
+
+    ticket: str = ""
+
+
+def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float = 60.0) -> FrozenPoint:
     """Make the cluster refuse writes, and wait until its follower has stored all that it has acknowledged.
 
-    Returns the time of that point in ms since the Unix epoch. Raises BackupError and RingholdError.
+    That point also has the present indexes, users and quotas. Raises BackupError and RingholdError.
     """
     mode = mode_unless_standby(client)
     # A repetition keeps the step, by which going back knows that the cluster has taken no write since.
@@ -43,13 +51,13 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
         client.admin.backups.change_mode(frozen)
         while True:
             last = newest_point_of(cluster_id, destination)
-            if last.frozen_step == frozen.step and (not is_repeated or has_present_rules(last, client)):
+            if last.frozen_step == frozen.step and has_present_rules(last, client):
                 break
             if time.monotonic() >= give_up_at:
                 raise BackupError(f"`ringhold backup follow` has not stored the last point within {wait_s:g} s")
             time.sleep(POLL_S)
         check_no_rebuild(client.list_indexes(), b"", BackupError)
-        if client.admin.backups.mode() != frozen:
+        if client.admin.backups.mode().step != frozen.step:
             raise WrongMode("another command has changed the mode of the cluster meanwhile")
     except RingholdError as error:
         raise BackupStopped(error, HOW_TO_GO_ON) from error
@@ -57,14 +65,18 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
         raise BackupInterrupted(f"interrupted; {HOW_TO_GO_ON}") from error
     except BackupError as error:
         raise type(error)(f"{error}; {HOW_TO_GO_ON}") from error
-    return last.created_ms
+    point = FrozenPoint(last.created_ms)
+    point.ticket = str(Ticket.of(last))
+    return point
 
 
 def has_present_rules(point: BackupPoint, client: Client) -> bool:
-    """Whether a point has the users and indexes of the cluster, which can change while that is frozen."""
+    """Whether a point has the users, indexes and quotas of the cluster, which can change while that is frozen."""
     indexes = [each for each in client.list_indexes() if each.state != "DROPPING"]
+    quotas = point.access.quotas
     return (
         access_list_of(rules_message(point.access)) == client.admin.list_access()
+        and (quotas is None or {each.prefix: each.bytes_max for each in quotas} == present_quotas(client))
         and digest_of(point.indexes) == digest_of(indexes)
         and set(point.unready) == {each.name for each in indexes if each.state != "READY"}
     )

@@ -1,16 +1,20 @@
 """Makes a cluster a standby, and keeps it current: `ringhold backup restore --follow`."""
 
+import time
 from math import inf
 from threading import Event
 
 from ...client import Client
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
+from ..contents import BEGUN
 from ..destination import BackupDestination
 from ..errors import BackupNotFound, InvalidBackupOptions, RestoreRefused, RestoreSuperseded, WrongMode
+from ..instants import BEGIN_TIMEOUT_S
 from ..patience import Patience
 from ..restore_options import RestoreOptions, check_options
 from ..restored_access import missing_access
+from ..restored_quotas import present_quotas
 from ..saved_positions import has_records
 from ..stores import FolderStore
 from ..workers import BackupEvents
@@ -18,11 +22,14 @@ from .copied_access import all_as_copied, note_own_access
 from .modes import StandbyPosition, next_mode, position_of
 from .moments import time_text
 from .points import BackupPoint, PlannedMove
-from .series import PointFile, newest_point_after, newest_points
+from .series import newest_point_after, newest_points
 from .standby import Standby
 
 POLL_S = 1.0
 """Each poll costs one listing of the destination."""
+
+MODE_POLL_S = 0.1
+STOPPED_EXPIRY_LEVEL = 4
 
 TAKEN_OVER = (Reason.MODE_CHANGED, Reason.READ_ONLY)
 NOT_EMPTY = "the cluster is not empty. To replace all its records, add --overwrite"
@@ -46,11 +53,11 @@ def keep_standby(
     if options.backup_id or options.at or options.prefix or options.to_prefix or options.only_missing:
         raise InvalidBackupOptions("--follow copies all records: omit --id, --at, the prefixes and --only-missing")
     patience = Patience(inf, events.note)
-    point = newest_point(destination).read()
+    point = first_point(destination, events, stop)
     try:
         standby = begin_standby(client, destination, point, patience, options, events)
         events.note(f"the standby has the state of {time_text(point.created_ms)}, and follows {destination}")
-        while not stop.is_set() and patience.call(client.admin.backups.mode).step == standby.mode.step:
+        while not stop.is_set() and may_go_on(client, standby, patience, stop):
             if (newest := newest_point_after(destination, point.name)) is None:
                 stop.wait(min(POLL_S, point.every_ms / 4000) if isinstance(destination.store, FolderStore) else POLL_S)
             elif not standby.has(point := newest.read()):
@@ -65,11 +72,26 @@ def keep_standby(
         events.note("`ringhold backup promote` has taken over the standby")
 
 
-def newest_point(destination: BackupDestination) -> PointFile:
-    newest = next(newest_points(destination), None)
-    if newest is None:
+def may_go_on(client: Client, standby: Standby, patience: Patience, stop: Event) -> bool:
+    """Whether this process is still in charge. It first lets a backup or an export take its instant."""
+    give_up_at = time.monotonic() + BEGIN_TIMEOUT_S
+    while (state := patience.call(client.admin.backups.state)).mode.step == standby.mode.step:
+        if not state.is_whole_point_awaited or time.monotonic() >= give_up_at or stop.wait(MODE_POLL_S):
+            return True
+    return False
+
+
+def first_point(destination: BackupDestination, events: BackupEvents, stop: Event) -> BackupPoint:
+    """The newest one. It waits for an archiver that is still making its first backup."""
+    if next(newest_points(destination), None) is None:
+        manifests = (each.manifest(BEGUN) or each.manifest() for each in destination.backups()[-1:])
+        if any(each and each.journal for each in manifests):
+            events.note(f"waiting for the first point of `ringhold backup follow {destination}`")
+            while not stop.wait(POLL_S) and next(newest_points(destination), None) is None:
+                pass
+    if (newest := next(newest_points(destination), None)) is None:
         raise BackupNotFound(f"{destination} has no point yet: run `ringhold backup follow` for the source first")
-    return newest
+    return newest.read()
 
 
 def begin_standby(
@@ -91,15 +113,16 @@ def begin_standby(
     position = position_to_continue(mode, point, options, goes_back=move is not None)
     if is_new and not options.overwrite and call(has_records, client, b""):
         raise RestoreRefused(NOT_EMPTY)
-    if is_new and options.with_users:
-        caller = call(client.whoami).user
-        if move and move.with_users and caller and point.access.users:
-            position.access = all_as_copied(call(client.admin.list_access), caller)
-        else:
-            call(missing_access, client, point.access, caller)
-            call(note_own_access, client, point.access, events.note)
+    if is_new:
+        position = call(with_first_rules, client, position, point, move, options, events)
+    gains_users = options.with_users and not position.with_users
+    if gains_users:
+        events.note("warning: the last run had --no-users and this one has not, so the users are copied from now on")
+    position = position.started_with(ttl=options.ttl, with_users=options.with_users)
+    call(note_if_ttls_run, client, position, events)
     standby = Standby(client=client, mode=mode, position=position, patience=patience, options=options, events=events)
-    changes = None if standby.has(point) else standby.read_changes(destination, point)
+    is_repeated = gains_users and point.marker == position.reached_marker
+    changes = None if standby.has(point) and not is_repeated else standby.read_changes(destination, point)
     try:
         standby.change_mode(ClusterMode.KIND_STANDBY)
     except RingholdError as error:
@@ -108,12 +131,40 @@ def begin_standby(
         raise RestoreRefused("another command is changing this cluster, such as a second `restore --follow`") from error
     if is_new and not options.overwrite and call(has_records, client, b""):  # a client has written during the checks
         as_before = next_mode(standby.mode, mode.kind)
-        as_before.position = mode.position
+        as_before.position, as_before.brief_position = mode.position, next_mode(mode, mode.kind).brief_position
         call(client.admin.backups.change_mode, as_before)
         raise RestoreRefused(NOT_EMPTY)
     if changes is not None:
         standby.apply(point, changes)
     return standby
+
+
+def with_first_rules(
+    client: Client,
+    position: StandbyPosition,
+    point: BackupPoint,
+    move: PlannedMove | None,
+    options: RestoreOptions,
+    events: BackupEvents,
+) -> StandbyPosition:
+    """A new standby keeps its users and quotas, unless a move has handed them to its source."""
+    if move is not None:
+        position = position.with_quotas(present_quotas(client))
+    if options.with_users:
+        caller = client.whoami().user
+        if move and move.with_users and caller and point.access.users:
+            return position.with_access(all_as_copied(client.admin.list_access(), caller))
+        missing_access(client, point.access, caller)
+        note_own_access(client, point.access, events.note)
+    return position
+
+
+def note_if_ttls_run(client: Client, position: StandbyPosition, events: BackupEvents) -> None:
+    effect = "a record can expire in the standby before its renewal arrives"
+    if position.ttl == "elapsed":
+        events.note(f"warning: with --ttl elapsed, {effect}")
+    elif client.admin.status().feature_level < STOPPED_EXPIRY_LEVEL:
+        events.note(f"warning: below feature level {STOPPED_EXPIRY_LEVEL}, {effect}")
 
 
 def move_to_reverse(cluster_id: str, mode: ClusterMode, point: BackupPoint) -> PlannedMove | None:
@@ -135,11 +186,4 @@ def position_to_continue(
         position = StandbyPosition(source_id=point.cluster_id, cluster_id="")
     if position.is_promoting:
         raise WrongMode("this standby is being promoted: if that was interrupted, repeat `ringhold backup promote`")
-    if options.overwrite and position.source_id != point.cluster_id:
-        position.source_id = point.cluster_id
-        position.whole = None
-        position.reached_marker = 0
-        position.has_copied_users = False
-    position.ttl = options.ttl or position.ttl
-    position.with_users = options.with_users and position.with_users
-    return position
+    return position.following(point.cluster_id) if options.overwrite else position

@@ -1,16 +1,18 @@
 """The mode of a cluster from the side of a client, with the position that a standby keeps in it."""
 
 import secrets
-from typing import Annotated
+from collections.abc import Iterable
+from typing import Annotated, Self
 
 import msgspec
+from msgspec.structs import replace
 
 from ..._internal.restore_positions import TtlMode
 from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
 from ..contents import TIME_MS_MAX, Amount
 from ..errors import RestoreRefused
-from .points import PlannedMove
+from .points import BackupPoint, PlannedMove
 
 
 class WholePoint(msgspec.Struct, frozen=True):
@@ -36,8 +38,11 @@ class CopiedAccess(msgspec.Struct, frozen=True):
     """Those of the user who goes back. One of them is in use, so they are only reported if the source lacks them."""
 
 
-class StandbyPosition(msgspec.Struct, kw_only=True):
-    """How far the cluster `cluster_id` has followed the cluster `source_id`. It outlasts the promotion."""
+class StandbyPosition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """How far the cluster `cluster_id` has followed the cluster `source_id`. It outlasts the promotion.
+
+    Only its methods make another one. `source_id` is empty if `ringhold recover` has lost it.
+    """
 
     source_id: str
     cluster_id: str
@@ -53,15 +58,90 @@ class StandbyPosition(msgspec.Struct, kw_only=True):
     revision_floor: Amount = 0
     access: CopiedAccess = CopiedAccess()
     has_copied_users: bool = False
-    problems: list[str] = []
-    """Why its indexes or users are not those of the source."""
+    problems: tuple[str, ...] = ()
+    """Why its indexes, users or quotas are not those of the source."""
     is_promoting: bool = False
+    quotas: frozenset[bytes] = frozenset()
+    """The prefixes of those that it has from its source."""
+
+    @property
+    def exact_point(self) -> WholePoint | None:
+        """The point whose records it has, and no others."""
+        return None if self.has_later_records else self.whole
+
+    def in_cluster(self, cluster_id: str) -> Self:
+        """`ringhold recover` changes the id, and may have lost records."""
+        if cluster_id == self.cluster_id:
+            return self
+        return replace(self, cluster_id=cluster_id, whole=None, revision_floor=0)
+
+    def following(self, source_id: str) -> Self:
+        if source_id == self.source_id:
+            return self
+        return replace(self, source_id=source_id, whole=None, reached_marker=0, reached_ms=0, has_copied_users=False)
+
+    def started_with(self, *, ttl: TtlMode | None, with_users: bool) -> Self:
+        return replace(self, ttl=ttl or self.ttl, with_users=with_users)
+
+    def applying(self, point: BackupPoint) -> Self:
+        return replace(self, has_later_records=True, reached_marker=point.marker, reached_ms=point.created_ms)
+
+    def with_unknown_records(self) -> Self:
+        return replace(self, whole=None)
+
+    def raised_to(self, revision_floor: int) -> Self:
+        return replace(self, revision_floor=revision_floor)
+
+    def with_access(self, access: CopiedAccess, *, has_users: bool = False) -> Self:
+        return replace(self, access=access, has_copied_users=self.has_copied_users or has_users)
+
+    def with_quotas(self, prefixes: Iterable[bytes]) -> Self:
+        return replace(self, quotas=frozenset(prefixes))
+
+    def applied(self, whole: WholePoint, problems: Iterable[str]) -> Self:
+        return replace(self, whole=whole, has_later_records=False, problems=tuple(problems))
+
+    def promoting(self) -> Self:
+        return replace(self, is_promoting=True)
+
+    def staying(self) -> Self:
+        """After a promotion has failed."""
+        return replace(self, is_promoting=False)
+
+    def promoted(self, problems: Iterable[str]) -> Self:
+        """Without its lists, because each archiver of the cluster will read the mode twice a second."""
+        lists_dropped = replace(self, access=CopiedAccess(), quotas=frozenset())
+        return replace(lists_dropped, whole=self.exact_point, problems=tuple(problems))
+
+    def in_brief(self) -> "StandbyPosition":
+        """What must outlast the loss of the system group, so that no earlier point undoes records."""
+        return StandbyPosition(
+            source_id=self.source_id,
+            cluster_id="",
+            ttl=self.ttl,
+            with_users=self.with_users,
+            reached_marker=self.reached_marker,
+            reached_ms=self.reached_ms,
+            is_promoting=self.is_promoting,
+        )
+
+
+UNKNOWN_POSITION = StandbyPosition(source_id="", cluster_id="")
 
 
 def position_of(mode: ClusterMode) -> StandbyPosition | None:
     """None if the cluster has never been a standby. Raises RestoreRefused."""
+    if not mode.position:
+        return UNKNOWN_POSITION if mode.kind == ClusterMode.KIND_STANDBY else None
+    position = decode_position(mode.position)
+    if mode.brief_position:
+        return decode_position(mode.brief_position).with_access(position.access).with_quotas(position.quotas)
+    return position
+
+
+def decode_position(encoded: bytes) -> StandbyPosition:
     try:
-        return msgspec.msgpack.decode(mode.position, type=StandbyPosition) if mode.position else None
+        return msgspec.msgpack.decode(encoded, type=StandbyPosition)
     except (ValueError, RecursionError) as error:
         raise RestoreRefused(f"another program has made this cluster a standby: {error}") from error
 
@@ -76,10 +156,16 @@ def moved_from(mode: ClusterMode) -> PlannedMove | None:
 
 def next_mode(present: ClusterMode, kind: "ClusterMode.Kind", position: StandbyPosition | None = None) -> ClusterMode:
     """Without a position, the present one stays."""
-    return ClusterMode(
+    mode = ClusterMode(
         kind=kind,
         step=present.step + 1,
         position=present.position if position is None else msgspec.msgpack.encode(position),
         point_ms=position.whole.created_ms if position and position.whole else 0,
         request_id=secrets.token_bytes(REQUEST_ID_BYTES),
     )
+    if position is not None and kind == ClusterMode.KIND_STANDBY:
+        mode.stops_expiry = position.ttl == "remaining"
+        mode.brief_position = msgspec.msgpack.encode(position.in_brief())
+    elif mode.position:  # it only says that the cluster was promoted
+        mode.brief_position = msgspec.msgpack.encode(UNKNOWN_POSITION)
+    return mode

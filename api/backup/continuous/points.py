@@ -10,7 +10,6 @@ from typing import Annotated, NamedTuple
 import msgspec
 
 from ....ring.hashing import check_partition_count
-from ..._internal.access_rules import AccessRules
 from ..contents import (
     CHUNK_DECODER,
     POINT_FILE,
@@ -18,6 +17,7 @@ from ..contents import (
     SERIES_HEAD,
     TIME_MS_MAX,
     Amount,
+    ArchivedAccess,
     ArchivedIndex,
     ArchivedRecord,
     BackupId,
@@ -134,7 +134,7 @@ class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     indexes: tuple[ArchivedIndex, ...]
     unready: tuple[str, ...]
     """The indexes that were being built or had failed."""
-    access: AccessRules
+    access: ArchivedAccess
     segments: tuple[PointSegment, ...]
 
     def __post_init__(self) -> None:
@@ -151,7 +151,8 @@ class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
         """What a backup of this instant would have, without its counts."""
         base = base or BackupManifest(self.base, None, 0, encrypted=False, origin=BackupOrigin(self.cluster_id))
         segments = tuple(BackupSegment(clock_ms=each.clock_ms, revision=each.revision) for each in self.segments)
-        manifest = msgspec.structs.replace(base, created_ms=self.created_ms, marker=self.marker)
+        unready = tuple(at for at, each in enumerate(self.indexes) if each.name in self.unready)
+        manifest = msgspec.structs.replace(base, created_ms=self.created_ms, marker=self.marker, unready=unready)
         return BackupInventory(manifest, self.indexes, self.access, segments)
 
 

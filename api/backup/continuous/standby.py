@@ -10,7 +10,8 @@ from typing import TypeVar
 
 from ..._internal.wire.changes import OPERATIONS_MAX
 from ...client import Client
-from ...errors import ChangeRefused, InvalidRequest, Reason, error_for
+from ...client._core.present_records import VERSIONS_AHEAD
+from ...errors import ChangeRefused, InvalidRequest, Reason, error_for, format_key
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode, ReadInstantResponse
 from ..admissibility import LimitCheck
 from ..contents import ArchivedRecord
@@ -19,6 +20,7 @@ from ..errors import BackupDamaged, BackupError, RestoreRefused
 from ..instants import LeasedInstant, begin_instant
 from ..patience import Patience
 from ..restore_options import RestoreOptions
+from ..restored_quotas import change_quota, plan_quotas, present_quotas
 from ..selection import Selection, in_batches
 from ..workers import BackupEvents
 from .changes import changes_since
@@ -31,10 +33,6 @@ from .moments import time_text
 from .points import BackupPoint
 from .spool import Spool
 from .states import PointChain, chain_to
-
-VERSIONS_AHEAD = 2**36
-"""The revisions of a standby are at least so far above those of its source. So after a promotion, new versions also
-exceed those that the source has given out since the last point. Raising a revision ends watches, so it must be rare."""
 
 PROBLEMS_MAX = 20
 
@@ -55,7 +53,6 @@ class Standby:
         events: BackupEvents,
     ) -> None:
         self.mode = mode
-        self.position = position
         self.indexes = CopiedIndexes(
             client=client, patience=patience, note=events.note, while_in_charge=self.while_in_charge
         )
@@ -66,10 +63,7 @@ class Standby:
         self._events = events
         topology = patience.call(client.admin.topology)
         self._partitions = len(topology.partitions)
-        if position.cluster_id != topology.cluster_id:  # `ringhold recover` may have lost records
-            position.cluster_id = topology.cluster_id
-            position.whole = None
-            position.revision_floor = 0
+        self.position = position.in_cluster(topology.cluster_id)
 
     def change_mode(self, kind: "ClusterMode.Kind") -> None:
         mode = next_mode(self.mode, kind, self.position)
@@ -81,9 +75,9 @@ class Standby:
         mode = next_mode(self.mode, ClusterMode.KIND_STANDBY, self.position)
         lasting = self._patience.call(self._calls.advance_standby, mode)
         self.mode = mode
-        whole = self.position.whole
-        if whole is not None and not self.position.has_later_records and lasting != whole.lasting:
-            self.position.whole = None
+        whole = self.position.exact_point
+        if whole is not None and lasting != whole.lasting:
+            self.position = self.position.with_unknown_records()
             self.save()
             raise BackupError(
                 f"the standby has {lasting} records without a TTL instead of {whole.lasting}: repeat the command, "
@@ -103,10 +97,8 @@ class Standby:
 
     def has(self, point: BackupPoint) -> bool:
         """Whether it is whole at this point, or at a later one."""
-        whole = self.position.whole
-        if whole is None or self.position.has_later_records:
-            return False
-        return whole.journal == point.journal and whole.marker >= point.marker
+        whole = self.position.exact_point
+        return whole is not None and whole.journal == point.journal and whole.marker >= point.marker
 
     def read_changes(
         self, destination: BackupDestination, point: BackupPoint, *, may_go_back: bool = False
@@ -114,8 +106,9 @@ class Standby:
         """The changes since the last whole point, or else the whole state. It checks all files, and changes nothing."""
         position = self.position
         if point.cluster_id != position.source_id:
+            source = position.source_id or "an unknown one, after `ringhold recover`"
             raise RestoreRefused(
-                f"{point.name} is of cluster {point.cluster_id}, and this is a standby of {position.source_id}. To "
+                f"{point.name} is of cluster {point.cluster_id}, and this is a standby of {source}. To "
                 "replace all its records, run `ringhold backup restore --follow --overwrite`"
             )
         if point.marker < position.reached_marker and not may_go_back:
@@ -155,15 +148,13 @@ class Standby:
 
     def apply(self, point: BackupPoint, changes: Spool | PointChain) -> None:
         """Every part can be repeated, also for a later point."""
-        position = self.position
-        position.has_later_records = True
-        position.reached_marker = point.marker
-        position.reached_ms = point.created_ms
+        self.position = self.position.applying(point)
         if isinstance(changes, PointChain):
-            position.whole = None
+            self.position = self.position.with_unknown_records()
         self.save()
         self._raise_revisions(point)
-        problems = self._copy_access(point) if position.with_users else []
+        problems = self._copy_access(point) if self.position.with_users else []
+        problems += self._copy_quotas(point)
         self.indexes.drop_others(point)
         if isinstance(changes, PointChain):
             self._copy_state(point, changes)
@@ -173,11 +164,9 @@ class Standby:
         if len(problems) > PROBLEMS_MAX:
             problems[PROBLEMS_MAX:] = [f"{len(problems) - PROBLEMS_MAX} more users, tokens or indexes differ"]
         for problem in problems:
-            if problem not in position.problems:
+            if problem not in self.position.problems:
                 self._events.note(f"warning: {problem}")
-        position.problems = problems
-        position.has_later_records = False
-        position.whole = WholePoint(
+        whole = WholePoint(
             name=point.name,
             journal=point.journal,
             marker=point.marker,
@@ -187,6 +176,7 @@ class Standby:
             indexes_digest=digest_of(ready_indexes(point)),
             unready=point.unready[:PROBLEMS_MAX],
         )
+        self.position = self.position.applied(whole, problems)
         self.save()
 
     def _selection(self, point: BackupPoint) -> Selection:
@@ -198,7 +188,7 @@ class Standby:
             floor = highest + 2 * VERSIONS_AHEAD
             self._patience.call(self._calls.prepare_restore, [floor])
             self._patience.call(self._calls.prepare_restore, [0])  # no later restore may use the skipped versions
-            self.position.revision_floor = floor
+            self.position = self.position.raised_to(floor)
 
     def _copy_state(self, point: BackupPoint, chain: PointChain) -> None:
         call = self._patience.call
@@ -245,18 +235,30 @@ class Standby:
         """Returns why some users are missing. That must not keep records from being copied."""
         call = self._patience.call
         admin = self._client.admin
-        position = self.position
         caller = call(self._client.whoami).user
-        plan = plan_access(point.access, call(admin.list_access), position.access, caller)
+        plan = plan_access(point.access, call(admin.list_access), self.position.access, caller)
         if plan.operations:
             # Saved first: after a crash, a token that passed for the standby's own would never be revoked.
-            position.access = united(position.access, plan.copied)
+            self.position = self.position.with_access(united(self.position.access, plan.copied))
             self.save()
         try:
             for first in range(0, len(plan.operations), OPERATIONS_MAX):
                 self.while_in_charge(partial(admin.change_access, *plan.operations[first : first + OPERATIONS_MAX]))
         except (ChangeRefused, InvalidRequest) as error:
             return [f"the users are not those of the source: {error.message}"]
-        position.access = plan.copied
-        position.has_copied_users |= bool(caller and point.access.users)
+        self.position = self.position.with_access(plan.copied, has_users=bool(caller and point.access.users))
         return plan.problems
+
+    def _copy_quotas(self, point: BackupPoint) -> list[str]:
+        """Returns why some are missing. They take effect when the standby is promoted."""
+        if point.access.quotas is None or not (point.access.quotas or self.position.quotas):
+            return []
+        plan = plan_quotas(point.access.quotas, self._patience.call(present_quotas, self._client), self.position.quotas)
+        if plan.changes:  # saved first, as for users
+            self.position = self.position.with_quotas(self.position.quotas | plan.copied)
+            self.save()
+        for prefix in (prefix for prefix, bytes_max in plan.changes.items() if bytes_max is None):
+            self._events.note(f"removing the quota of {format_key(prefix)}, which the source lacks")
+        problems = [self.while_in_charge(partial(change_quota, self._client, *each)) for each in plan.changes.items()]
+        self.position = self.position.with_quotas(plan.copied)
+        return list(filter(None, problems))

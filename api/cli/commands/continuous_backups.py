@@ -39,6 +39,21 @@ class FollowFlags(NamedTuple):
     new_cluster: Annotated[
         bool, option("--new-cluster", "Go on although the newest backup is of another cluster, as after a promotion.")
     ] = False
+    slot: Annotated[
+        str | None, option("--slot NAME", "Its name in `status`, by default DEST. With --stop, it needs no DEST.")
+    ] = None
+
+
+class PromoteFlags(NamedTuple):
+    """The flags that choose the point of a promotion."""
+
+    ticket: Annotated[
+        str | None, option("--ticket TICKET", "Wait for the point that `freeze` has named, or change nothing.")
+    ] = None
+    wait: Annotated[str, option("--wait TIME", "Wait so long for the point of the ticket.")] = "1m"
+    at: Moment = None
+    as_is: Annotated[bool, option("--as-is", "In place of DEST: stay at the last point that the standby has.")] = False
+    force: Annotated[bool, option("--force", "With --as-is, go on although it has only a part of a point.")] = False
 
 
 @group.subcommand(
@@ -48,7 +63,7 @@ class FollowFlags(NamedTuple):
 )
 def follow_cluster(
     options: ClientOptions,
-    place: Destination,
+    place: Annotated[str | None, argument("DEST", "A folder, or s3://BUCKET/PREFIX.")] = None,
     *,
     flags: FollowFlags,
     key_file: KeyFile = None,
@@ -66,10 +81,14 @@ def follow_cluster(
         chain_max=flags.chain_max,
         bytes_per_s_max=flags.bytes_per_s_max,
         new_cluster=flags.new_cluster,
+        slot=flags.slot,
     )
-    with opened(place, key_file) as destination, options.connect() as client:
-        if stop:
-            backup.stop_following(client, destination)
+    if place is None and (not stop or flags.slot is None):
+        raise UsageError("name DEST; only --stop with --slot needs none")
+    source = backup_errors() if place is None else opened(place, key_file)
+    with source as destination, options.connect() as client:
+        if stop or destination is None:
+            backup.stop_following(client, destination, slot=flags.slot)
             options.show(views.sentence_view("the cluster no longer keeps its changes", {"followed": False}))
             return
         with until_stopped() as events:
@@ -83,17 +102,21 @@ def freeze_cluster(
     *,
     key_file: KeyFile = None,
     wait: Annotated[str, option("--wait TIME", "Wait so long for the last point.")] = "1m",
+    ticket_only: Annotated[bool, option("--ticket-only", "Print nothing but the ticket, for a script.")] = False,
 ) -> None:
     """Refuse all writes of records, and wait until DEST has the last ones.
 
-    This begins a planned move, and `promote` ends it. `follow` must be running. Reads go on.
+    This begins a planned move, and `promote --ticket` ends it. `follow` must be running. Reads go on.
     """
     from ... import backup
 
     wait_s = parse_duration(wait).total_seconds()
     with opened(place, key_file) as destination, options.connect() as client:
-        point_ms = backup.freeze_cluster(client, destination, wait_s)
-    options.show(views.frozen_view(point_ms))
+        point = backup.freeze_cluster(client, destination, wait_s)
+    if ticket_only:
+        typer.echo(point.ticket)
+    else:
+        options.show(views.frozen_view(point))
 
 
 @group.subcommand("unfreeze", "ringhold backup unfreeze")
@@ -114,10 +137,9 @@ def promote_standby(
     options: ClientOptions,
     place: Annotated[str | None, argument("DEST", "The folder or the s3://BUCKET/PREFIX that it follows.")] = None,
     *,
+    flags: PromoteFlags,
     key_file: KeyFile = None,
-    at: Moment = None,
-    as_is: Annotated[bool, option("--as-is", "In place of DEST: stay at the last point that the standby has.")] = False,
-    force: Annotated[bool, option("--force", "With --as-is, go on although it has only a part of a point.")] = False,
+    dry_run: Annotated[bool, option("--dry-run", "Check the files, show the plan, and change nothing.")] = False,
 ) -> None:
     """Give a standby the last point in DEST, and make it a normal cluster.
 
@@ -125,12 +147,17 @@ def promote_standby(
     """
     from ... import backup
 
-    if as_is == (place is not None):
+    if flags.as_is == (place is not None):
         raise UsageError("name DEST, or add --as-is if that is lost")
-    moment = moment_of("latest" if at is None else at)
+    moment = moment_of("latest" if flags.at is None else flags.at)
+    wait_s = parse_duration(flags.wait).total_seconds()
+    run = backup.plan_promotion if dry_run else backup.promote_standby
     source = backup_errors() if place is None else opened(place, key_file)
     with source as destination, options.connect() as client, shown_events() as events:
-        promotion = backup.promote_standby(client, destination, events, at=moment, force=force)
-    options.show(views.promoted_view(promotion))
-    if promotion.problems:
+        result = run(client, destination, events, at=moment, force=flags.force, ticket=flags.ticket, wait_s=wait_s)
+    if isinstance(result, backup.PromotionPlan):
+        options.show(views.promotion_plan_view(result))
+        return
+    options.show(views.promoted_view(result))
+    if result.problems:
         raise typer.Exit(ExitCode.FAILURE)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from ..output import Json, OutputView, count_text, size_text, stacked, styled, tab_separated
 
 if TYPE_CHECKING:
-    from ...backup import ListedSeries, Promotion
+    from ...backup import FrozenPoint, ListedSeries, Promotion, PromotionPlan
 
 
 def moment_text(time_ms: int) -> str:
@@ -24,10 +24,26 @@ def sentence_view(sentence: str, fields: Json, *further: str) -> OutputView:
     )
 
 
-def frozen_view(point_ms: int) -> OutputView:
-    as_of = moment_text(point_ms)
+def frozen_view(point: "FrozenPoint") -> OutputView:
+    as_of = moment_text(point)
     sentence = f"the cluster is frozen, and the point of {as_of} has all its writes"
-    return sentence_view(sentence, {"frozen": True, "as_of": as_of})
+    return sentence_view(sentence, {"frozen": True, "as_of": as_of, "ticket": point.ticket}, f"ticket {point.ticket}")
+
+
+def promotion_plan_view(plan: "PromotionPlan") -> OutputView:
+    as_of = moment_text(plan.point_ms) if plan.point_ms else None
+    sentence = "would promote without a whole point: records may be missing, and transactions incomplete"
+    if as_of:
+        frozen = "frozen" if plan.was_frozen else "not frozen"
+        sentence = f"would promote as of {as_of}, {plan.age_s:.0f} s ago; the source was {frozen} then"
+    fields = {
+        "as_of": as_of,
+        "age_s": plan.age_s,
+        "source_frozen": plan.was_frozen,
+        "revived_tokens": [{"id": token, "user": user} for token, user in plan.revived_tokens.items()],
+        "warnings": list(plan.warnings),
+    }
+    return sentence_view(sentence, fields, *(f"warning: {each}" for each in plan.warnings))
 
 
 def promoted_view(promotion: "Promotion") -> OutputView:

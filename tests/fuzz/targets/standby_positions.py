@@ -1,4 +1,4 @@
-"""The position of a standby, which any program with the right to change the mode may have stored."""
+"""The position of a standby, which any program with the right to change the mode may have stored, and tickets."""
 
 from contextlib import suppress
 
@@ -7,16 +7,18 @@ from fuzz.choices import Choices
 from fuzz.targets.backup_files import spliced
 from fuzz.targets.point_files import FIRST
 
-from ringhold.api.backup import RestoreRefused
+from ringhold.api.backup import InvalidBackupOptions, RestoreRefused
 from ringhold.api.backup.continuous.modes import CopiedAccess, StandbyPosition, WholePoint, next_mode, position_of
 from ringhold.api.backup.continuous.moments import time_text
+from ringhold.api.backup.continuous.tickets import Ticket
 from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 
 WHOLE = WholePoint(
     name=FIRST, journal=b"j", marker=2, created_ms=10, lasting=1, frozen_step=1, indexes_digest=b"d", unready=("n",)
 )
+TICKET = Ticket("0" * 16, 1, 2, 10)
 VALID = msgspec.msgpack.encode(
-    StandbyPosition(source_id="s", cluster_id="c", whole=WHOLE, access=CopiedAccess(frozenset("a")), problems=["p"])
+    StandbyPosition(source_id="s", cluster_id="c", whole=WHOLE, access=CopiedAccess(frozenset("a")), problems=("p",))
 )
 
 
@@ -29,11 +31,14 @@ def encoded_position(choices: Choices) -> bytes:
 
 def check(data: bytes) -> None:
     """It is refused, or it can be saved with the next step, and its time can be shown."""
+    with suppress(InvalidBackupOptions):
+        ticket = Ticket.parse(spliced(str(TICKET).encode(), Choices(data)).decode(errors="replace"))
+        assert Ticket.parse(str(ticket)) == ticket
     mode = ClusterMode(position=encoded_position(Choices(data)))
     try:
         position = position_of(mode)
     except RestoreRefused:
         return
     saved = next_mode(mode, ClusterMode.KIND_STANDBY, position)
-    assert position_of(saved) == position
+    assert position_of(ClusterMode(position=saved.position)) == position
     time_text(saved.point_ms)

@@ -1,0 +1,266 @@
+"""Says what a promotion would do, and reads all files that it needs. It changes nothing in the cluster."""
+
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal, NamedTuple
+
+from ...client import Client
+from ...proto.ringhold.v1.backups_pb2 import ClusterMode
+from ..creating import now_ms
+from ..destination import BackupDestination
+from ..errors import (
+    BackupDamaged,
+    BackupError,
+    BackupNotFound,
+    InvalidBackupOptions,
+    RestoreRefused,
+    WrongBackupKey,
+    WrongMode,
+)
+from ..origins import has_replaced
+from ..patience import Patience
+from ..restore_options import RestoreOptions
+from ..restored_quotas import own_quotas_text, plan_quotas, present_quotas
+from ..workers import BackupEvents
+from .copied_access import plan_access
+from .listings import TimelineReader
+from .modes import StandbyPosition, WholePoint, position_of
+from .moments import LATEST_MS, time_ms_of, time_text
+from .points import BackupPoint
+from .series import newest_points, point_named
+from .spool import Spool
+from .standby import Standby
+from .states import PointChain
+from .tickets import Ticket
+
+LATE_POINT_MS_MAX = 5_000
+"""A backup that was made before the next point was so late has no more than any failover loses."""
+
+TICKET_POLL_S = 0.25
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PromotionPlan:
+    """The cluster would have the state of its source at `point_ms`, or 0 if it is forced without a whole point.
+
+    `age_s` is by the clock of this machine. `revived_tokens` has the user of each token that was revoked since, and
+    would work again, by its id.
+    """
+
+    point_ms: int
+    age_s: float | None
+    was_frozen: bool
+    revived_tokens: dict[str, str]
+    warnings: tuple[str, ...]
+
+
+class Target(NamedTuple):
+    """A point, and what leads a standby there."""
+
+    point: BackupPoint
+    changes: Spool | PointChain
+
+
+def plan_promotion(
+    client: Client,
+    destination: BackupDestination | None,
+    events: BackupEvents | None = None,
+    *,
+    at: datetime | Literal["latest"] = "latest",
+    force: bool = False,
+    ticket: str | None = None,
+    wait_s: float = 60.0,
+) -> PromotionPlan:
+    """What `promote_standby` would do with these arguments. Raises BackupError and RingholdError."""
+    planner = PromotionPlanner(
+        client=client, destination=destination, events=events or BackupEvents(), at=at, force=force, ticket=ticket
+    )
+    return planner.describe(*planner.wait_for_target(wait_s))
+
+
+class PromotionPlanner:
+    """Its methods raise BackupError and RingholdError."""
+
+    def __init__(
+        self,
+        *,
+        client: Client,
+        destination: BackupDestination | None,
+        events: BackupEvents,
+        at: datetime | Literal["latest"],
+        force: bool,
+        ticket: str | None,
+    ) -> None:
+        self.patience = Patience(RestoreOptions().retry_for_s, events.note)
+        self._client = client
+        self._destination = destination
+        self._events = events
+        self._at_ms = time_ms_of(at)
+        self._force = force
+        self._ticket = None if ticket is None else Ticket.parse(ticket)
+        if destination is None and self._at_ms != LATEST_MS:
+            raise InvalidBackupOptions("--at needs the destination")
+        if destination is not None and force:
+            raise InvalidBackupOptions("--force promotes the standby as it is: omit the destination")
+        if ticket is not None and (force or self._at_ms != LATEST_MS):
+            raise InvalidBackupOptions("--ticket names the point: omit --at and --force")
+
+    def standby(self) -> Standby:
+        """As it is now."""
+        mode = self.patience.call(self._client.admin.backups.mode)
+        position = position_of(mode)
+        if position is None or mode.kind == ClusterMode.KIND_FROZEN:
+            raise WrongMode("this cluster is not a standby")
+        if mode.kind == ClusterMode.KIND_NORMAL:
+            as_of = f" as of {time_text(position.whole.created_ms)}" if position.whole else ""
+            done = f"this cluster takes writes already: it was promoted{as_of}, and gets no later point"
+            raise WrongMode("; ".join([done, *position.problems]))
+        if self._ticket is not None and not self._ticket.is_from(position.source_id):
+            raise RestoreRefused("the ticket is of another cluster than the source of this standby")
+        return Standby(
+            client=self._client,
+            mode=mode,
+            position=position,
+            patience=self.patience,
+            options=RestoreOptions(),
+            events=self._events,
+        )
+
+    def wait_for_target(self, wait_s: float) -> tuple[Standby, Target | None]:
+        """A copy of the destination gets the files of a ticket late, and in any order."""
+        if not wait_s >= 0:
+            raise InvalidBackupOptions("--wait is at least 0")
+        give_up_at = time.monotonic() + wait_s
+        while True:
+            standby = self.standby()
+            try:
+                return standby, self.target_for(standby)
+            except (BackupNotFound, BackupDamaged) as error:
+                if self._ticket is None:
+                    raise
+                if time.monotonic() >= give_up_at:
+                    raise type(error)(f"after {wait_s:g} s, {error}; nothing was changed: repeat it") from error
+            self._events.progress("waiting for the point of the ticket", 0, 0)
+            time.sleep(TICKET_POLL_S)
+
+    def target_for(self, standby: Standby) -> Target | None:
+        """None if the standby stays where it is."""
+        position, destination = standby.position, self._destination
+        if destination is None:
+            self._check_ticket(position.exact_point)
+            if position.exact_point is None and not self._force:
+                raise RestoreRefused(
+                    "the standby has only a part of a point: name the destination, or add --force to take it as it is"
+                )
+            return None
+        if self._ticket is None:
+            return self._target_at(standby, destination, self._at_ms)
+        newest = next(readable_points(destination, BackupDamaged), None)
+        if position.reached_marker < max(self._ticket.marker, newest.marker if newest else 0):
+            self._check_ticket(newest and check_source(newest, position))
+        # Later points of the same freeze have the same writes, and may lack a token that was revoked since.
+        with suppress(BackupDamaged):  # their files are still arriving; damage that matters is met again
+            return self._target_at(standby, destination, LATEST_MS)
+        is_past = position.reached_marker > self._ticket.marker
+        return self._target_at(standby, destination, position.reached_ms if is_past else self._ticket.created_ms)
+
+    def _check_ticket(self, point: BackupPoint | WholePoint | None) -> None:
+        if self._ticket is None:
+            return
+        when = time_text(self._ticket.created_ms)
+        if point is None or point.marker < self._ticket.marker:
+            raise BackupNotFound(f"{self._destination or 'the standby'} lacks the point of the ticket, from {when}")
+        if point.frozen_step != self._ticket.frozen_step:
+            raise RestoreRefused(f"the source was unfrozen after the ticket from {when}: freeze it again for a new one")
+
+    def _target_at(self, standby: Standby, destination: BackupDestination, last_ms: int) -> Target | None:
+        """A point that the standby has is applied again, for the indexes and users that may have changed there."""
+        at_ms, whole = self._at_ms, standby.position.whole
+        point = check_source(last_point(destination, last_ms, self._events), standby.position)
+        if whole is not None and standby.has(point) and whole.marker > point.marker and whole.created_ms <= at_ms:
+            self._check_ticket(whole)
+            return None
+        self._check_ticket(point)
+        is_chosen = at_ms == point.created_ms
+        if point.created_ms < at_ms < standby.position.reached_ms:
+            # A destination that ends before the time, or has a gap there, lacks writes which the standby may have.
+            following = TimelineReader(destination).choose(at_ms, only_points=True).following
+            is_chosen = bool(following and following.head and following.head.journal == point.journal)
+        return Target(point, standby.read_changes(destination, point, may_go_back=is_chosen))
+
+    def describe(self, standby: Standby, target: Target | None) -> PromotionPlan:
+        position = standby.position
+        point = position.exact_point if target is None else target.point
+        was_frozen = bool(point and point.frozen_step)
+        warnings = []
+        if self._ticket is None and self._at_ms == LATEST_MS:
+            lost = "if the source was unfrozen since" if was_frozen else "if the source has acknowledged any"
+            warnings.append(f"later writes are lost {lost}. For a planned move, add the --ticket that `freeze` prints")
+        if not position.with_users and (target is None or target.point.access.users):
+            warnings.append(
+                "the users and tokens are not those of the source, because `restore --follow` last ran with --no-users"
+            )
+        if target is not None and (quotas := target.point.access.quotas) is not None:
+            planned = plan_quotas(quotas, self.patience.call(present_quotas, self._client), position.quotas)
+            warnings += [own_quotas_text(planned)] if planned.own else []
+        revived = self._revived_tokens(position, target.point) if target and position.with_users else {}
+        for token, user in revived.items():
+            warnings.append(f"token {token} of {user} was revoked since, and works again after the promotion")
+        return PromotionPlan(
+            point_ms=point.created_ms if point else 0,
+            age_s=max(0, now_ms() - point.created_ms) / 1000 if point else None,
+            was_frozen=was_frozen,
+            revived_tokens=revived,
+            warnings=tuple(warnings),
+        )
+
+    def _revived_tokens(self, position: StandbyPosition, point: BackupPoint) -> dict[str, str]:
+        """Those of a point that the standby has had and lost, or that the source has lost by its newest point."""
+        present = self.patience.call(self._client.admin.list_access)
+        caller = self.patience.call(self._client.whoami).user
+        copied = plan_access(point.access, present, position.access, caller).copied.tokens
+        has_had = copied if point.marker < position.reached_marker else position.access.tokens
+        revoked = has_had - {each.id for each in present.tokens}
+        if self._destination is not None and copied:
+            # Damaged points may be the reason for going back.
+            readable = readable_points(self._destination, BackupDamaged, WrongBackupKey)
+            newest = next((each for each in readable if each.cluster_id == point.cluster_id), point)
+            revoked |= copied - {each.id for each in newest.access.tokens}
+        valid = (each for each in point.access.tokens if not 0 < each.expires_at_ms <= now_ms())
+        return {each.id: each.user for each in valid if each.id in copied and each.id in revoked}
+
+
+def readable_points(destination: BackupDestination, *passed_over: type[BackupError]) -> Iterator[BackupPoint]:
+    """The newest first."""
+    for file in newest_points(destination):
+        with suppress(*passed_over):
+            yield file.read()
+
+
+def check_source(point: BackupPoint, position: StandbyPosition) -> BackupPoint:
+    """`read_changes` has the advice for a standby that has lost the id of its source."""
+    if position.source_id not in ("", point.cluster_id):
+        raise RestoreRefused(f"{point.name} is of another cluster than the source of this standby")
+    return point
+
+
+def last_point(destination: BackupDestination, at_ms: int, events: BackupEvents | None = None) -> BackupPoint:
+    reader = TimelineReader(destination)
+    state, _, warnings = reader.choose(at_ms, only_points=True)
+    for warning in warnings:
+        (events or BackupEvents()).note(f"warning: {warning}")
+    assert state.point is not None
+    point = point_named(destination, state.point.name).read()
+    newest = reader.timeline.backup_after(state, at_ms)
+    if newest is None or at_ms == point.created_ms:
+        return point
+    is_point_overdue = newest.created_ms > point.created_ms + point.every_ms + LATE_POINT_MS_MAX
+    if is_point_overdue or has_replaced(newest, point.cluster_id, point.base):
+        raise RestoreRefused(
+            f"backup {newest.id} is later than the last point: restore it into a new cluster, or give up its writes "
+            f"with --at {time_text(point.created_ms)}"
+        )
+    return point

@@ -1,0 +1,78 @@
+"""The slot by which a cluster knows a destination, and how following ends: `ringhold backup follow --stop`."""
+
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+
+from ..._internal.wire.slots import SLOT_CHARACTERS_MAX, SLOT_RULE, UNNAMED_SLOT, is_slot_name
+from ...client import Client
+from ..destination import BackupDestination
+from ..errors import BackupDamaged, BackupNotFound, DestinationFailed, InvalidBackupOptions
+from ..origins import readable_manifests
+from ..stores import FolderStore
+from .series import series_ids, series_named
+
+ENDED_JOURNALS_MAX = 4
+"""A cluster keeps no more."""
+
+
+def default_slot(destination: BackupDestination) -> str:
+    """It is known without a look into the destination, which may be lost."""
+    place = str(destination)
+    if isinstance(destination.store, FolderStore):
+        place = str(Path(place).absolute())
+    return "".join(each if each.isprintable() else "?" for each in place[-SLOT_CHARACTERS_MAX:])
+
+
+def check_slot_name(name: str) -> str:
+    if not is_slot_name(name):
+        raise InvalidBackupOptions(SLOT_RULE)
+    return name
+
+
+def stop_following(client: Client, destination: BackupDestination | None = None, *, slot: str | None = None) -> None:
+    """Tell the cluster that nobody follows it to a destination, or by a slot. Raises BackupError and RingholdError."""
+    calls = client.admin.backups
+    slots = dict(calls.state().journals_by_slot)
+    if slot is not None:
+        # A node of version 0.3.0 does not list its only slot.
+        names = [slot] if check_slot_name(slot) in (*slots, UNNAMED_SLOT) else []
+        problem = f"this cluster has no slot {slot}"
+    elif destination is not None:
+        names = end_at(client, destination, slots)
+        problem = f"{destination} has no continuous backup of this cluster"
+    else:
+        raise InvalidBackupOptions("name the destination, or its slot with --slot")
+    if not names:
+        raise BackupNotFound(f"{problem}; --slot takes {', '.join(sorted(slots)) or UNNAMED_SLOT}")
+    for name in names:
+        if journal := slots.get(name):
+            calls.end_journal(journal)
+        calls.record_point(0, slot=name)
+
+
+def end_at(client: Client, destination: BackupDestination, slots: dict[str, bytes]) -> list[str]:
+    """End the journals that a destination names, and return its slots."""
+    default = default_slot(destination)
+    try:
+        journals = end_journals(client, destination)
+    except (BackupNotFound, DestinationFailed):
+        if default not in slots:
+            raise
+        return [default]
+    names = [name for name, journal in slots.items() if name == default or journal in journals]
+    return [UNNAMED_SLOT] if journals and not names else names
+
+
+def end_journals(client: Client, destination: BackupDestination) -> set[bytes]:
+    """End those that the cluster may keep for a destination, and return them. It needs no key."""
+    cluster_id = client.admin.topology().cluster_id
+    own = (each for each in readable_manifests(destination) if each.origin and each.origin.cluster_id == cluster_id)
+    journals = set(islice((each.journal for each in own if each.journal), ENDED_JOURNALS_MAX))
+    for series_id in series_ids(destination)[-1:]:  # its base may be pruned
+        with suppress(BackupDamaged):  # then its lease ends it
+            if (head := series_named(destination, series_id).head()).cluster_id == cluster_id:
+                journals.add(head.journal)
+    for journal in journals:
+        client.admin.backups.end_journal(journal)
+    return journals
