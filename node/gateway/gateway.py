@@ -52,6 +52,7 @@ from .queries.aggregates import Aggregates
 from .queries.coverage import Coverage
 from .queries.filters import filter_of
 from .queries.index_query import index_page, index_sizes
+from .queries.joins import Joins
 from .queries.pipeline import Pipeline
 from .queries.planner import Planner
 from .queries.query_pages import QueryPages
@@ -179,6 +180,7 @@ class Gateway:
         )
         self.usage = usage_counts(host, router, self.local_queries)
         self._pipeline = Pipeline(coverage=self._coverage, local_claims=self.local_claims)
+        self.joins = Joins(limits=limits, clock=clock)
         self.routes = self._pipeline.routes
         self._match_deletes = MatchDeletes(pipeline=self._pipeline, planner=self._planner, deletes=key_pages)
         self._query_pages = QueryPages(pipeline=self._pipeline, planner=self._planner)
@@ -307,6 +309,12 @@ class Gateway:
         self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None = None
     ) -> kv_pb2.GetByIndexResponse:
         """Return one page of matches, or their number. Raises Incomplete, DataLoss, InvalidRequest."""
+        response: kv_pb2.GetByIndexResponse = await self.joins.page(self._index_page, request, deadline, user)
+        return response
+
+    async def _index_page(
+        self, request: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions | None
+    ) -> kv_pb2.GetByIndexResponse:
         topology = self._topology()
         is_offered = offers_shares(request, topology, user)
         answer = partial(index_page, self._pipeline, request, topology, deadline, user)
@@ -318,6 +326,12 @@ class Gateway:
         self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None = None
     ) -> queries_pb2.QueryResponse:
         """Return one page of the records that match a filter, or their number. Raises as `get_by_index`."""
+        response: queries_pb2.QueryResponse = await self.joins.page(self._query_page, request, deadline, user)
+        return response
+
+    async def _query_page(
+        self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None
+    ) -> queries_pb2.QueryResponse:
         topology = self._topology()
         is_offered = offers_shares(request, topology, user, QUERY_SHARES_LEVEL)
         response = await self._query_pages.page(request, topology, deadline, user)

@@ -3,14 +3,16 @@
 import asyncio
 import random
 import secrets
+import threading
 import urllib.request
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeAlias
 
 import pytest
 from support.nodes import NodeProcess
 
-from ringhold import AsyncClient, ClientConfig, InvalidRequest, KeyNotFound, Record, RingholdError
+from ringhold import AsyncClient, Client, ClientConfig, InvalidRequest, KeyNotFound, Record, RingholdError
 
 CALLERS = 200
 CALLERS_APART = 50
@@ -186,3 +188,21 @@ async def test_an_expired_anchor_does_not_affect_other_callers(coalescing: Async
     refused = await outcome(coalescing.set("in the future", b"", anchor=1 << 40))
     assert refused[:3:2] == (InvalidRequest, "REQUEST_EXPIRED")
     await noise
+
+
+def test_threads_join_their_equalities(shared_three: Sequence[NodeProcess]) -> None:
+    """Each finds what it has just written, with fewer requests than one to each leader."""
+    index, threads, rounds = secrets.token_hex(4), 16, 10
+    with Client([node.grpc for node in shared_three], timeout=TIMEOUT_S) as client:
+        together = threading.Barrier(threads, timeout=TIMEOUT_S)
+
+        def is_found(number: int) -> bool:
+            version = client.set(f"{index}:{number}", "v", {index: f"x{number}"})
+            together.wait()
+            found = [(each.key.decode(), each.record.version) for each in client.find(index, f"x{number}")]
+            return found == [(f"{index}:{number}", version)]
+
+        before = calls_of(shared_three)
+        with ThreadPoolExecutor(threads) as pool:
+            assert all(list(pool.map(is_found, range(threads * rounds))))
+        assert calls_of(shared_three) - before < threads * rounds * (1 + 2.5)

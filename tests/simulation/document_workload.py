@@ -230,6 +230,7 @@ class DocumentClient(WorkloadClient):
             (self._write_one, 30, "documents"),
             (self._retry, 10, "documents"),
             (self._find, 16, "documents"),
+            (self._find_together, 3, "joined_queries"),
             (self._query, 14, "planned_queries"),
             (self._look_up, 12, "unique_indexes"),
             (self._count_by_value, 4, "plain_indexes"),
@@ -637,6 +638,18 @@ class DocumentClient(WorkloadClient):
         await self.find(
             replace(self._random_query(), filter=self._maybe_filter()), self._rng.choice([4, 12, 200]), consistency
         )
+
+    async def _find_together(self) -> None:
+        """Equalities side by side, which the client joins, or else the gateways. Each is checked by its own times."""
+        rng = self._rng
+        name = rng.choice(NAMES if self._draw.has("plain_indexes") else ("plain", CONTESTED))
+
+        async def find(text: str) -> None:
+            await asyncio.sleep(rng.choice([0, 0, rng.uniform(0, 0.01)]))
+            await self.find(IndexQuery((Selection(name, (text,)),)), 200)
+
+        await asyncio.gather(*map(find, rng.choices(TEXTS, k=8)))
+        self._trace.count("joined equalities", any(each.was_joined for each in self._traffic.shapes.values()))
 
     async def _query(self) -> None:
         query = PlannedQuery.draw(self._rng, TEXTS, self._address())

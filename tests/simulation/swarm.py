@@ -83,6 +83,7 @@ FEATURES: Mapping[str, Feature] = {
     "steady_writes": Feature(0.25, excludes=("previous_level",)),
     # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
     "first_level": Feature(0.08),
+    "joined_queries": Feature(0.4, needs=("documents",)),
 }
 """Each row comes after those that it names."""
 

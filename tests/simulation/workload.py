@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from ringhold.api._internal.wire import commands
+from ringhold.api.client._async.flow import run_in_flow
 from ringhold.api.client._core.calls import (
     AllEnded,
     AttemptFailed,
@@ -25,6 +26,7 @@ from ringhold.api.client._core.calls import (
 )
 from ringhold.api.client._core.client_core import ClientCore, Pages
 from ringhold.api.client._core.config import ClientConfig
+from ringhold.api.client._core.window import Traffic
 from ringhold.api.client._core.wire import query_request, resolve_request
 from ringhold.api.client.operations import Consistency, Delete, Get, Operation, Set
 from ringhold.api.client.results import Match, Record, Resolution
@@ -100,6 +102,7 @@ class WorkloadClient:
         self._history = history
         self._trace = trace
         self._core = self.new_core()
+        self._traffic = Traffic(now)
         self._recent_mutations: list[Mutation] = []
         self._settings = WorkloadSettings(0.1, 10.0, may_fail=True)
         self._kinds: Mapping[Callable[[], Any], int] = {
@@ -377,6 +380,8 @@ class WorkloadClient:
         return result
 
     async def _run_call(self, call: Call[Result]) -> Result:
+        if getattr(call, "lane", ""):
+            return await run_in_flow(self._traffic, call, self._run_call)
         effect = call.start(self._call_clock())
         while True:
             match effect:

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Sequence
 from operator import gt, itemgetter, lt
 from typing import NamedTuple, TypeAlias
 
+from ...proto.ringhold.v1.kv_pb2 import StoredMatches
+
 Match: TypeAlias = tuple[bytes, bytes]
 """(pair, stored row without its envelope; empty if no records were requested)."""
 
@@ -44,6 +46,12 @@ class Page(NamedTuple):
     matches: list[Match]
     more: bool
     resume: bytes | None
+
+
+def matches_in(stored: StoredMatches) -> list[Match]:
+    """A match whose row is missing has an empty one, which can't be decoded."""
+    pairs, rows = stored.pairs[:], stored.rows[:]
+    return list(zip(pairs, rows if len(rows) == len(pairs) else [b""] * len(pairs), strict=True))
 
 
 def response_bytes(matches: Iterable[Match]) -> int:

@@ -3,6 +3,7 @@
 A reader ignores further items, and fills in the defaults of missing ones. So a struct may grow only at its end.
 """
 
+from collections.abc import Sequence
 from typing import Annotated, TypeAlias, TypeVar
 
 import msgspec
@@ -28,6 +29,15 @@ class Cursor(msgspec.Struct, array_like=True, frozen=True):
     choice: Natural | None = None
     edge: bytes = b""
     is_backward: bool = False
+
+
+def criteria_checksum(
+    request: QueryRequest, canonical_filter: str, order: Sequence[bytes], *, descending: bool
+) -> bytes:
+    """Binds the page tokens of a Query to it."""
+    selection = [request.criteria.prefix, request.criteria.hash_tag, canonical_filter.encode()]
+    kind = "count of criteria" if request.count_only else "criteria"
+    return page_token.query_checksum("", kind, selection, order, descending=descending)
 
 
 def is_descending(request: QueryRequest) -> bool:

@@ -1,23 +1,69 @@
-"""Lets a call wait for its place in the window of its lane. See docs/internals/network.md.
+"""Lets a call join others (docs/internals/pages.md), and wait for its place in a window (docs/internals/network.md).
 
 No wait lasts longer than a share of the call's timeout, so a call that hangs, or is interrupted, can only delay others.
 """
 
 import asyncio
 from math import log2
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
-from ...errors import Overloaded, Reason, error_for
+from ...errors import TRANSIENT_ERRORS, Overloaded, Reason, RingholdError, error_for
 from .._core.calls import ATTEMPT_S_MIN, Call, Result
 from .._core.window import INTERVAL_S, PATIENCE_SHARE, Place, Traffic, Window
 from .connections import AsyncWakeup, may_wait_for_calls
 
 if TYPE_CHECKING:
+    from ..._internal.wire.joined_pages import Member
+    from ..._internal.wire.joining import Shape
+    from .._core.page_calls import PageCall
     from .run import AsyncRun
 
 
 async def run_in_flow(traffic: Traffic, call: Call[Result], run: "AsyncRun") -> Result:
     """Carries out a call that has a `lane`. Raises Overloaded if it is not sent, and else as `run`."""
+    page = cast("PageCall[Result]", call)
+    if call.may_be_joined and (member := page.as_member(traffic.shapes)) is not None:
+        shape = traffic.shapes.get(member.shape)
+        if shape is not None and not shape.owes and (not shape.is_busy or may_wait_for_calls(run_in_flow)):
+            return await _run_in_party(traffic, page, run, shape, member)
+    return await _run_in_window(traffic, call, run)
+
+
+async def _run_in_party(
+    traffic: Traffic, call: "PageCall[Result]", run: "AsyncRun", shape: "Shape", member: "Member"
+) -> Result:
+    signal, began_at = AsyncWakeup(), traffic.now()
+    member.wake = signal.set
+    if shape.try_join(member):
+        await signal.sleep(shape.patience_s(call.timeout_s))
+    else:
+        is_busy, party = shape.is_busy, shape.new_party(member)
+        try:
+            if is_busy:
+                await asyncio.sleep(0)  # the members of the last party have just been woken too
+                if party.should_collect:
+                    await signal.sleep(party.collecting_s(call.timeout_s))
+                call.spend((collected_at := traffic.now()) - began_at)
+                began_at = collected_at
+            if len(members := party.close()) == 1:
+                return await _run_in_window(traffic, call, run)
+            try:
+                await _run_in_window(traffic, call.for_party(party, members), run)
+            except RingholdError as error:
+                party.fail(error)
+                if isinstance(error, TRANSIENT_ERRORS):  # any other may be due to the value of another member
+                    raise
+        finally:
+            party.end()
+    if member.answer is not None:
+        return call.result_of(*member.answer)
+    if member.refusal is not None:
+        raise member.refusal
+    call.spend(traffic.now() - began_at)
+    return await _run_in_window(traffic, call, run)
+
+
+async def _run_in_window(traffic: Traffic, call: Call[Result], run: "AsyncRun") -> Result:
     window, place, now = traffic.windows[call.lane], Place(call.timeout_s), traffic.now()
     try:
         if not window.try_begin(place, now) and may_wait_for_calls(run_in_flow):

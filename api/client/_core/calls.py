@@ -206,6 +206,9 @@ class Call(ABC, Generic[Result]):
     lane = ""
     """The window in which the call has yet to get a place (window.py). Empty if it needs none."""
 
+    may_be_joined = False
+    """Only a PageCall may."""
+
     _window: Window | None = None
     _deadline = 0.0
     _rounds = 0

@@ -70,7 +70,8 @@ class ClientConfig:
 
     coalesce: bool = True
     """Whether concurrent get, set and delete operations of an AsyncClient share calls to a node. If false, each is a
-    call of its own: over gRPC it costs several times the CPU, but no slow operation in the same call delays it."""
+    call of its own: over gRPC it costs several times the CPU, but no slow operation in the same call delays it.
+    It also lets both clients join concurrent equalities on an index into one request."""
 
     coalesced_operations_max: int = 256
     """Operations in one shared call. Nodes accept 1,000. Raising it: less CPU per operation, but all of them wait for

@@ -5,13 +5,16 @@ shares only if they have each partition exactly once (P4, P5). It asks a busy le
 unusual, it drops the shares and asks a gateway, which knows how to wait for a leader. See docs/internals/pages.md.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
+from functools import partial
 from typing import Any, TypeAlias
 
 from ....ring.topology import group_of_partition
 from ..._internal.indexes.selections import has_shares
 from ..._internal.wire import page_token
-from ..._internal.wire.merge import VALUE_END, InvalidAnswer, Match, NodeMatches, merge_page
+from ..._internal.wire.joined_pages import Member, joined_request, member_of
+from ..._internal.wire.joining import Party, Shape, observe
+from ..._internal.wire.merge import VALUE_END, InvalidAnswer, Match, NodeMatches, matches_in, merge_page
 from ..._internal.wire.positions import Cursor, edge_after, is_descending, token_of
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, Reason, RingholdError
@@ -35,7 +38,7 @@ from .calls import (
     SendRequest,
 )
 from .page_routes import AnyPageRequest, DirectedPageCall, directing_key, observe_claims
-from .stored_pages import matches_in
+from .split_batch import NODE_LIMITS
 from .wire import PageResponse
 
 LEADERS_MAX = 16
@@ -72,11 +75,24 @@ class PageCall(ReadCall[Result]):
         attempt_timeout_s = context.config.bulk_attempt_timeout_s
         super().__init__(context, None, timeout_s, request, accept, attempt_timeout_s=attempt_timeout_s)
         self._query = request
-        self._accept = accept
+        self.result_of = self._accept = accept
         self._leaders: Sequence[str] = ()
         """Those whose shares are missing. Empty if a gateway is to be asked."""
         self._shares: list[Any] = []
         self._share_timeout_s = context.config.attempt_timeout_s
+        self.may_be_joined = context.config.coalesce
+
+    def as_member(self, shapes: dict[Hashable, Shape]) -> Member | None:
+        """None unless it is an equality. If the call then asks alone, `shapes` learns from its answer."""
+        if (member := member_of(self._query, self._timeout_s)) is not None:
+            self._accept = self._parse = partial(_observed, partial(observe, shapes, member), self._accept)
+        return member
+
+    def for_party(self, party: Party, members: Sequence[Member]) -> Call[None]:
+        """The call that asks for all members. It takes shares or a gateway, as any other."""
+        request = joined_request(members, NODE_LIMITS.page_items_max)
+        accept = partial(_observed, party.accept, lambda *_: None)
+        return PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
 
     def start(self, now: float) -> Effect[Result]:
         context, offer = self._context, self._context.share_offer
@@ -160,6 +176,18 @@ class PageCall(ReadCall[Result]):
         return super()._handle_response(response, now)
 
 
+def _observed(
+    observer: Callable[[Any, Sequence[Match]], None],
+    accept: Callable[..., Result],
+    response: Any,
+    matches: Sequence[Match] | None = None,
+) -> Result:
+    if matches is None and response.HasField("stored"):
+        matches = matches_in(response.stored)
+    observer(response, matches or ())
+    return accept(response, matches)
+
+
 def has_each_partition_once(shares: Sequence[PageResponse], partitions: int) -> bool:
     named: list[int] = []
     for each in shares:
@@ -187,6 +215,8 @@ def merge_shares(query: AnyPageRequest, shares: Sequence[Any]) -> MergedPage | N
     response = type(first)()
     response.topology_epoch = epoch
     response.examined = examined
+    if not isinstance(first, kv_pb2.ScanResponse):  # all have read the same index, but 0.3.0 makes no offer
+        response.join_offer = max([each.join_offer for each in shares])
     if is_of_index:
         response.is_compound = first.is_compound
     if isinstance(query, QueryRequest):

@@ -22,7 +22,7 @@ from xxhash import xxh32_digest
 
 from ..._internal.arguments import check_bool, check_int, check_str
 from ..._internal.documents.json_forms import parse_token, token_text
-from ..._internal.wire.merge import VALUE_END
+from ..._internal.wire.merge import VALUE_END, matches_in
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Consistency, consistency_of
@@ -174,7 +174,7 @@ class Pages:
     def _items_in(self, page: Any, merged: Sequence[tuple[bytes, bytes]] | None) -> list[Any]:
         stored_pages = _stored_pages()
         if merged is None and page.HasField("stored"):
-            merged = stored_pages.matches_in(page.stored)
+            merged = matches_in(page.stored)
         if merged is None:
             return wire.items_of(self._query, page)
         items: list[Any] = stored_pages.stored_items(self._query, page, merged)

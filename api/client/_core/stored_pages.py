@@ -52,12 +52,6 @@ def _decoded_on_demand(slot: Any) -> property:
 Record.indexes = _decoded_on_demand(vars(Record)["indexes"])  # type: ignore[assignment, misc]
 
 
-def matches_in(stored: kv_pb2.StoredMatches) -> list[StoredMatch]:
-    """A match whose row is missing has an empty one, which can't be decoded."""
-    pairs, rows = stored.pairs[:], stored.rows[:]
-    return list(zip(pairs, rows if len(rows) == len(pairs) else [b""] * len(pairs), strict=True))
-
-
 def stored_items(query: wire.PageRequest, page: wire.PageResponse, matches: Iterable[StoredMatch]) -> list[Any]:
     """The keys, records or matches of a page, as `wire.items_of` returns them. Raises RingholdError."""
     stale, behind_ms = page.stale, wire.behind_ms_of(page)

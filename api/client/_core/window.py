@@ -7,9 +7,12 @@ nothing iterates over one. A race between threads can only let one more call run
 """
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from math import inf
-from typing import Final
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from ..._internal.wire.joining import Shape
 
 LIMITS_BY_LANE: Final = {"queries": (1, 4), "lookups": (8, 64), "writes": (16, 64)}
 """The lowest and the initial limit. A query asks all leaders, a lookup one. Writes need company to share a sync."""
@@ -208,4 +211,6 @@ class Traffic:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self.now = now
+        self.shapes: dict[Hashable, Shape] = {}
+        """Of the equalities that may be joined."""
         self.windows = {lane: Window(*limits) for lane, limits in LIMITS_BY_LANE.items()}

@@ -21,6 +21,7 @@ from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_with_pre
 from ..records import fill_record
 from .counts import count_page
 from .coverage import Coverage, Reading, groups_of, reading_of
+from .joins import may_be_joined
 from .key_walk import WALKS_LEVEL, is_walk
 from .pipeline import Pipeline
 from .plans import Plan
@@ -70,6 +71,8 @@ async def index_page(
     found = await pipeline.page(selection, spec, asking)
     describe(response, found, plan, topology, checksum)
     response.is_compound = fields > 1
+    if may_be_joined(selection, asking):
+        response.join_offer = b"\x01"
     if found.page.more:
         response.next_page_token = page_token.after_page(found.page, checksum)
     if request.stored_format:

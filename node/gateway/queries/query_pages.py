@@ -16,7 +16,7 @@ from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.values.paths import path_text
 from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import Match
-from ....api._internal.wire.positions import Cursor, edge_after, position_in, token_of
+from ....api._internal.wire.positions import Cursor, criteria_checksum, edge_after, position_in, token_of
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
@@ -31,6 +31,7 @@ from .criteria_plans import Preferences, QueryPlan
 from .field_bounds import Scope
 from .index_advice import advice_on
 from .index_choice import NO_ORDER, Order, own_path, parse_order
+from .joins import may_be_joined
 from .key_walk import is_walk
 from .pipeline import Pipeline
 from .planner import Planner
@@ -49,11 +50,8 @@ def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> Non
 
 
 def checksum_of(request: queries_pb2.QueryRequest, order: Order) -> bytes:
-    criteria = request.criteria
-    selection = [criteria.prefix, criteria.hash_tag, parse_filter(criteria.filter or "{}").text.encode()]
-    fields = [str(each).encode() for each in order.fields]
-    kind = "count of criteria" if request.count_only else "criteria"
-    return page_token.query_checksum("", kind, selection, fields, descending=order.descending)
+    text, fields = parse_filter(request.criteria.filter or "{}").text, [str(each).encode() for each in order.fields]
+    return criteria_checksum(request, text, fields, descending=order.descending)
 
 
 def from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:
@@ -132,6 +130,8 @@ class QueryPages:
             response.share.choice = planned.choice
         if request.stored_format:
             response.first_page_token = token_of(Cursor(planned.choice), call.checksum)
+        if may_be_joined(selection, call.asking):
+            response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
         if request.explain and access is not None:
             response.explanation.index = access.definition.name
             response.explanation.advice = advice_on(access, Scope().within(planned.filter.root))

@@ -1,5 +1,6 @@
 """A filter, on the next line an order, and then the fields of an index. The whole is also a token and a pair."""
 
+import json
 from contextlib import suppress
 from itertools import chain
 
@@ -7,14 +8,25 @@ from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire import page_token
+from ringhold.api._internal.wire.joined_pages import joined_request, member_of
 from ringhold.api._internal.wire.positions import Cursor, position_in
 from ringhold.api.errors import InvalidRequest
+from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ringhold.node.gateway.queries.counts import Begun
 from ringhold.node.gateway.queries.field_bounds import Scope
 from ringhold.node.gateway.queries.index_advice import advice_on, needs_index
 from ringhold.node.gateway.queries.index_choice import access_to, parse_order
 from ringhold.node.gateway.queries.walk_positions import SweepPosition, WalkPosition
 from ringhold.node.storage.keyspace import leading_fields
+
+
+def check_joined(text: str) -> None:
+    """What is taken for an equality means the same to the parser, alone and joined."""
+    if (member := member_of(QueryRequest(criteria={"filter": text}), None)) is not None:
+        record = json.dumps({member.field: member.value}, separators=(",", ":"), ensure_ascii=False)
+        with suppress(InvalidRequest):
+            assert parse_filter(text).text == record
+            assert parse_filter(joined_request([member], 100).criteria.filter).matches(record.encode())
 
 
 def check(data: bytes) -> None:
@@ -24,6 +36,7 @@ def check(data: bytes) -> None:
             position_in(page_token.encode(data, bytes(8)), bytes(8), kind)
     assert data.startswith(leading_fields(data, 2))
     wanted, order_line, *fields = (data.decode(errors="replace") + "\n").split("\n")
+    check_joined(wanted)
     try:
         root = Scope().within(parse_filter(wanted).root)
         order = parse_order(order_line.split())

@@ -13,6 +13,7 @@ from math import inf
 import pytest
 from support.busy_node import BusyNode, goodput, now, open_loop, reasons, timed
 from support.client_core import ENDPOINTS, PARTITIONS, core_with_topology, error, topology
+from support.polling import wait_for_progress
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Client, RingholdError, Set, Touch
@@ -55,7 +56,8 @@ class Querier:
                 case calls.SendAll(sends):
                     event = calls.AllEnded(await asyncio.gather(*map(self._send, sends)))
                 case calls.Sleep(seconds):
-                    event = await asyncio.sleep(seconds, calls.SleepEnded())
+                    await pass_time(seconds)
+                    event = calls.SleepEnded()
                 case _:
                     event = await self._send(effect)
             effect = call.handle(event, now())
@@ -145,8 +147,9 @@ async def test_calls_that_hang_delay_another_only_briefly():
 async def test_the_wait_counts_for_the_timeout_and_leaves_half_of_it():
     """The last call finds the window full throughout."""
     core, traffic = core_with_topology(), Traffic(now)
-    runs = [run_in_flow(traffic, page_of(core, 0.2), lambda call: asyncio.sleep(0.2, call.timeout_s)) for _ in range(5)]
-    assert await asyncio.gather(*runs) == pytest.approx([0.2] * 4 + [0.1], abs=0.002)
+    pages = [page_of(core, 0.2) for _ in range(5)]
+    await asyncio.gather(*(run_in_flow(traffic, call, lambda _: pass_time(0.2)) for call in pages))
+    assert [call.timeout_s for call in pages] == pytest.approx([0.2] * 4 + [0.1], abs=0.002)
 
 
 @virtual_time
@@ -155,7 +158,7 @@ async def test_a_cancelled_call_gives_back_its_place():
     client, rng = Querier(busy_nodes()), random.Random(1)
     tasks = [asyncio.ensure_future(client.query()) for _ in range(200)]
     for task in rng.sample(tasks, 150):
-        await asyncio.sleep(rng.choice([0, 0, 0.01]))
+        await pass_time(rng.choice([0, 0, 0.01]))
         task.cancel()
     await asyncio.wait(tasks)
     assert all(task.cancelled() or task.exception() is None for task in tasks)
@@ -212,8 +215,7 @@ def test_threads_wait_for_their_places(write):
 
         def hold():
             others = threads.map(write, [partial(int, number) for number in range(400)])
-            while len(write.window.waiting) < 40:
-                threading.Event().wait(0.001)
+            wait_for_progress(lambda: len(write.window.waiting) == 40, "all threads wait", 60)
             return others
 
         assert list(write(hold)) == list(range(400))

@@ -96,7 +96,7 @@ async def test_a_leader_refuses_queries_that_would_wait_too_long(gateway: str, m
             return await read(*arguments)
 
         async def query() -> None:
-            request = kv_pb2.GetByIndexRequest(index="i", equals=b"v")
+            request = kv_pb2.GetByIndexRequest(index="i", prefix=b"v")  # equalities would be joined
             await cluster.nodes[gateway].gateway.get_by_index(request, cluster.deadline)
 
         monkeypatch.setattr(queries, "_query", slow_read)

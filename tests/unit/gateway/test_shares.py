@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.client_core import set_request
 from support.small_cluster import PARTITIONS, small_cluster
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api.client._core import calls, page_calls
@@ -66,7 +66,8 @@ class CoreClient:
             if isinstance(effect, calls.SendAll):
                 event = calls.AllEnded(await asyncio.gather(*map(self._send, effect.sends)))
             elif isinstance(effect, calls.Sleep):
-                event = await asyncio.sleep(effect.seconds, calls.SleepEnded())
+                await pass_time(effect.seconds)
+                event = calls.SleepEnded()
             else:
                 event = await self._send(effect)
             effect = call.handle(event, now())

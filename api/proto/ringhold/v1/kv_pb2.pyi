@@ -479,7 +479,7 @@ class ValueCount(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., count: _Optional[int] = ...) -> None: ...
 
 class GetByIndexResponse(_message.Message):
-    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "is_compound", "stored", "offers_shares", "share", "claims", "walked", "is_within_prefix")
+    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "is_compound", "stored", "offers_shares", "share", "claims", "walked", "is_within_prefix", "join_offer")
     MATCHES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MISSING_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -497,6 +497,7 @@ class GetByIndexResponse(_message.Message):
     CLAIMS_FIELD_NUMBER: _ClassVar[int]
     WALKED_FIELD_NUMBER: _ClassVar[int]
     IS_WITHIN_PREFIX_FIELD_NUMBER: _ClassVar[int]
+    JOIN_OFFER_FIELD_NUMBER: _ClassVar[int]
     matches: _containers.RepeatedCompositeFieldContainer[Match]
     next_page_token: bytes
     missing_partitions: _containers.RepeatedScalarFieldContainer[int]
@@ -514,7 +515,8 @@ class GetByIndexResponse(_message.Message):
     claims: IndexClaims
     walked: WalkedKeys
     is_within_prefix: bool
-    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ..., is_within_prefix: bool = ...) -> None: ...
+    join_offer: bytes
+    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ..., is_within_prefix: bool = ..., join_offer: _Optional[bytes] = ...) -> None: ...
 
 class IndexClaims(_message.Message):
     __slots__ = ("name", "fields", "paths")

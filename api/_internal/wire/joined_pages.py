@@ -1,0 +1,179 @@
+"""Makes one request of equalities that differ only in their values, and divides its response among them.
+
+The request is an ordinary one for any of the values, so all rights and limits apply to it, and a leader needs to know
+nothing of this. A response that can't be divided with certainty is dropped. See docs/internals/pages.md.
+"""
+
+import re
+from collections.abc import Callable, Hashable, Sequence
+from typing import Any
+
+from ...errors import Overloaded
+from ...limits import KIB
+from ...proto.ringhold.v1 import kv_pb2, queries_pb2
+from ..indexes.index_values import COMPOUND, TYPED_START, split_fields
+from . import page_token
+from .merge import VALUE_END
+from .positions import criteria_checksum
+from .stored_rows import ESCAPED_ZERO, EXPIRING_KIND, HEAD, HEAD_BYTES, TTL_BYTES
+
+MEMBERS_MAX = 32
+FEW_MATCHES = 16
+FEW_BYTES = 16 * KIB
+"""A larger answer costs more to read than to ask for, so it gains little, and would delay the others."""
+
+REQUEST_BYTES_MAX = 384
+"""A larger request is sent alone. All values together stay within the limit of a filter."""
+
+JOINED_FIELDS = frozenset(
+    {"index", "equals", "select", "descending", "with_records", "criteria", "limit", "consistency", "stored_format"}
+)
+"""A request with any other field is sent alone, so that a new option is never joined by mistake."""
+
+_equality = re.compile(r'\{"([\w-]+)": ?(?:"([^"\\\x00-\x1f]*)"|(0|-?[1-9][0-9]{0,14}))\}').fullmatch
+
+
+class Member:
+    """A request for one `value`. Those with the same `shape` can be joined. `field` is that of a filter."""
+
+    answer: tuple[Any, list[Any]] | None = None
+    """Its response without items, and those. Unless it has that or a `refusal` when it is woken, it asks alone."""
+    refusal: Overloaded | None = None
+    wake: Callable[[], None] | None = None
+
+    def __init__(self, *, request: Any, shape: Hashable, value: bytes | str | int, field: str = "") -> None:
+        self.request = request
+        self.shape = shape
+        self.value = value
+        self.field = field
+
+    def has_only_joined_fields(self) -> bool:
+        """The same for all of a shape."""
+        is_stale = self.request.consistency == kv_pb2.CONSISTENCY_STALE
+        return not is_stale and all(field.name in JOINED_FIELDS for field, _ in self.request.ListFields())
+
+
+def member_of(request: Any, scope: Hashable) -> Member | None:
+    """None unless it is the first page of an equality. Only members with the same `scope` have the same shape."""
+    if request.shares or request.page_token or request.ByteSize() > REQUEST_BYTES_MAX:
+        return None
+    if isinstance(request, queries_pb2.QueryRequest):
+        if (found := _equality(request.criteria.filter)) is None:
+            return None
+        field, text, number = found.groups()
+        shape = scope, _without(request, request.criteria, "filter"), field, text is None
+        return Member(request=request, shape=shape, value=int(number) if text is None else text, field=field)
+    if not isinstance(request, kv_pb2.GetByIndexRequest):
+        return None
+    holder: Any = request
+    name = "equals"
+    if not request.HasField(name):
+        fields = request.select.fields
+        if not fields or len(values := fields[0].any_of.values) != 1 or not values[0].HasField("value"):
+            return None
+        holder, name = values[0], "value"
+    if (value := getattr(holder, name)).startswith(COMPOUND):
+        return None
+    # A node refuses a type that the field never has, but only if all values of the request are such.
+    tag = value[:1] if value >= TYPED_START else b""
+    return Member(request=request, shape=(scope, _without(request, holder, name), tag), value=value)
+
+
+def _without(request: Any, holder: Any, name: str) -> Hashable:
+    value = getattr(holder, name)
+    setattr(holder, name, value[:0])
+    try:
+        rest: bytes = request.SerializeToString()
+        return rest
+    finally:
+        setattr(holder, name, value)
+
+
+def joined_request(members: Sequence[Member], items_max: int) -> Any:
+    first, values = members[0], dict.fromkeys([each.value for each in members])
+    request = type(first.request)()
+    request.CopyFrom(first.request)
+    request.limit = min(items_max, FEW_MATCHES * (len(values) + 1))
+    if first.field:
+        listed = ",".join(map(_operand, values))
+        request.criteria.filter = f'{{"{first.field}":{{"$in":[{listed}]}}}}'
+        return request
+    fields = request.select.fields
+    any_of = (fields[0] if fields else fields.add()).any_of
+    any_of.ClearField("values")
+    add = any_of.values.add
+    for value in values:
+        add().value = value
+    return request
+
+
+def _operand(value: object) -> str:
+    """In canonical JSON. The text of a member has nothing to escape."""
+    return f'"{value}"' if isinstance(value, str) else repr(value)
+
+
+def is_small(response: Any, items: Sequence[Any], members: int = 1) -> bool:
+    """Whether it is the whole answer, was cheap, and comes from a node that offers to join such requests.
+
+    An item is a match as stored, or else a message. If more were examined, nobody knows for which member.
+    """
+    if not response.join_offer or response.next_page_token or response.examined > len(items):
+        return False
+    if len(items) > FEW_MATCHES * members:
+        return False
+    return sum([len(each[1]) if type(each) is tuple else each.ByteSize() for each in items]) <= FEW_BYTES * members
+
+
+def divide(members: Sequence[Member], response: Any, items: Sequence[Any]) -> bool:
+    """Gives each member the `answer` that it would have got alone. Returns False unless all have one."""
+    if not is_small(response, items, len(members) + 1):
+        return False
+    first = members[0]
+    by_value: dict[object, list[Any]] = {each.value: [] for each in members}
+    values = _field_values(first, items) if first.field else _index_values(items, response.is_compound)
+    for value, item in zip(values, items, strict=True):
+        # A record with an array is there once, for any number of members. And in Python, True equals 1.
+        if type(value) is not type(first.value) or value not in by_value:
+            return False
+        by_value[value].append(item)
+    response.ClearField("stored")
+    response.ClearField("records" if first.field else "matches")
+    limit = first.request.limit or FEW_MATCHES
+    fitting = [each for each in members if len(by_value[each.value]) <= limit]
+    for member in fitting:
+        own = type(response)()
+        own.CopyFrom(response)
+        own.examined = len(by_value[member.value])
+        if first.field and own.first_page_token:
+            text = f'{{"{member.field}":{_operand(member.value)}}}'
+            checksum = criteria_checksum(member.request, text, (), descending=False)
+            own.first_page_token = page_token.encode(response.join_offer, checksum)
+        member.answer = own, by_value[member.value]
+    return len(fitting) == len(members)
+
+
+def _index_values(items: Sequence[Any], is_compound: bool) -> list[Any]:
+    values = [
+        each[0].partition(VALUE_END)[0].replace(ESCAPED_ZERO, b"\x00") if type(each) is tuple else each.index_value
+        for each in items
+    ]
+    try:
+        return [split_fields(each)[0] for each in values] if is_compound else values
+    except ValueError:  # each member meets the damage when it asks alone
+        return [None] * len(values)
+
+
+def _field_values(member: Member, items: Sequence[Any]) -> list[Any]:
+    """As the nodes have read them. None for a record that can't be read in one step."""
+    from ..filters.parsing import parse_filter  # a program that only finds starts faster without it
+
+    read = parse_filter(f'{{"{member.field}":0}}').reader.read_at_once
+    texts = [_value_in(each[1]) if type(each) is tuple else each.value for each in items]
+    return [(read(text) or {}).get(member.field) for text in texts]
+
+
+def _value_in(row: bytes) -> bytes:
+    if len(row) < HEAD_BYTES:
+        return b""
+    kind, _, _, size = HEAD.unpack_from(row)
+    return row[HEAD_BYTES + size : -TTL_BYTES if kind == EXPIRING_KIND else None]

@@ -1,0 +1,177 @@
+"""Concurrent equalities share a request, and each gets what it would have got alone (P4)."""
+
+import asyncio
+import json
+from contextlib import asynccontextmanager
+from datetime import date
+
+import pytest
+from support.virtual_time import pass_time, virtual_time
+
+from ringhold import RingholdError, Set
+from ringhold.api._internal.wire import joining
+from ringhold.api.client._core import page_calls
+
+from .cluster import Cluster, World
+
+TEXTS = ["a", "A", "ab", "", "5", "5.0", "é\u2028\x7f", "2026-01-01", "nobody"]
+VALUES = [*TEXTS, "a\0", 'q"', 5, 0, -1, 1, 77]
+
+
+@asynccontextmanager
+async def shop(fields=("v",), **config):
+    cluster = Cluster(World(1, 3, has_slow_disks=False, limits={}, constants={}, client=config))
+    with cluster.installed():
+        await cluster.start()
+        async with cluster.client() as client:
+            await client.create_index("v", prefix="k", fields=list(fields))
+            stored = enumerate([each for each in (*VALUES, True) if each not in ("nobody", 77)] * 3)
+            await client.batch(Set(f"k{at}", json.dumps({"v": value, "n": -at})) for at, value in stored)
+            yield cluster, client
+    assert not cluster.failures
+
+
+def find(client, value, **options):
+    return client.find("v", value, **options)
+
+
+def query(client, value, **options):
+    return client.query({"v": value}, prefix="k", **options)
+
+
+async def outcome(results):
+    try:
+        found = [await anext(results, None)]
+        token = results.next_page_token
+        return found + [each async for each in results], token, results.examined
+    except RingholdError as error:
+        return error.reason
+
+
+def pages_read(cluster):
+    pages = [each.node.gateway.routes.pages for each in cluster._machines.values()]
+    return sum(each["all_partitions"] + each["share"] / 3 for each in pages)
+
+
+async def pages_when_together(cluster, ask, values):
+    """Checks that the outcomes are those of asking one after the other."""
+    alone = [await outcome(ask(value)) for value in values]
+    before = pages_read(cluster)
+    assert await asyncio.gather(*(outcome(ask(value)) for value in values * 4)) == alone * 4
+    return (pages_read(cluster) - before) / (4 * len(values))
+
+
+@pytest.mark.parametrize("way", ["shares", "many leaders", "gateways"])
+@virtual_time
+async def test_each_member_gets_its_own_answer(way, monkeypatch):
+    """Also its page token, and what was examined for it."""
+    monkeypatch.setattr(page_calls, "LEADERS_MAX", 16 if way == "shares" else 2)
+    async with shop(coalesce=way != "gateways") as (cluster, client):
+        most = 0.7 if way == "gateways" else 0.3
+        assert await pages_when_together(cluster, lambda value: find(client, value), VALUES) < most
+        assert await pages_when_together(cluster, lambda value: query(client, value), VALUES) < most
+        keys = {"with_records": False, "descending": True}
+        assert await pages_when_together(cluster, lambda value: find(client, value, **keys), VALUES) < most
+
+
+@pytest.mark.parametrize("fields", [("v", "n"), ("v:caseless",)])
+@virtual_time
+async def test_an_index_may_have_further_fields_or_a_conversion(fields):
+    """The client can't tell whose matches those of a converted value are."""
+    async with shop(fields) as (cluster, client):
+        pages = await pages_when_together(cluster, lambda value: find(client, value), TEXTS)
+        assert (pages < 0.3) == (len(fields) > 1)
+        await pages_when_together(cluster, lambda value: query(client, value), TEXTS)
+
+
+@virtual_time
+async def test_a_value_that_is_refused_alone_is_refused_among_others():
+    """A request for any of these values would be valid."""
+    async with shop() as (cluster, client):
+        assert await outcome(find(client, date.min)) == "QUERY_INVALID"
+        await pages_when_together(cluster, lambda value: find(client, value), [*TEXTS, date.min])
+
+
+async def make_caseless(client):
+    await client.drop_index("v")
+    await client.create_index("v", prefix="k", fields=["v:caseless"])
+
+
+SURPRISES = {
+    "an array": lambda client: client.set("k-", '{"v": ["A", "ab", 0, 1]}'),
+    "another spelling": lambda client: client.set("k-", '{"v": 1.0}'),
+    "more than the page size": lambda client: client.batch(Set(f"k-{at}", '{"v": "ab"}') for at in range(20)),
+    "more than all pages": lambda client: client.batch(Set(f"k-{at}", '{"v": "A"}') for at in range(300)),
+    "another definition": make_caseless,
+    "no index": lambda client: client.drop_index("v"),
+}
+
+
+@pytest.mark.filterwarnings("ignore::UserWarning")
+@pytest.mark.parametrize("surprise", SURPRISES)
+@virtual_time
+async def test_members_ask_alone_if_the_response_cant_be_divided(surprise):
+    """The earlier answers have promised that it could."""
+    async with shop() as (_, client):
+        asks = [(ask, value) for ask in (find, query) for value in VALUES]
+        for ask, value in asks:
+            await outcome(ask(client, value, page_size=20))
+        await SURPRISES[surprise](client)
+        together = await asyncio.gather(*(outcome(ask(client, value, page_size=20)) for ask, value in asks))
+        assert together == [await outcome(ask(client, value, page_size=20)) for ask, value in asks]
+
+
+@virtual_time
+async def test_the_others_go_on_if_the_first_member_is_cancelled():
+    """Before it has sent the request, or after."""
+    async with shop() as (_, client):
+        alone, now = [await outcome(find(client, value)) for value in TEXTS], asyncio.get_running_loop().time
+        for iterations in range(1, 6):
+            began_at, tasks = now(), [asyncio.ensure_future(outcome(find(client, value))) for value in TEXTS]
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            for task in tasks[:2]:
+                task.cancel()
+            assert await asyncio.gather(*tasks[2:]) == alone[2:]
+            assert now() - began_at < 1
+
+
+async def check_that_writes_are_found():
+    async with shop() as (_, client):
+        await outcome(find(client, "a"))
+        send_all = client._connections.send_all
+
+        async def with_late_responses(sends):
+            events = await send_all(sends)
+            await pass_time(0.5)
+            return events
+
+        client._connections.send_all = with_late_responses
+        earlier = asyncio.gather(*(outcome(find(client, "a")) for _ in range(4)))
+        await pass_time(0.1)
+        await client.set("k-", '{"v": "a"}')
+        keys = [each.key async for each in find(client, "a")]
+        await earlier
+    assert b"k-" in keys
+
+
+@virtual_time
+async def test_a_member_sees_what_was_written_before_its_call():
+    """A request for the same value is still in flight."""
+    await check_that_writes_are_found()
+
+
+@virtual_time
+async def test_that_check_fails_if_a_member_joins_a_request_in_flight(monkeypatch):
+    """The planted bug leaves a party open."""
+
+    def close(party):
+        party._asking = party.members
+        party._shape.sent.add(party)
+        if len(party.members) == 1:
+            party._shape.collecting = None
+        return party.members
+
+    monkeypatch.setattr(joining.Party, "close", close)
+    with pytest.raises(AssertionError, match="k-"):
+        await check_that_writes_are_found()

@@ -1,0 +1,81 @@
+"""A gateway joins the equalities of plain callers, and each keeps its own rights, limits and deadline."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+from support.client_core import set_request
+from support.small_cluster import small_cluster
+from support.virtual_time import virtual_time
+
+from ringhold.api._internal.access_rules import Permissions, Right
+from ringhold.api.errors import InvalidRequest, Overloaded, error_for
+from ringhold.api.limits import Limits
+from ringhold.api.proto.ringhold.v1 import kv_pb2
+
+READER = Permissions("u", {Right.READ: (b"",)})
+VALUES = [b"%d" % number for number in range(8)]
+
+
+async def asker(cluster, level=3):
+    cluster.topology = replace(cluster.topology, feature_level=level)
+    await cluster.store(*(set_request(b"k%d" % at, b"v", {"n": VALUES[at % 7]}) for at in range(21)))
+    gateway = cluster.nodes["a"].gateway
+
+    def ask(value, user=READER, **options):
+        request = kv_pb2.GetByIndexRequest(index="n", equals=value, with_records=True, **options)
+        return gateway.get_by_index(request, cluster.deadline, user)
+
+    return gateway, ask, [await ask(value) for value in VALUES]
+
+
+@pytest.mark.parametrize(("level", "joined"), [(1, 0), (3, 7)])
+@virtual_time
+async def test_plain_callers_get_the_same_responses(level, joined):
+    """The first is not delayed. Leaders of level 1 can't read several values."""
+    async with small_cluster() as cluster:
+        gateway, ask, alone = await asker(cluster, level)
+        assert (await asyncio.gather(*map(ask, VALUES)), gateway.joins.joined) == (alone, joined)
+
+
+@virtual_time
+async def test_a_user_that_has_just_lost_a_right_joins_nobody():
+    """Its earlier requests still run."""
+    async with small_cluster() as cluster:
+        _, ask, _ = await asker(cluster)
+        *_, last = await asyncio.gather(*map(ask, VALUES), ask(b"0", Permissions("u", {Right.READ: (b"k1",)})))
+        assert [each.key for each in last.matches] == [b"k14"]
+
+
+@virtual_time
+async def test_a_client_with_a_rate_limit_is_not_asked_to_join():
+    """Its requests would count as one."""
+    async with small_cluster() as cluster:
+        _, ask, _ = await asker(cluster)
+        assert (await ask(b"0", stored_format=1)).join_offer
+        assert not (await ask(b"0", replace(READER, requests_per_s_max=9), stored_format=1)).join_offer
+
+
+@virtual_time
+async def test_an_invalid_value_fails_only_its_own_request():
+    """It fails the joined one."""
+    async with small_cluster(limits=Limits(index_value_bytes_max=8)) as cluster:
+        _, ask, alone = await asker(cluster)
+        *others, last = await asyncio.gather(*map(ask, [*VALUES, b"x" * 9]), return_exceptions=True)
+        assert (others, type(last)) == (alone, InvalidRequest)
+
+
+@virtual_time
+async def test_members_dont_ask_alone_after_a_refusal():
+    """That would multiply the load (P13)."""
+    async with small_cluster() as cluster:
+        gateway, ask, _ = await asker(cluster)
+        asked = []
+
+        async def refuse(*arguments):
+            asked.append(arguments)
+            raise error_for("OVERLOADED", "busy")
+
+        gateway.local_queries.query = refuse
+        outcomes = await asyncio.gather(*map(ask, VALUES), return_exceptions=True)
+        assert (set(map(type, outcomes)), len(asked)) == ({Overloaded}, 2)
