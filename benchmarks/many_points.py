@@ -24,6 +24,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from ringhold.api import backup
 from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api.backup import contents
+from ringhold.api.backup.continuous.listings import TimelineReader
 from ringhold.api.backup.continuous.points import BackupPoint, PointId, PointSegment, SeriesHead, SeriesSummary
 from ringhold.api.backup.continuous.retention import CHECKED_SERIES
 from ringhold.api.backup.continuous.series import newest_point_after
@@ -229,8 +230,9 @@ def main() -> None:
             expect(newest_point_after(destination, last), None)
         with timed("`prune` of a day"):
             destination = backup.BackupDestination(place)
-            backups = backup.prunable_backups(destination, keep=DAYS - 1)
-            series = backup.prunable_series(destination, backups, abandoned_after=timedelta())
+            reader = TimelineReader(destination, ())
+            backups = backup.prunable_backups(destination, keep=DAYS - 1, _reader=reader)
+            series = backup.prunable_series(destination, backups, abandoned_after=timedelta(), _reader=reader)
             backup.remove_backups(destination, backups)
             backup.remove_series(destination, series)
         expect(sum(each.points for each in series), POINTS_A_DAY)

@@ -101,6 +101,7 @@ def prunable_backups(
     abandoned_after: timedelta = ABANDONED_AFTER,
     all_clusters: bool = False,
     events: BackupEvents | None = None,
+    _reader: TimelineReader | None = None,
 ) -> list[ListedBackup]:
     """The backups that `remove_backups` may remove, the newest first. Raises BackupError.
 
@@ -121,7 +122,7 @@ def prunable_backups(
     exempt = exempt_among(destination, backups, events, all_clusters=all_clusters)
     if not backups:
         return []
-    reader = TimelineReader(destination, complete_among(backups))
+    reader = _reader or TimelineReader(destination, ())
     store_now_s = destination.store.now_s()
     # A clock that is ahead must not shorten what is kept, and that of a local folder is this machine's.
     written_s = [each.written_s for each in backups if each.state is not BackupState.UNFINISHED]

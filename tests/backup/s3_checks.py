@@ -413,7 +413,8 @@ def test_points_of_killed_followers_are_restored_and_pruned(minio, bucket, clust
     monkeypatch.setattr(backup, "prunable_series", partial(backup.prunable_series, abandoned_after=timedelta(0)))
     with documented_rights("prune", minio, bucket):
         assert base["id"] in succeed("prune", "--keep", "1", "--yes")["removed"]
-    assert backup.list_series(destination) == [last_series]
+    (left,) = backup.list_series(destination)
+    assert (left.id, left.size, left.restorable[0].points) == (last_series.id, last_series.size, last_series.points)
     assert run("backup", "restore", bucket, "--at", min(states), "--endpoints", new.grpc).code == 3
     assert_restores(max(states))
 

@@ -139,13 +139,17 @@ def problems_of(
 
 
 def prunable_series(
-    destination: BackupDestination, pruned: Iterable[ListedBackup] = (), *, abandoned_after: timedelta = ABANDONED_AFTER
+    destination: BackupDestination,
+    pruned: Iterable[ListedBackup] = (),
+    *,
+    abandoned_after: timedelta = ABANDONED_AFTER,
+    _reader: TimelineReader | None = None,
 ) -> list[ListedSeries]:
     """The series that end before every backup that stays when `pruned` are removed. Raises BackupError.
 
     One that was written within `abandoned_after` stays, because a standby may not have applied it yet.
     """
-    reader = TimelineReader(destination, ())  # first, so that no series is seen without its base
+    reader = _reader or TimelineReader(destination, ())  # first, so that no series is seen without its base
     removed = {each.id for each in pruned}
     staying = [each for each in list_backups(destination) if each.id not in removed] if reader.series else []
     if not staying or any(each.manifest is None and each.state is not BackupState.UNFINISHED for each in staying):

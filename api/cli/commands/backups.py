@@ -238,14 +238,16 @@ def prune_backups(
     before them does. What a running restore reads stays too.
     """
     from ... import backup
+    from ...backup.continuous.listings import TimelineReader
 
     within = None if keep_within is None else parse_duration(keep_within)
     with opened(place, None) as destination:
+        reader = TimelineReader(destination, ())  # both steps need the heads of all series
         with shown_events() as events:
             found = backup.prunable_backups(
-                destination, keep=keep, keep_within=within, all_clusters=all_clusters, events=events
+                destination, keep=keep, keep_within=within, all_clusters=all_clusters, events=events, _reader=reader
             )
-        series = backup.prunable_series(destination, found)
+        series = backup.prunable_series(destination, found, _reader=reader)
         if (found or series) and not dry_run:
             if not yes:
                 what = f"{views.pruned_text(found, series)} with {size_text(views.pruned_size(found, series))}"
