@@ -20,6 +20,9 @@ from .settings import KIB, PRAGMAS, configure, connect
 from .tables import Statement
 
 KEYS_PER_SELECT_MAX = 64
+RANGES_PER_SELECT_MAX = 16
+JOINED_LIMIT_MAX = 16
+"""Short scans share a statement. That halves the time of a seek, but makes each key dearer."""
 WATCH_S = 0.5
 
 
@@ -82,7 +85,7 @@ class SqliteWriter:
         """
         self.commit([("BEGIN", ()), *[("PRAGMA incremental_vacuum(1)", ())] * pages])
 
-    def run(self, sql: str, values: Sequence[bytes | int | None] = ()) -> list[tuple[Any, ...]]:
+    def run(self, sql: str, values: Sequence[bytes | bytearray | int | None] = ()) -> list[tuple[Any, ...]]:
         """Queue a statement, wait for it and all earlier ones, and return its rows."""
         answers: SimpleQueue[Any] = SimpleQueue()
         self._thread.execute(sql, values, answers)
@@ -154,13 +157,28 @@ class SqliteReader:
             raise self._failure.record(engine_failure(error, self._folder)) from error
 
     def scan_keys(self, ranges: Sequence[KeyRange], limit: int, reverse: bool) -> list[list[bytes]]:
+        if len(ranges) > 1 and limit <= JOINED_LIMIT_MAX:
+            return self._scan_keys_together(ranges, limit, reverse)
         sql = tables.KEYS_DOWN if reverse else tables.KEYS_UP
         execute = self._cursor.execute
         self._failure.check()
         try:
-            return [[key for (key,) in execute(sql, (start, end, limit))] for start, end in ranges]
+            return [
+                [key for (key,) in execute(sql, (bytearray(start), bytearray(end), limit))] for start, end in ranges
+            ]
         except sqlite3.Error as error:
             raise self._failure.record(engine_failure(error, self._folder)) from error
+
+    def _scan_keys_together(self, ranges: Sequence[KeyRange], limit: int, reverse: bool) -> list[list[bytes]]:
+        found: list[list[bytes]] = [[] for _ in ranges]
+        for at in range(0, len(ranges), RANGES_PER_SELECT_MAX):
+            for position, key in self.rows(
+                *tables.select_keys(ranges[at : at + RANGES_PER_SELECT_MAX], limit, reverse)
+            ):
+                found[at + position].append(key)
+        for keys in filter(None, found):  # SQL promises no order for a union
+            keys.sort(reverse=reverse)
+        return found
 
     def scan_from(self, start: bytes, limit: int, bytes_max: int) -> list[Row]:
         """At most `limit` rows from `start` on. The last one is the first that exceeds `bytes_max`."""
@@ -193,7 +211,7 @@ class SqliteReader:
     def close(self) -> None:
         self._connection.close()
 
-    def rows(self, sql: str, values: Sequence[bytes | int | None] = ()) -> list[Any]:
+    def rows(self, sql: str, values: Sequence[bytes | bytearray | int | None] = ()) -> list[Any]:
         self._failure.check()
         try:
             return self._cursor.execute(sql, values).fetchall()

@@ -15,7 +15,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from ..engine import WriteBatch
+from ..engine import KeyRange, WriteBatch
 from .settings import PAGE_BYTES, configure, connect
 
 TABLE = "rows"
@@ -26,7 +26,8 @@ SMALL_VALUE_BYTES_MAX = 900
 INCREMENTAL = 2
 """The value of `PRAGMA auto_vacuum` with which `PRAGMA incremental_vacuum` can shorten the file."""
 
-Statement: TypeAlias = tuple[str, Sequence[bytes | int | None]]
+Statement: TypeAlias = tuple[str, Sequence[bytes | bytearray | int | None]]
+"""Python binds a bytearray at once, but looks for an adapter of bytes first. For a key, copying costs less."""
 
 # Integers sort before all blobs. With a function such as typeof(), each DELETE would copy its pages into a journal.
 _DELETE_LARGE = "WHEN old.value < x'' BEGIN DELETE FROM large WHERE id = old.value AND key = old.key; END"
@@ -124,7 +125,15 @@ def statements_of(batch: WriteBatch, large_ids: Iterator[int] | None) -> Iterato
 def select_many(keys: Sequence[bytes]) -> Statement:
     """A statement that returns one row, which starts with the values of the keys in their order."""
     size = _size_for(len(keys))
-    return _select_of(size), _padded(keys, size)
+    return _select_of(size), [*map(bytearray, keys), *[None] * (size - len(keys))]
+
+
+def select_keys(ranges: Sequence[KeyRange], limit: int, reverse: bool) -> Statement:
+    """A statement that returns the first keys of each range, each after the position of its range, in any order."""
+    values: list[bytearray | int] = []
+    for start, end in ranges:
+        values += bytearray(start), bytearray(end), limit
+    return _keys_of(len(ranges), reverse), values
 
 
 def changed_pages(batch: WriteBatch) -> int:
@@ -167,8 +176,17 @@ def _delete_of(size: int) -> str:
 
 @cache
 def _select_of(size: int) -> str:
-    """Takes half the time of `size` separate reads."""
-    return f"SELECT {','.join([f'({GET})'] * size)}"
+    """Takes half the time of `size` separate reads.
+
+    Python decodes the names of columns each time, so they are short.
+    """
+    return f"SELECT {','.join([f'({GET}) v'] * size)}"
+
+
+@cache
+def _keys_of(size: int, reverse: bool) -> str:
+    first = KEYS_DOWN if reverse else KEYS_UP
+    return " UNION ALL ".join(f"SELECT {at}, key FROM ({first})" for at in range(size))  # noqa: S608 - constants only
 
 
 def _chunks(rows: list[Any]) -> Iterator[list[Any]]:

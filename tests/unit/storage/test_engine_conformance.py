@@ -211,7 +211,8 @@ def test_scan_keys(engine: Engine) -> None:
     view = engine.snapshot()
     engine.write(batch_of((b"bb", b""), deletes=(b"c",)))
     ranges = [(b"c", b"e"), (b"a", b"d"), (b"x", b"z"), (b"d", b"a"), (b"", b"\xff"), (b"b", b"b"), (b"a", b"d")]
-    for limit, reverse in product((0, 1, 2, 9), (False, True)):
+    ranges *= 5  # more than one statement of SQLite takes
+    for limit, reverse in product((0, 1, 2, 9, 99), (False, True)):
         scans = [view.scan(start, end, limit=limit, reverse=reverse) for start, end in ranges]
         assert scans[1] == [(key, key * 2) for key in ([b"c", b"b", b"a"] if reverse else [b"a", b"b", b"c"])][:limit]
         assert view.scan_keys(ranges, limit=limit, reverse=reverse) == [[key for key, _ in rows] for rows in scans]
