@@ -35,6 +35,7 @@ from .queries import (
     verified_row,
 )
 from .query_spec import QuerySpec
+from .sieve import Sieve
 
 RECORD_WORK = 128
 KEY_WORK = 32
@@ -43,6 +44,9 @@ KEY_WORK = 32
 CHUNK_ROWS_MIN = 8
 CHUNK_ROWS_MAX = 256
 """The rows that a scan reads of one group at a time. A seek costs as much as testing a few."""
+
+SIEVED_AFTER_MISSES = 8
+"""The sieve makes a match dearer, so it is used only once the misses of a page exceed its matches by so many."""
 
 Candidate: TypeAlias = tuple[bytes, int, bytes | None]
 """(pair, its group, the stored row of its record)."""
@@ -60,6 +64,8 @@ class Examination:
         self._filter = spec.test.filter
         self._times = times
         self._rows_per_read = 1
+        self._sieve: Sieve | None = None
+        self._surplus_misses = 0
         self._yield_at = WORK_PER_STEP
         self.examined = 0
         self.rejected = 0
@@ -109,14 +115,17 @@ class Examination:
 
         It tests at least one, and all unless the work of the page is used up.
         """
+        positions: Sequence[int] = range(len(candidates))
+        if self._surplus_misses >= SIEVED_AFTER_MISSES:
+            positions = yield from self._sieved(candidates)
         spec, times, work = self._spec, self._times, self.work
         read_at_once = self._filter.reader.read_at_once
         test_flat = self._filter.test_flat
         scanned_tag = b"" if spec.source.index else spec.test.hash_tag  # an index query has skipped the other keys
         matches: list[Match] = []
-        tested = 0
-        for pair, group, stored in candidates:
-            tested += 1
+        tested = len(candidates)
+        for position in positions:
+            pair, group, stored = candidates[position]
             row: bytes | None = verified_row(group, stored)
             assert row is not None
             work += len(row) + RECORD_WORK
@@ -143,10 +152,26 @@ class Examination:
             if work >= self._yield_at:
                 yield self._take_work(work)
             if work >= TESTED_BYTES_PER_PAGE_MAX:
+                tested = position + 1
                 break
         self.work = work
+        self._surplus_misses += tested - 2 * len(matches)
         self.examined += tested
         return tested, matches
+
+    def _sieved(self, candidates: Sequence[Candidate]) -> Sliced[list[int]]:
+        """The positions of those that need the whole test."""
+        self._sieve = self._sieve or Sieve(self._filter)
+        positions: list[int] = []
+        count = per_slice(LOOKUP_WORK)
+        for start in range(0, len(candidates), count):
+            rows = [stored or b"" for _, _, stored in candidates[start : start + count]]
+            passing, work = self._sieve.passing(rows)
+            positions += [start + each for each in passing]
+            self.work += work + RECORD_WORK * (len(rows) - len(passing))
+            if self.work >= self._yield_at:
+                yield self._take_work(self.work)
+        return positions
 
     def _take_work(self, work: int) -> int:
         """The part of the page's `work` that was not yielded yet."""

@@ -10,10 +10,12 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from itertools import compress, zip_longest
+from itertools import compress, cycle, zip_longest
 from operator import itemgetter
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
+
+from msgspec.structs import replace
 
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
@@ -24,6 +26,7 @@ from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import (
     END,
     PREFIX_BYTES,
+    Bounds,
     leading_fields,
     row_key,
     split_component,
@@ -39,6 +42,9 @@ CHUNK_SPARE = 3
 
 LARGE_SHARE = 24
 """Groups exceed a share of this size by little, so their second scan is shorter than the first, not longer."""
+
+SPARSE_PAIRS_MAX = 7
+"""A range with at most so many pairs in each group is read together with others."""
 
 SEEK_WORK = 512
 PAIR_WORK = 64
@@ -362,12 +368,13 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
 
     A group is read further only while its next pair may be among them.
     """
-    chunk = share = min(spec.limits.matches_max + 1, -(-spec.limits.matches_max // max(1, len(groups))) + CHUNK_SPARE)
+    is_first_round = True
+    chunk = min(spec.limits.matches_max + 1, -(-spec.limits.matches_max // max(1, len(groups))) + CHUNK_SPARE)
     ranges = spec.source.stored_ranges(groups)
     skip, prefixes = spec.source.pair_offset(), spec.test.key_prefixes
     first_scans = None
     seeks_max = per_slice(SEEK_WORK)
-    if len(groups) < seeks_max and not (spec.test.where or prefixes or spec.test.hash_tag or times):
+    if len(groups) < seeks_max and _takes_each_pair(spec, times):
         first_scans = view.scan_keys(ranges, limit=chunk, reverse=spec.source.descending)
         if max(map(len, first_scans), default=0) < chunk:  # few matches: each group was read to its end
             pairs = [(key[skip:], group) for group, keys in zip(groups, first_scans, strict=True) for key in keys]
@@ -413,11 +420,15 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
         ):
             until = (max if spec.source.descending else min)(last_keys[group][skip:] for group in left)
             return [each for each in found if not _precedes(until, each[0], spec)], examined, until
-        is_first_large = chunk == share >= LARGE_SHARE and not spec.test.where and not spent.expired and not hidden
+        # After a large first round the page is nearly full.
+        is_first_large = (
+            is_first_round and chunk >= LARGE_SHARE and not spec.test.where and not spent.expired and not hidden
+        )
         chunk_max = (
             2 * per_slice(LOOKUP_WORK) if spec.test.where or spent.expired or hidden else spec.limits.matches_max + 1
         )
-        chunk, share = chunk // 3 if is_first_large else min(chunk * 2, chunk_max), 0
+        chunk = chunk // 3 if is_first_large else min(chunk * 2, chunk_max)
+        is_first_round = False
     return found, examined, b""
 
 
@@ -426,7 +437,12 @@ def _first_pairs_of_ranges(
 ) -> Sliced[tuple[list[GroupPair], int, bytes]]:
     """`_first_pairs` for one range after the other. They share all limits of the page."""
     found: list[GroupPair] = []
-    examined = 0
+    if len(groups) < per_slice(SEEK_WORK) and _takes_each_pair(spec, times):
+        found, unread = yield from _pairs_of_sparse_ranges(view, groups, spec)
+        if not unread or len(found) > spec.limits.matches_max:
+            return found[: spec.limits.matches_max + 1], len(found), b""
+        spec = spec.with_source(ranges=sorted(unread))
+    examined = len(found)
     skips_pairs = spec.test.where or spec.test.key_prefixes or spec.test.hash_tag
     parts = spec.parts()
     for part, following in zip_longest(parts, parts[1:]):
@@ -443,6 +459,34 @@ def _first_pairs_of_ranges(
             return found, examined, between if END in between else between + END
         yield range_work(groups, read)
     return found, examined, b""
+
+
+def _takes_each_pair(spec: QuerySpec, times: ReadTimes) -> bool:
+    if spec.test.where or spec.test.key_prefixes or spec.test.hash_tag:
+        return False
+    return not times or not any(each.has_expired_rows for each in times.values())
+
+
+def _pairs_of_sparse_ranges(
+    view: EngineView, groups: Sequence[int], spec: QuerySpec
+) -> Sliced[tuple[list[GroupPair], list[Bounds]]]:
+    """The pairs of the first ranges while these have few, as the values of an `$in` do, and the other ranges."""
+    source = spec.source
+    skip = source.pair_offset()
+    unread = source.ranges_in_order()
+    found: list[GroupPair] = []
+    count = 1  # if the ranges are dense, little is read in vain
+    while unread and groups and len(found) <= spec.limits.matches_max:
+        ranges = [each for bounds in unread[:count] for each in replace(source, bounds=bounds).stored_ranges(groups)]
+        scans = view.scan_keys(ranges, limit=SPARSE_PAIRS_MAX + 1, reverse=source.descending)
+        yield len(ranges) * SEEK_WORK + sum(map(len, scans)) * PAIR_WORK
+        if max(map(len, scans)) > SPARSE_PAIRS_MAX:
+            break
+        pairs = [(key[skip:], group) for group, keys in compress(zip(cycle(groups), scans), scans) for key in keys]
+        found += sorted(pairs, key=_pair_of, reverse=source.descending)
+        del unread[:count]
+        count = per_slice(SEEK_WORK * len(groups))
+    return found, unread
 
 
 def range_work(groups: Sequence[int], pairs: int) -> int:

@@ -69,6 +69,13 @@ class Source(Struct, frozen=True):
         value, end, _ = self.bounds.start.partition(END)
         return value + END if end and value + END <= self.bounds.end <= value + AFTER_END else None
 
+    def ranges_in_order(self) -> list[Bounds]:
+        """What is within `bounds` of the `ranges`, in the order of the matches."""
+        low, high = self.bounds
+        cut = [Bounds(max(start, low), min(end, high) if end and high else end or high) for start, end in self.ranges]
+        kept = [each for each in cut if not each.end or each.start < each.end]
+        return kept[::-1] if self.descending else kept
+
     def pair_offset(self) -> int:
         """The position of the pair in a stored key."""
         return PREFIX_BYTES + len(escape(self.index.encode())) if self.index else PREFIX_BYTES
@@ -153,13 +160,9 @@ class QuerySpec(Struct, frozen=True):
 
     def parts(self) -> list["QuerySpec"]:
         """One query for each of the ranges that are within the bounds, in the order of the matches."""
-        source = self.source
-        if not source.ranges:
+        if not self.source.ranges:
             return [self]
-        low, high = source.bounds
-        cut = [Bounds(max(start, low), min(end, high) if end and high else end or high) for start, end in source.ranges]
-        parts = [self.with_source(bounds=each, ranges=()) for each in cut if not each.end or each.start < each.end]
-        return parts[::-1] if source.descending else parts
+        return [self.with_source(bounds=each, ranges=()) for each in self.source.ranges_in_order()]
 
 
 def selected_entries(spec: QuerySpec) -> tuple[bytes, ...]:

@@ -60,6 +60,13 @@ class FieldReader:
         except (msgspec.DecodeError, UnicodeDecodeError, ArithmeticError):
             return None
 
+    def skim(self, values: Iterable[bytes]) -> list[Document] | None:
+        """What `read` gives for small values, except that some may be no documents to it. None if one is unusual."""
+        try:
+            return list(map(self._decode, values))  # type: ignore[arg-type]
+        except (msgspec.DecodeError, UnicodeDecodeError, ArithmeticError, RecursionError):
+            return None
+
     def read(self, value: bytes) -> Sliced[Document | None]:
         """None unless the value is a JSON object that an index of the latest rules would read.
 

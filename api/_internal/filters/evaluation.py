@@ -135,17 +135,21 @@ def _equals(operand: Operand, value: Any) -> Sliced[bool]:
     return True
 
 
-def compiled_flat(condition: Condition) -> FlatTest:
-    """The commonest filter without generators: comparisons that must all hold, of top-level fields without arrays."""
+def flat_comparisons(condition: Condition) -> list[tuple[str, ValueTest, int]]:
+    """The comparisons of top-level fields that must all hold and need no pause: (name, test of one value, its work)."""
     comparisons = []
     for part in condition.parts if isinstance(condition, And) else (condition,):
-        if not isinstance(part, Compare | OneOf | Prefix) or len(part.path) != 1:
-            return undecided
-        test, operands = _comparison(part)
-        if _folds(operands) or _needs_steps(operands):
-            return undecided
-        comparisons.append((part.path[0], test, _work_of(operands)))
-    if sum(work for _, _, work in comparisons) > _FLAT_WORK_MAX:
+        if isinstance(part, Compare | OneOf | Prefix) and len(part.path) == 1:
+            test, operands = _comparison(part)
+            if not _folds(operands) and not _needs_steps(operands):
+                comparisons.append((part.path[0], test, _work_of(operands)))
+    return comparisons if sum([work for _, _, work in comparisons]) <= _FLAT_WORK_MAX else []
+
+
+def compiled_flat(condition: Condition) -> FlatTest:
+    """The commonest filter without generators: only `flat_comparisons`, of fields without arrays."""
+    comparisons = flat_comparisons(condition)
+    if len(comparisons) < (len(condition.parts) if isinstance(condition, And) else 1):
         return undecided
 
     def all_hold(document: Document) -> tuple[bool | None, int]:

@@ -326,6 +326,7 @@ class ConditionParser:
             raise invalid_filter(f"a filter has at most {CONDITIONS_MAX} conditions; for many values, use $in")
 
 
+@lru_cache(maxsize=1_024)
 def parse_field_path(text: str) -> Path:
     if problem := why_no_path(text) or why_other_notation(text):
         raise invalid_filter(f"in the filter, {problem}")

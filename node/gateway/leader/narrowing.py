@@ -57,7 +57,9 @@ def narrowed(
         yield VALUE_WORK_BYTES * len(cut)
         spec = _with_ranges(spec, cut)
     if len(definition.fields) > 1 and (tests := _field_tests(allowed, source)):
-        spec = spec.with_test(entries=partial(_may_match, tests, COMPOUND if source.merged_fields else b""))
+        spec = spec.with_test(
+            entries=partial(_may_match, _needle(allowed), tests, COMPOUND if source.merged_fields else b"")
+        )
     return spec
 
 
@@ -121,11 +123,18 @@ def _field_tests(allowed: Mapping[int, Values], source: Source) -> list[FieldTes
     return tests
 
 
-def _may_match(tests: Sequence[FieldTest], missing_tag: bytes, pair: bytes) -> bool:
-    """A pair that lacks a field passes, so that the damage is met with its record."""
+def _needle(allowed: Mapping[int, Values]) -> bytes:
+    """Bytes that each pair with these values contains. Looking for them is faster than splitting the pair."""
+    points = [each.points for each in allowed.values() if each.count == 1 and each.are_points]
+    return max([escape(join_fields(each))[len(COMPOUND) : -len(END)] for each in points], key=len, default=b"")
+
+
+def _may_match(needle: bytes, tests: Sequence[FieldTest], missing_tag: bytes, pair: bytes) -> bool:
+    if pair.find(needle) < 0:
+        return False
     fields = escaped_fields(missing_tag + pair)
     for place, edges, has_null in tests:
-        if place >= len(fields) - 1:
+        if place >= len(fields) - 1:  # a damaged entry, which the scrub finds
             break
         if not (has_null if fields[place] == ESCAPED_NULL else bisect_right(edges, fields[place]) % 2):
             return False

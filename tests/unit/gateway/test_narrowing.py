@@ -29,7 +29,8 @@ class View:
 
     def __init__(self, rows):
         self._rows = rows
-        self.keys = self.records = 0
+        self.keys = set()
+        self.records = 0
 
     def get_many(self, keys):
         self.records += len(keys)
@@ -37,7 +38,7 @@ class View:
 
     def scan_keys(self, ranges, *, limit, reverse=False):
         found = [sorted((key for key in self._rows.rows if a <= key < b), reverse=reverse)[:limit] for a, b in ranges]
-        self.keys += sum(map(len, found))
+        self.keys.update(*found)
         return found
 
 
@@ -124,7 +125,7 @@ def reads(group, wanted, *order):
     """The numbers of matches, and of the keys and records that were read for them."""
     view = View(group.rows)
     pairs = all_pages(group, view, planned(group.definitions[0], wanted, order)[0], lambda: True)
-    return len(pairs), view.keys, view.records
+    return len(pairs), len(view.keys), view.records
 
 
 TEENS = {"$gte": 10, "$lt": 20}
@@ -159,6 +160,17 @@ def test_nothing_is_read_that_the_entries_rule_out(fields, wanted, order, expect
 )
 def test_conditions_may_be_met_by_different_elements(fields, document, wanted):
     assert reads(group_with(fields, [document]), wanted)[0] == 1
+
+
+@pytest.mark.parametrize("order", ["n", "-n"])
+@pytest.mark.parametrize("dense", [0, 4, 8])
+def test_sparse_ranges_join_dense_ones_in_order(order, dense):
+    numbers = [*range(9), *[dense] * 9]
+    group = group_with("n", [{"n": n} for n in numbers])
+    for limit in (3, 100):
+        spec, _ = planned(group.definitions[0], {"n": {"$in": [0, 2, 4, 6, 8]}}, [order], limit)
+        found = [numbers[int(pair.partition(END)[2])] for pair in all_pages(group, group.rows, spec, lambda: True)]
+        assert found == sorted((n for n in numbers if n % 2 == 0), reverse=order == "-n")
 
 
 @pytest.mark.parametrize(
