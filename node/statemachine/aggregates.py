@@ -187,8 +187,11 @@ class AggregatePage:
                 found = [key[skip:].partition(END)[2] for key in stored]
                 if not all(found):
                     raise RowsDamaged(group, "an index entry can't be read: it has no key")
+                wanted = found
+                if (may_match := spec.test.entries) is not None:
+                    wanted = list(compress(found, [may_match(key[skip:]) for key in stored]))
                 # Sorted runs make the last sort, which can't pause, several times faster.
-                keys |= dict.fromkeys(sorted(key for key in found if _is_within(key, bounds)))
+                keys |= dict.fromkeys(sorted(key for key in wanted if _is_within(key, bounds)))
                 entries += len(found)
                 size += sum(map(len, found))
                 # The next page would read the entries again, so a slow node must not end this one right after them.

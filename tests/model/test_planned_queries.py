@@ -174,6 +174,19 @@ async def test_a_range_uses_both_bounds_until_the_first_array_and_after_a_rebuil
         assert (await query().explain()).examined == 4
 
 
+@pytest.mark.parametrize("limits", [{}, {"page_examined_max": 3}])
+@virtual_time
+async def test_entries_are_tested_alike_for_pages_counts_and_aggregates(limits):
+    wanted = {"n": {"$gte": 10, "$lt": 50}, "rest": 1}
+    async with client_of(3, **limits) as client:
+        await client.create_index("i", fields=["n", "rest"])
+        await store(client, {f"{n:02}": {"n": n, "rest": n % 5} for n in range(60)})
+        for expected in (8, 9):
+            assert len(await keys_of(client.query(wanted))) == await client.query(wanted).count() == expected
+            assert (await client.aggregate({"n": {"$count": {}}}, filter=wanted)).total == {"n": expected}
+            await store(client, {"20": {"n": 20, "rest": [0, 1]}})
+
+
 @virtual_time
 async def test_the_rule_chooses_unique_then_equalities_and_sees_each_new_index():
     wanted = {"email": "3@x", "city": "Paris", "age": 3}

@@ -31,6 +31,9 @@ NO_SHARE = kv_pb2.PageShare()
 SHORT_MERGES_MAX = 0.01
 """SHORT_PAGES_MAX for shares. A client's iterator fetches what a short page lacks, so nodes read a sixth less."""
 
+SHORT_FILTERED_MERGES_MAX = 0.1
+"""With a filter, each match beyond the page may cost a node many records."""
+
 SHARES_CACHED_MAX = 8
 """The partitions that a node leads seldom change."""
 
@@ -59,7 +62,9 @@ async def read_share(coverage: Coverage, spec: QuerySpec, asking: Asking) -> Fou
     groups = coverage.local_queries.led(partitions)
     own = spec
     if groups:
-        short_max = SHORT_PAGES_MAX if spec.result.count_only else SHORT_MERGES_MAX
+        short_max = SHORT_MERGES_MAX if spec.test.filter is None else SHORT_FILTERED_MERGES_MAX
+        if spec.result.count_only:
+            short_max = SHORT_PAGES_MAX
         own = node_spec(spec, len(groups), partitions, min(asking.shares, partitions), short_max)
     timeout_s = asking.deadline - coverage.router.clock.now()
     try:
