@@ -183,7 +183,7 @@ async def test_entries_are_tested_alike_for_pages_counts_and_aggregates(limits):
         await store(client, {f"{n:02}": {"n": n, "rest": n % 5} for n in range(60)})
         for expected in (8, 9):
             assert len(await keys_of(client.query(wanted))) == await client.query(wanted).count() == expected
-            assert (await client.aggregate({"n": {"$count": {}}}, filter=wanted)).total == {"n": expected}
+            assert (await client.aggregate({"n": {"$count": {}}}, filter=wanted)).total.values == {"n": expected}
             await store(client, {"20": {"n": 20, "rest": [0, 1]}})
 
 

@@ -219,7 +219,11 @@ async def test_the_scan_of_a_sweep_notices_the_switch():
         await values_in(node)
         gateway = node.gateway
         query = kv_pb2.GetByIndexRequest(index="i", range={})
-        plan = await gateway._planner.run(query, gateway._topology(), soon(node), lambda plan: asyncio.sleep(0, plan))
+
+        async def unanswered(plan):
+            return plan
+
+        plan = await gateway._planner.run(query, gateway._topology(), soon(node), unanswered)
         await rebuilt(node)
         sweep = KeyWalk(coverage=gateway._coverage, selection=Selection(plan), deadline=soon(node))
         with pytest.raises(CatalogDiffers):

@@ -113,6 +113,7 @@ class CriteriaPlanning:
 
     def __init__(
         self,
+        *,
         criteria: queries_pb2.Criteria,
         topology: Topology,
         limits: Limits,

@@ -53,7 +53,7 @@ class NamedPlanning:
     """The `Planning` of one such call."""
 
     def __init__(
-        self, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits, user: Permissions | None
+        self, *, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits, user: Permissions | None
     ) -> None:
         self._request = request
         self._topology = topology

@@ -63,7 +63,8 @@ class Planner:
         user: Permissions | None = None,
     ) -> Awaitable[Answer]:
         """For a query that names its indexes."""
-        return self._until_agreed(NamedPlanning(request, topology, self._coverage.limits, user), answer, deadline)
+        planning = NamedPlanning(request=request, topology=topology, limits=self._coverage.limits, user=user)
+        return self._until_agreed(planning, answer, deadline)
 
     def run_criteria(
         self,
@@ -76,7 +77,9 @@ class Planner:
         preferences: Preferences = NO_PREFERENCES,
     ) -> Awaitable[Answer]:
         """For a query that leaves the index to the gateway. The user may read all keys with its prefix."""
-        planning = CriteriaPlanning(criteria, topology, self._coverage.limits, user, preferences)
+        planning = CriteriaPlanning(
+            criteria=criteria, topology=topology, limits=self._coverage.limits, user=user, preferences=preferences
+        )
         return self._until_agreed(planning, answer, deadline)
 
     async def declaration(self, name: str, topology: Topology, deadline: float) -> tuple[int, IndexDefinition] | None:
