@@ -86,7 +86,7 @@ def _wait_for_place(traffic: Traffic, window: Window, place: Place, failures: in
     check_s = INTERVAL_S * max(1.0, log2(1 + len(window.waiting) / window.limit))
     while place.began_at is None and not place.is_refused:
         if until - now < ATTEMPT_S_MIN:
-            window.stop_waiting(place)
+            window.stop_waiting(place, now)
             break
         signal.sleep(min(check_s, until - now))
         window.advance(now := traffic.now())

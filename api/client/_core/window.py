@@ -37,7 +37,7 @@ OPENING_FACTOR = 1.2
 RATE_SMOOTHING = 0.5
 
 PATIENCE_SHARE = 0.5
-"""A call that has waited for this share of its timeout runs regardless. So no call depends on the end of another."""
+"""A call that has waited for this share of its timeout ends its wait. So no call depends on the end of another."""
 RISES_MAX = 3
 HOPELESS_SHARE = 0.4
 SHEDDING_SHARE = 0.1
@@ -89,8 +89,9 @@ class Window:
         if not self.waiting and not self._is_shedding:
             self._forget_queue(now)
         self._timeout_s_max = max(self._timeout_s_max, place.timeout_s)
-        if failures != self._failures:  # the queue may grow because a node is lost, which must fail no call (P6)
-            self._failures, self._rises = failures, 0
+        if failures != self._failures and not self._do_nodes_refuse(now):
+            self._rises = 0  # the queue may grow because a node is lost, which must fail no call (P6)
+        self._failures = failures
         if (passed_s := now - self._interval_at) >= INTERVAL_S:
             self._end_interval(self._ended / passed_s, now)
         if self._is_shedding and self._has_no_room_for(place):
@@ -103,12 +104,7 @@ class Window:
     def advance(self, now: float) -> None:
         """Begins the calls for which there is room. Those that wait must call it in each INTERVAL_S."""
         is_stalled = now - self._moved_at >= (2 if self._is_shedding else 1) * INTERVAL_S
-        if (
-            is_stalled
-            and self.waiting
-            and len(self.running) >= self.limit
-            and now > self._refused_at + REFUSAL_MEMORY_S
-        ):
+        if is_stalled and self.waiting and len(self.running) >= self.limit and not self._do_nodes_refuse(now):
             # Overloaded nodes answer or refuse. These calls wait for something else, which the next may not need.
             self.limit = len(self.running) + min(self._stall_step, len(self.waiting))
             self._stall_step = min(4 * self._stall_step, 4 * len(self.running))
@@ -125,10 +121,13 @@ class Window:
         self._refused_at = now
         self.limit = max(self._lowest, min(self.limit, len(self.running)) - PLACES_PER_REFUSAL)
 
-    def stop_waiting(self, place: Place) -> None:
-        """The call has lost its patience. It runs beside the window, unless the load is being shed."""
+    def stop_waiting(self, place: Place, now: float) -> None:
+        """The call has lost its patience. It runs beside the window, unless that would add to an overload."""
         self.waiting.pop(place, None)
-        place.is_refused = self._is_shedding
+        place.is_refused = self._is_shedding or self._do_nodes_refuse(now)
+
+    def _do_nodes_refuse(self, now: float) -> bool:
+        return now <= self._refused_at + REFUSAL_MEMORY_S
 
     def leave(self, place: Place, now: float) -> None:
         place.has_left = True
@@ -163,7 +162,7 @@ class Window:
             self._rest_s = min(self._rest_s, median_s)
             if not self.waiting and self.limit > max(self._initial, 2 * used):
                 self.limit -= 1  # room that is not used is not proven
-        elif self.limit <= self._lowest and now > self._refused_at + REFUSAL_MEMORY_S:
+        elif self.limit <= self._lowest and not self._do_nodes_refuse(now):
             # This client is not the cause: the nodes are distant, or the calls are large.
             self._rest_s += (median_s - self._rest_s) / 4
         else:

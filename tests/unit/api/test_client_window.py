@@ -153,6 +153,15 @@ async def test_the_wait_counts_for_the_timeout_and_leaves_half_of_it():
 
 
 @virtual_time
+async def test_calls_that_have_lost_their_patience_dont_flood_nodes_that_refuse():
+    """They would only make the running ones miss their deadlines."""
+    core, traffic = core_with_topology(), Traffic(now)
+    traffic.windows["queries"].record_refusal(now())
+    runs = [partial(run_in_flow, traffic, page_of(core, 1), lambda _: pass_time(0.9)) for _ in range(3)]
+    assert [each.reason for each in await asyncio.gather(*map(timed, runs))] == ["OK", "OVERLOADED", "OVERLOADED"]
+
+
+@virtual_time
 async def test_a_cancelled_call_gives_back_its_place():
     """Whether it waits, has just been woken, or runs."""
     client, rng = Querier(busy_nodes()), random.Random(1)
