@@ -186,6 +186,7 @@ async def test_a_new_cluster_gets_everything_back(has_other_partitions):
         special = kv_pb2.SetRequest(key=b"j", value=b'{"a": 1}', indexes=[{"name": "e", "value": b"x"}], ttl_ms=60_000)
         await node.gateway.mutate(special, soon(node))
         await node.indexes.create(indexes_pb2.CreateIndexRequest(definition={"name": "d", "fields": ["a"]}), soon(node))
+        await pass_time(5)  # for its build, during which an instant would call it unready
         access = node.administration.access_commands
         await access.change_access(auth_pb2.ChangeAccessRequest(operations=operations), soon(node))
         begun, rules = await begin(node), node.access_rules
@@ -202,7 +203,7 @@ async def test_a_new_cluster_gets_everything_back(has_other_partitions):
         assert (await restore(node, records.values(), revisions)).restored == len(records)
         assert (await restore(node, records.values(), revisions)).unchanged == len(records)
         restored = await read(node, await begin(node))
-        assert 59_000 < restored[b"j"].ttl_ms <= records[b"j"].ttl_ms
+        assert records[b"j"].ttl_ms - 1_000 < restored[b"j"].ttl_ms <= records[b"j"].ttl_ms
         for each in (restored[b"j"], records[b"j"]):
             each.ttl_ms = 0
         assert restored == records

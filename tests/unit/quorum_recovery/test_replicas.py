@@ -1,6 +1,7 @@
 """After a recovery, surviving replicas with different logs agree, and keep all entries that were committed."""
 
 import asyncio
+from dataclasses import replace
 from random import Random
 
 from support.groups_cluster import GroupsCluster, groups_cluster
@@ -14,7 +15,7 @@ from ringhold.node.quorum_recovery.application import stage_plan
 from ringhold.node.quorum_recovery.inspection import inspect_replica
 from ringhold.node.quorum_recovery.planning import plan_recovery
 from ringhold.node.quorum_recovery.plans import GroupPlan, GroupVerdict, RecoveryPlan
-from ringhold.node.quorum_recovery.reports import NodeReport
+from ringhold.node.quorum_recovery.reports import ModeReport, NodeReport
 from ringhold.node.raft.configuration import Configuration
 from ringhold.node.statemachine.contract import load_state
 from ringhold.node.storage import keyspace
@@ -45,6 +46,8 @@ def plan_for(nodes: GroupsCluster, survivors: list[str]) -> RecoveryPlan:
 def recover(nodes: GroupsCluster, survivors: list[str]) -> GroupPlan:
     """Make a plan and apply it to the engines of the surviving nodes."""
     plan = plan_for(nodes, survivors)
+    mode = ModeReport(stored.GroupMode.KIND_NORMAL, step=7)
+    plan = replace(plan, topology=replace(plan.topology, feature_level=4), mode=mode)
     for node_id in survivors:
         engine = nodes.engine_of_crashed(node_id)
         engine.write(stage_plan(engine, node_id, plan))
@@ -113,6 +116,7 @@ async def recover_random_survivors(rng: Random) -> None:
         await eventually(nodes.is_settled)
         await eventually(lambda: all_applied(nodes))
         for node_id in survivors:
+            assert load_state(nodes[node_id].engine, GROUP).mode.step == 7
             assert kept <= rows_of(nodes[node_id].engine, GROUP).keys()
             assert content(nodes[node_id].engine) == content(nodes[survivors[0]].engine)
         await check_writes(nodes)
