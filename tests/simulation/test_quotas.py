@@ -347,7 +347,7 @@ async def test_no_build_begins_under_a_full_quota_except_in_a_standby():
             assert (caught.value.prefix, caught.value.bytes_max) == (b"q/", 10)
         assert await settled(node) == before
         standby = backups_pb2.ClusterMode(kind="KIND_STANDBY", step=1, request_id=bytes(REQUEST_BYTES))
-        await node.backups.modes.change(standby, node.topology_store.cluster_id, soon(node))
+        await node.backups.modes.change(standby, node.topology_store.topology, soon(node))
         await declare("new")
 
 
@@ -416,3 +416,30 @@ async def test_a_build_skips_no_records_while_those_that_it_fails_at_keep_changi
         await limit(node, b"q/", 9_300)
         await pass_time(LAG_S)
         assert ((await build_over_lists(node, b"q/")).state, len(left)) == (indexes_pb2.INDEX_STATE_READY, 1)
+
+
+@virtual_time
+async def test_a_standby_builds_beyond_its_quota():
+    async with cluster(1) as made:
+        await store(node := made.node(0), LISTS)
+        await limit(node, b"q/", 15_000)
+        await pass_time(LAG_S)
+        standby = backups_pb2.ClusterMode(kind="KIND_STANDBY", step=1, request_id=bytes(REQUEST_BYTES))
+        await node.backups.modes.change(standby, node.topology_store.topology, soon(node))
+        assert (await build_over_lists(node, b"q/")).state == indexes_pb2.INDEX_STATE_READY
+
+
+@virtual_time
+async def test_tallies_are_right_after_a_crash_during_or_after_copies():
+    async with cluster() as made:
+        await limit(node := made.node(0), b"q/", 10**6)
+        copying = made.machines[1]
+        for turn, delay_s in enumerate((0.0, 0.3, LAG_S), 1):
+            for partition in range(node.topology_store.topology.partitions):
+                copying.node.replication.replica_set.mark_damaged(group_of_partition(partition), "by the test")
+            await store(node, {b"q/%d%d" % (turn, number): bytes(6) for number in range(10)})
+            await pass_time(delay_s)
+            copying.crash(0.0, silently=True)
+            assert await used_after_boot(copying) == 100 * turn
+            assert sum(each.used_bytes for each in load_tallies(copying.engine, pytest.fail).values()) == 100 * turn
+        assert not made.failures
