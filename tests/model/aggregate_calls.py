@@ -1,8 +1,14 @@
 """The aggregate as a call of the model test."""
 
 import json
-from dataclasses import dataclass
+import random
+from dataclasses import dataclass, replace
 from typing import Any, Self
+
+from ringhold.api._internal.aggregates.notation import NamedAggregation
+from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.api.client._async.aggregates import fetch_aggregate
+from ringhold.api.client._core.query_pages import criteria_of
 
 from .aggregates import Invalid, Question
 from .calls import Session
@@ -22,15 +28,23 @@ class Aggregate(QuietQuery):
     prefix: bytes
     filter: str | None = None
     hash_tag: bytes | None = None
+    refuse_if: str | None = None
 
     @classmethod
     def draw(cls, palette: Palette) -> Self:
         dice = palette.dice
         indexed = json.dumps({dice.choice("unt"): {"$in": dice.few(INDEX_VALUES, 1, 5)}})
         wanted = indexed if dice.chance(0.4) else maybe_filter(dice)
-        return cls(Question.draw(dice), dice.choice(PREFIXES), wanted, dice.maybe(0.15, (b"a", b"b")))
+        question, prefix = Question.draw(dice), dice.choice(PREFIXES)
+        refuse_if = maybe_filter(random.Random(repr(question.arguments())), 0.25)
+        return cls(question, prefix, wanted, dice.maybe(0.15, (b"a", b"b")), refuse_if)
 
     async def send(self, session: Session) -> Any:
+        if self.refuse_if is not None:  # of the client's methods, only that of a collection sends it
+            named = NamedAggregation.parse(**self.question.arguments())
+            named = replace(named, aggregation=replace(named.aggregation, refuse_if=parse_filter(self.refuse_if)))
+            criteria = criteria_of(self.filter, self.prefix, self.hash_tag, allow_scan=True)
+            return repr(self.question.shown(await fetch_aggregate(session.client, criteria, named, None, None)))
         selection = {"filter": self.filter, "prefix": self.prefix, "hash_tag": self.hash_tag, "allow_scan": True}
         return repr(self.question.shown(await session.client.aggregate(**self.question.arguments(), **selection)))
 
@@ -40,6 +54,8 @@ class Aggregate(QuietQuery):
             for key, record in model.records.items()
             if key.startswith(self.prefix) and (self.hash_tag is None or b"{%s}" % self.hash_tag in key)
         ]
+        if self.refuse_if and any(matches(self.filter, each) and matches(self.refuse_if, each) for each in values):
+            return Refused("RECORD_NOT_AGGREGATABLE")
         try:
             return repr(self.question.answer(each for each in values if matches(self.filter, each)))
         except Invalid:

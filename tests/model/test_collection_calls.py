@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from functools import partial
+from itertools import product
 from typing import Annotated, ClassVar
 
 import msgspec
@@ -250,8 +251,6 @@ RIDES = {
 LOOKALIKES = (
     {"price": {"$lt": 1_000}},
     {"price": 500},
-    {"price": {"$gt": 999.5}},
-    {"price": {"$lt": 1_000.0}},
     {"rider": "user:ann"},
     {"rider": {"$in": ["user:ann", "user:bob"]}},
     {"rider": {"$prefix": "user:a"}},
@@ -298,6 +297,39 @@ async def test_an_operand_in_the_stored_form_selects_what_is_stored_so():
         with pytest.warns(UserWarning, match="serializer"), pytest.raises(ModelMismatch, match="form of another"):
             await rides.delete_range(prefix="", filter={"host": {"$ne": "z.com"}})
         assert await rides.count() == 2
+
+
+UNCLEAR = (
+    {"price": {"$gt": 9.5}},
+    {"price": {"$gte": 10.0}},
+    {"price": {"$gt": 9.5, "$lt": 5_000}},
+    {"price": {"$gt": {"$numberDecimal": "9.5"}}},
+    {"$nor": [{"price": {"$lt": 9.5}}]},
+    {"rider": {"$prefix": "u"}},
+    {"rider": {"$gte": "ul"}},
+)
+
+
+@pytest.mark.filterwarnings("ignore:.*as its serializer writes it")
+@virtual_time
+async def test_nothing_is_changed_if_two_readings_of_an_operand_select_different_records():
+    """They agree on all pages but the last."""
+    async with client_of(page_bytes_max=400) as client:
+        rides = client.collection(Ride, prefix="r/")
+        await rides.ensure_indexes()
+        dear = RIDES["2"].model_copy(update={"rider": "uma", "host": "a.at"})
+        await rides.batch([*(Set(key, dear) for key in "abcd"), Set("z", RIDES["1"])])
+        before = [each async for each in client.scan()]
+        patch = partial(rides.patch_matches, changes={"stops": ["x"]}, allow_scan=True)
+        changes = patch, partial(rides.delete_range, prefix=""), partial(rides.delete_matches, "host", whole_index=True)
+        for wanted, change in product(UNCLEAR, changes):
+            with pytest.raises(ModelMismatch, match="could mean the value or what is stored"):
+                await change(filter=wanted)
+        with pytest.raises(ModelMismatch, match="give a Decimal"):
+            await rides.delete_range(prefix="", filter={"price": {"$lt": 9.5}})
+        assert [each async for each in client.scan()] == before
+        assert await patch(filter={"$or": [{"price": {"$gt": 9.5}}, {"rider": "ann"}]}) == 5
+        assert await rides.delete_range(prefix="", filter={"price": {"$gt": 9.5}, "rider": "uma"}) == 4
 
 
 class Login(BaseModel):

@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from itertools import count, product
 from typing import ClassVar
 
@@ -10,7 +11,7 @@ from model.cluster import client_of, replaced
 from pydantic import BaseModel
 from support.virtual_time import virtual_time
 
-from ringhold import Between, Incomplete, Index, Set
+from ringhold import Between, Incomplete, Index, Set, Unsupported
 
 ACCOUNTS = 24
 
@@ -155,3 +156,26 @@ async def test_a_record_counts_as_it_loads_however_it_is_spelled_in_each_pass(sp
             waiting[:] = sequence
             await client.count()
             assert number_in(await call()) == 1 + ("true" in spellings), sequence
+
+
+@virtual_time
+async def test_below_the_level_an_aggregate_is_right_or_warns():
+    async with client_of() as client:
+        tasks = client.collection(Task, prefix="t/")
+        aggregate = partial(tasks.aggregate, {}, filter={"done": True}, allow_scan=True)
+        waiting = []
+
+        async def respell():
+            await client.set("t/1", f'{{"list": "a", "done": {waiting.pop() if waiting else "false"}}}')
+
+        between_requests(client, respell)
+        with replaced("VALUES_LEVEL", 99, "ringhold.node."), pytest.raises(Unsupported, match="feature level 99"):
+            await aggregate()  # a leader of 0.3.0 would ignore its `refuse_if`
+        with replaced("VALUES_LEVEL", 99):
+            for sequence in product(("false", '"no"'), repeat=3):
+                waiting[:] = sequence
+                assert (await aggregate()).total.count == 0, sequence
+            waiting.clear()
+            await tasks.set("other", Task(list="a", done=True))
+            with replaced("LOADED_CANDIDATES_MAX", 0), pytest.warns(UserWarning, match="unusual spelling"):
+                assert (await aggregate()).total.count == 1

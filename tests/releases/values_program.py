@@ -50,8 +50,8 @@ def use_collection(client):
         assert first.count() == rides.aggregate({}, filter=wanted).total.count == 2
         assert rides.patch_matches(wanted, {"line": "b"}) == 2
     assert rides.patch_matches({"rider": {"$gt": "m"}}, {"line": "c"}, allow_scan=True) == 3
-    assert rides.delete_range(prefix="", filter={"price": {"$gt": 250.5}}) == 1
-    assert rides.delete_range(prefix="", filter={"rider": {"$prefix": "user"}}) == 2
+    assert rides.delete_range(prefix="", filter={"price": {"$gt": 250}}) == 1
+    assert rides.delete_range(prefix="", filter={"rider": {"$prefix": "user:"}, "price": {"$gt": 0.5}}) == 2
 
 
 def use_patches(client):

@@ -101,6 +101,7 @@ from .collection_indexes import AsyncCollectionIndexes, AsyncPlannedPages
 from .collection_matches import (
     Counts,
     aggregate_in_nodes,
+    check_readings,
     count_tested,
     count_values,
     counted_by_nodes,
@@ -626,6 +627,7 @@ class AsyncCollection(Generic[Model]):
         records = self.client.scan(**options)
         is_meant = partial(SelectedEntries(self.model, ()).is_to_be_deleted, wanted)
         if not dry_run:
+            await check_readings(wanted, partial(self.client.scan, **options))
             deletion = AsyncDeletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
             return await deletion.run(lambda: pages_of(records))
         count = 0
@@ -943,6 +945,7 @@ class AsyncCollection(Generic[Model]):
         index = self._indexes.named(name)
         can_move = not index.is_one_value(query["value"])
         if not check_bool("dry_run", dry_run):
+            await check_readings(wanted, find)
             sweep = partial(walked, self.client, request, backwards, options.get("timeout"))
             deletion = AsyncDeletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
             return await deletion.run(lambda: pages_of(find()), sweep, can_move=can_move)
@@ -990,6 +993,7 @@ class AsyncCollection(Generic[Model]):
             return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
 
         async def run_pages(chosen: PlannedSelection) -> int:
+            await check_readings(wanted, partial(self._unordered(chosen, options), chosen.filter.sent))
             request.criteria.filter = chosen.criteria()["filter"]
             return await AsyncMatchPatches(
                 client=self.client, request=request, options=given, key_prefix=self.prefix, by_model=by_model

@@ -51,6 +51,14 @@ MOVING_RECORDS = (
     "run `ringhold cluster upgrade`"
 )
 
+LOADED_CANDIDATES_MAX = 10_000
+"""If the nodes can't test doubts as they add, the client adds up so many itself. More would take too long."""
+
+PASSING_SPELLINGS = (
+    "below feature level 4, this aggregate can misread a record that gets an unusual spelling meanwhile: "
+    "run `ringhold cluster upgrade`"
+)
+
 
 def record_of(item: Record | Match[Record]) -> Record:
     return item.record if isinstance(item, Match) else item
@@ -106,6 +114,13 @@ def walked(
         yield records
 
 
+def check_readings(wanted: ModelFilter, candidates: Callable[[], Results[Any]]) -> None:
+    """Raises ModelMismatch before the first change, if the two readings of an operand select different candidates."""
+    if wanted.unclear:
+        for each in candidates():
+            wanted.matches(record_of(each))
+
+
 def counted_by_nodes(wanted: ModelFilter, count: Callable[[str], Counts]) -> Counts | None:
     """None if the client must count. A record can come into doubt, or leave it, between any two passes.
 
@@ -139,7 +154,7 @@ def aggregate_in_nodes(
     fetch: Callable[["NamedAggregation"], "Aggregate"],
     count: Count,
 ) -> "Aggregate | None":
-    """None if a candidate is in doubt. The nodes test that as they add it, or below VALUES_LEVEL before and after."""
+    """None if the client must add. The nodes test for doubts as they add, or below VALUES_LEVEL before and after."""
     if (doubts := joined([wanted.doubts, *asked.doubts])) is None:
         return None
     named = asked.stored
@@ -147,18 +162,24 @@ def aggregate_in_nodes(
     if doubts:
         if (doubtful := wanted.among(doubts)) is None or len(text := text_of({"$or": doubts})) > DOUBTS_BYTES_MAX:
             return None
-        if client._core.routing.feature_level < VALUES_LEVEL and count(doubtful):
+        routing = client._core.routing
+        if routing.feature_level < VALUES_LEVEL and count(doubtful):
             return None
-        if client._core.routing.feature_level >= VALUES_LEVEL:  # a new client has learned it from that count
+        if routing.feature_level >= VALUES_LEVEL:  # a new client has learned it from that count
             named = replace(named, aggregation=replace(named.aggregation, refuse_if=parse_filter(text)))
             doubtful = None
+        elif count(text_of(wanted.written)) <= LOADED_CANDIDATES_MAX:
+            return None
     try:
         result = fetch(named)
     except Conflict as error:
         if error.reason != Reason.RECORD_NOT_AGGREGATABLE:  # else the model may still read the value
             raise
         return None
-    return None if doubtful and count(doubtful) else result
+    is_in_doubt = doubtful and count(doubtful)
+    if doubtful and not is_in_doubt:
+        warn_program(PASSING_SPELLINGS)
+    return None if is_in_doubt else result
 
 
 def count_tested(wanted: ModelFilter, count: Count, candidates: Callable[[], Iterator[list[Record]]]) -> int:

@@ -93,12 +93,13 @@ def warn_of_forms(uses: Sequence[tuple[FieldDescriptor, Any]]) -> list[ModelMism
     stored = [(field, meant) for field, meant in uses if isinstance(meant, Serialized)]
     for field in dict.fromkeys(field for field, meant in stored if meant.form is not Form.STORED):
         warn_of_stored_form(field)
-    clear = {field for field, meant in stored if meant.form is Form.LOOKALIKE}
+    clear = {field for field, meant in stored if meant.form is Form.LOOKALIKE and not field.has_other_unit}
     errors = []
     for field, meant in stored:
         if meant.form is Form.UNCLEAR and field not in clear:
+            remedy = "a Decimal in the unit of the object, or " if field.has_other_unit else ""
             problem = f"has a serializer, so {meant.written} could mean the value or what is stored"
-            errors.append(field.error(f"{problem}: give a whole value as the model writes it"))
+            errors.append(field.error(f"{problem}: give {remedy}a whole value as the model writes it"))
     return errors
 
 

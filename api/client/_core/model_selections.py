@@ -70,6 +70,8 @@ class Part:
     sent: Written
     as_written: Written
     doubts: list[Written] | None
+    as_shown: Test | None = None
+    """The other reading, where `test` takes an unclear operand for a stored form."""
 
 
 def joined(doubts: Sequence[list[Written] | None]) -> list[Written] | None:
@@ -99,9 +101,10 @@ class ModelFilter:
         self._is_indexed = is_indexed
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
-        self._unclear: list[Test] = []
+        self.unclear: list[ModelMismatch] = []
         whole = self._of_filter(checked_filter(given))
         self._test = whole.test
+        self._readings = whole.test, whole.as_shown or whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
         self.written = whole.sent
         self.doubts = whole.doubts
@@ -119,6 +122,7 @@ class ModelFilter:
             all_of([each.sent for each in parts]),
             all_of([each.as_written for each in parts]),
             joined([each.doubts for each in parts]),
+            partial(all_hold, [each.as_shown or each.test for each in parts]),
         )
 
     def _of_member(self, name: str, condition: Any) -> Part:
@@ -132,6 +136,7 @@ class ModelFilter:
             {name: [each.sent for each in parts]},
             {name: [each.as_written for each in parts]},
             joined([each.doubts for each in parts]),
+            partial(combine, [each.as_shown or each.test for each in parts]),
         )
 
     def _of_condition(self, name: str, condition: Any) -> Part:
@@ -140,16 +145,15 @@ class ModelFilter:
         test = tests.of_filter({name: condition})
         for field, _ in tests.uses:
             field.check_has_name()
-        if errors := warn_of_forms(tests.uses):
-            as_shown = ObjectTests(self._model).of_values({name: condition})
-            self._unclear.append(lambda value: _is_clear(errors[0], test(value), as_shown(value)))
+        self.unclear += (errors := warn_of_forms(tests.uses))
+        as_shown = ObjectTests(self._model).of_values({name: condition}) if errors else None
         warn_of_existence(tests.tested_for_none, condition)
         warn_of_case(self._model, name, condition)
         try:
             written = Translation(self._model).of_filter({name: condition})
         except NotStored as reason:
             self.unsent.append(reason)
-            return Part(test, {}, {}, None)
+            return Part(test, {}, {}, None, as_shown)
         operands = [(field, meant) for field, meant in tests.uses if meant is not None]
         if operands and all(isinstance(meant, Serialized) for _, meant in operands):
             test = _test_as_written(written, operands)
@@ -164,8 +168,8 @@ class ModelFilter:
                 is_day = type(on_the_clock(field, meant)[1]) is date
                 if (is_day or not is_equality) and misjudged_times(field, meant):
                     warn_of_bound(field.label)
-            return Part(test, written, written, doubts)
-        return Part(test, {} if doubts is None else {"$or": [written, *doubts]}, written, doubts)
+            return Part(test, written, written, doubts, as_shown)
+        return Part(test, {} if doubts is None else {"$or": [written, *doubts]}, written, doubts, as_shown)
 
     def _of_indexed(self, given: Mapping[str, Any]) -> Written:
         """Only the conditions that need no widening."""
@@ -242,8 +246,15 @@ class ModelFilter:
 
     def check_for_changes(self) -> None:
         """A warning comes too late if a fragment, taken for the stored form, deletes every record."""
-        for each in self._unclear:
-            self.require(each)
+        if self.unclear:
+            self._test = partial(all_hold, [self._has_one_reading, self._test])
+            self.doubts = None
+
+    def _has_one_reading(self, value: Any) -> bool:
+        as_written, as_shown = self._readings
+        if as_written(value) != as_shown(value):
+            raise self.unclear[0]
+        return True
 
     def as_in_0_3(self) -> "ModelFilter | None":
         """The same test, of the records that version 0.3.0 has selected. None if that gains nothing."""
@@ -262,12 +273,6 @@ class ModelFilter:
     def earlier_options(self) -> dict[str, Any]:
         """What version 0.3.0 has sent, to which its page tokens belong."""
         return {} if self._given is None else {"filter": earlier_filter(self._model, self._given) or self.sent}
-
-
-def _is_clear(error: ModelMismatch, holds_as_written: bool, holds_as_shown: bool) -> bool:
-    if holds_as_written and not holds_as_shown:
-        raise error
-    return True
 
 
 def _test_as_written(written: Written, operands: Sequence[tuple[FieldDescriptor, Any]]) -> Test:

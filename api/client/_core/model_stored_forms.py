@@ -29,7 +29,7 @@ class Form(Enum):
     OBJECT = "it is compared with the value of the object"
     STORED = "it is compared with what the model writes"
     LOOKALIKE = "the same, although it has the type of the field"
-    UNCLEAR = "the same for a read, but it does not begin like a stored value, so a change needs both readings"
+    UNCLEAR = "the same for a read, but it is no whole stored value, so a change needs both readings to agree"
 
 
 def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
@@ -42,6 +42,8 @@ def form_of(field: FieldDescriptor, relation: str, given: Any) -> Form:
     if isinstance(given, Mapping) and given.keys() in ({"$caseless"}, {"$numberDecimal"}):
         value = ConditionParser().operand(dict(given)).value
         given = value if isinstance(value, str) else int(value.to_integral(ROUND_UP)) if value.is_finite() else None
+        if given is not None and given != value and field.has_other_unit:
+            given = float(value)
     if type(given) is str and field.has_serializer and all(issubclass(each, SPELLED) for each in field.classes):
         stored = Form.STORED if field.classes.isdisjoint({datetime, Decimal}) else Form.LOOKALIKE
         return stored if _is_spelled_as_written(field, relation, given) else Form.OBJECT
@@ -86,8 +88,7 @@ def _of_text(field: FieldDescriptor, relation: str, given: str) -> Form:
     begins_alike = all(text.startswith(each) for each, text in rewritten)
     if not given or (begins_alike and relation in ("$prefix", "$lt", "$gte")):
         return Form.STORED
-    is_near = begins_alike or any(text.startswith(given[:-1] or given) for _, text in rewritten)
-    return Form.UNCLEAR if loaded == given != field.written(given) and not is_near else Form.LOOKALIKE
+    return Form.UNCLEAR if loaded == given != field.written(given) and not begins_alike else Form.LOOKALIKE
 
 
 def _of_number(field: FieldDescriptor, given: float) -> Form:
@@ -101,4 +102,7 @@ def _of_number(field: FieldDescriptor, given: float) -> Form:
         return Form.LOOKALIKE if is_converted and may_be_scaled and is_single else Form.OBJECT
     if not given and as_number(field.written(given)) == 0:
         return Form.STORED
-    return Form.LOOKALIKE
+    if isinstance(given, int):
+        return Form.LOOKALIKE
+    written = None if loaded is MISSING else as_number(field.written(loaded))  # no price is stored as 9.5 cents
+    return Form.LOOKALIKE if written is not None and math.isclose(written, given) else Form.UNCLEAR
