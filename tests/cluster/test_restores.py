@@ -192,16 +192,16 @@ def test_a_value_that_a_client_takes_meanwhile_stays_unique(client, destination,
     assert (summary["records"], summary["rejected"], states(client)) == (39, 1, {"n": "READY"})
 
 
-@pytest.mark.parametrize(("odd", "unique", "code"), [(b'{"n": 1}', True, 1), (b'{"n": {}}', False, 0)])
-def test_a_backup_with_a_failed_index_loses_no_record(client, destination, restore, odd, unique, code):
+@pytest.mark.parametrize(("odd", "unique"), [(b'{"n": 1}', True), (b'{"n": {}}', False)])
+def test_a_backup_with_a_failed_index_loses_no_record(client, destination, restore, odd, unique):
     """Whether or not the cluster has that index. Only if it is ready there, the restore is refused."""
     client.set("r/odd", odd)
     with suppress(Conflict):
         client.create_index("n", prefix="r/", fields=["n"], unique=unique)
     backup.create_backup(client, destination)
     for _ in ("with the index", "without it"):
-        summary = restore("--overwrite", code=code, says="can't take 1 of the records")
-        assert (summary["failed_indexes"], states(client)) == (["n"] * code, {"n": "FAILED"})
+        summary = restore("--overwrite", says="can't take 1 of the records")
+        assert (summary["failed_indexes"], states(client)) == ([], {"n": "FAILED"})
         assert values(client) == RECORDS | {b"r/odd": odd}
         client.drop_index("n", wait=False)
     client.drop_index("n")
@@ -214,8 +214,14 @@ def test_a_backup_with_a_failed_index_loses_no_record(client, destination, resto
 def test_an_index_whose_name_the_records_have_taken_does_not_keep_a_restore_from_its_end(client, destination, restore):
     record = ArchivedRecord(b"r/a", b"", 1, 1, entries=(("n", b"v"),))
     handmade_backup(destination, [[record]], records=1, indexes=[ArchivedIndex("n", b"r/", ("n",))])
-    assert restore("--overwrite", code=1, says="has explicit entries")["failed_indexes"] == ["n"]
+    assert restore("--overwrite", says="has explicit entries")["failed_indexes"] == []
     assert values(client) == {b"r/a": b""}
+
+
+def test_duplicates_fail_a_restore_unless_their_index_is_known_to_have_failed(destination, restore):
+    records = [ArchivedRecord(key, b'{"n": 1}', 1, 1) for key in (b"r/a", b"r/b")]
+    handmade_backup(destination, [records], records=2, indexes=[ArchivedIndex("n", b"r/", ("n",), unique=True)])
+    assert restore("--overwrite", code=1, says="can't take 1")["failed_indexes"] == ["n"]
 
 
 @pytest.mark.exhaustive
