@@ -1,7 +1,6 @@
 """Replicas of all versions must apply a command with grants alike, although only some take a short cut."""
 
-from unittest.mock import patch
-
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from support.record_group import START_MS, Group
@@ -49,5 +48,6 @@ def test_uncontested_writes_store_what_their_trials_would(commands):
     """Also under grants that no gateway makes."""
     found = outcomes_and_rows([TAKEN, *commands])
     assert found[0][0].results[0].version == 1
-    with patch.object(records, "are_uncontested", lambda *_: False):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(records, "are_uncontested", lambda *_: False)
         assert outcomes_and_rows([TAKEN, *commands]) == found
