@@ -199,7 +199,9 @@ def warn_of_escapes(request: Message) -> None:
 
 def keep_edits_at(feature_level: int, request: Message) -> None:
     """Gateways do the same, but a retry must stay the same request if the level is raised meanwhile (P3)."""
-    if feature_level and type(request) in _WITH_PATHS:
+    if type(request) not in _WITH_PATHS:
+        return
+    if feature_level:
         warn_of_escapes(request)
     for edits in edits_of(request):
         from ..._internal.documents.edits import fit_to_level  # a program without edits starts faster
