@@ -300,7 +300,7 @@ class Replica(Generic[Pending]):
         assert state is not None, "only a leader can transfer its leadership"
         assert target in self.configuration.voting_nodes
         assert target != self.node_id, "a leader transfers its leadership to itself"
-        state.transfer = LeadershipTransfer(target, now + self._at_least_a_response(TRANSFER_TIMEOUT_S))
+        state.transfer = LeadershipTransfer(target, now + self._at_least_a_response(TRANSFER_TIMEOUT_S, target))
         self._replicate(state, now)
         self._advance_transfer(state, now)
         return self._take_ready()
@@ -749,9 +749,10 @@ class Replica(Generic[Pending]):
     def _election_timeout_s(self) -> float:
         return self._at_least_a_response(ELECTION_TIMEOUT_S) * self._rng.uniform(1, 2)
 
-    def _at_least_a_response(self, timeout_s: float) -> float:
+    def _at_least_a_response(self, timeout_s: float, needed: str = "") -> float:
         """A timeout, made long enough for the responses of the other voters, which wait for their syncs."""
-        return max(timeout_s * self.support.timeout_factor, self.support.response_s(self.configuration, self.node_id))
+        response_s = self.support.response_s(self.configuration, self.node_id, needed)
+        return max(timeout_s * self.support.timeout_factor, response_s)
 
     def _campaign(self, now: float) -> None:
         """Asks for pre-votes (section 9.6), if this replica may become the leader now.

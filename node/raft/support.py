@@ -199,8 +199,8 @@ class Support:
                 self._disk_rooms[peer] = reported if heartbeat.HasField("disk_room_for_reads") else UNKNOWN_ROOM
         return is_restarted
 
-    def response_s(self, configuration: Configuration, own_id: str) -> float:
-        """How long the fastest quorum with this node needs to respond, by its disks. 0 if no quorum can respond."""
+    def response_s(self, configuration: Configuration, own_id: str, needed: str) -> float:
+        """How long the fastest quorum with this node, and the peer `needed`, takes to respond. 0 if no quorum can."""
 
         def sync_s(voter: str) -> float:
             if voter == own_id:
@@ -213,7 +213,8 @@ class Support:
         if slowest_s == inf:
             return 0.0
         # A candidate may be waiting for this node's vote, which must not be overtaken by its own campaign.
-        return min(SYNCS_PER_RESPONSE * max(slowest_s, self.usual_sync_s), RESPONSE_S_MAX)
+        slowest_s = max(slowest_s, self.usual_sync_s, self.usual_syncs_s.get(needed, 0.0))
+        return min(SYNCS_PER_RESPONSE * slowest_s, RESPONSE_S_MAX)
 
     def room_of(self, peer: str) -> DiskRoom:
         """What one of `full_disks` has reported last."""

@@ -13,7 +13,7 @@ from ringhold.api.errors import RingholdError, Unavailable
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.node.admin.replica_survey import survey_replicas
 from ringhold.node.replication.events import DiskState
-from ringhold.ring.topology import NodeState
+from ringhold.ring.topology import SYSTEM_GROUP, NodeState
 
 RECORDS = 8
 SLOW_S = (0.3, 0.5)
@@ -43,8 +43,8 @@ async def wait_for_disk(cluster: HealingCluster, name: str, state: DiskState) ->
     await pass_time(1)
 
 
-def leaderships_gained(cluster: HealingCluster) -> int:
-    return sum(machine.node.replication.transfers.leaderships_gained for machine in cluster.machines)
+def leaderships_gained(cluster: HealingCluster, without: str = "") -> int:
+    return sum(each.node.replication.transfers.leaderships_gained for each in cluster.machines if each.name != without)
 
 
 def test_a_node_that_stores_nothing_is_healed_and_returns() -> None:
@@ -249,5 +249,25 @@ def test_a_slow_majority_lets_a_fast_node_lead() -> None:
             machine.sync_s = (2, 2)
         await cluster.write_records(2 * RECORDS, timeout_s=40)
         await cluster.write_records(2 * RECORDS, timeout_s=10)
+
+    run(scenario, 3)
+
+
+@pytest.mark.long
+def test_a_transfer_waits_for_the_syncs_of_its_target() -> None:
+    """The disk of the preferred leader is slower than the timeout, but not ten times as slow as the others."""
+
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        for machine, sync_s in zip(cluster.machines, (0.1, 0.1, 0.8), strict=True):
+            machine.sync_s = (sync_s, sync_s)
+        led = set(cluster.node("n3").groups.led_groups) - {SYSTEM_GROUP}
+        cluster.kill("n3")
+        await cluster.write_records(RECORDS)
+        gained = leaderships_gained(cluster, without="n3")
+        cluster.machine("n3").boot()
+        await cluster.write_records(16 * RECORDS, timeout_s=10)
+        assert led <= set(cluster.node("n3").groups.led_groups)
+        assert leaderships_gained(cluster, without="n3") == gained
 
     run(scenario, 3)
