@@ -648,7 +648,16 @@ class DocumentClient(WorkloadClient):
             await asyncio.sleep(rng.choice([0, 0, rng.uniform(0, 0.01)]))
             await self.find(IndexQuery((Selection(name, (text,)),)), 200)
 
-        await asyncio.gather(*map(find, rng.choices(TEXTS, k=8)))
+        async def query(text: str) -> None:
+            await asyncio.sleep(rng.choice([0, 0, rng.uniform(0, 0.01)]))
+            await self._read_by_shares(PlannedQuery({"city": text}, b"order/", None, None), 200)
+
+        if self._draw.has("criteria") and name == NAMES[0]:
+            self._traffic.shapes.clear()  # one lax value among the matches would end the joining for the whole run
+            await query("nowhere")
+            await asyncio.gather(*map(query, rng.sample(TEXTS, 2) * 2))
+        else:
+            await asyncio.gather(*map(find, rng.choices(TEXTS, k=8)))
         self._trace.count("joined equalities", any(each.was_joined for each in self._traffic.shapes.values()))
 
     async def _query(self) -> None:
@@ -678,8 +687,10 @@ class DocumentClient(WorkloadClient):
         return None
 
     async def _query_by_shares(self) -> None:
-        query = PlannedQuery.draw(self._rng, TEXTS, self._address())
-        pages, began, records = query.pages(self._rng.choice([4, 200]), explain=False), self._now, []
+        await self._read_by_shares(PlannedQuery.draw(self._rng, TEXTS, self._address()), self._rng.choice([4, 200]))
+
+    async def _read_by_shares(self, query: PlannedQuery, page_size: int) -> None:
+        pages, began, records = query.pages(page_size, explain=False), self._now, []
         while (request := pages.next_request()) is not None:
             if (matches := await self._criteria_page(request, pages.accept)) is None:
                 return
