@@ -10,7 +10,8 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import RingholdError, Set
 from ringhold.api._internal.wire import joining
-from ringhold.api.client._core import page_calls
+from ringhold.api.client._core import calls, page_calls
+from ringhold.api.errors import error_for
 
 from .cluster import Cluster, World
 
@@ -134,6 +135,34 @@ async def test_the_others_go_on_if_the_first_member_is_cancelled():
                 task.cancel()
             assert await asyncio.gather(*tasks[2:]) == alone[2:]
             assert now() - began_at < 1
+
+
+@virtual_time
+async def test_a_member_that_has_lost_its_patience_still_gets_the_answer_of_its_party():
+    """The rest of its time is too short to ask again."""
+    async with shop(ask_leaders=False) as (_, client):
+        alone, send = [await outcome(find(client, value, timeout=1)) for value in TEXTS], client._connections.send
+
+        async def from_afar(request):
+            await pass_time(min(0.7, request.timeout_s))
+            return await send(request) if request.timeout_s > 0.7 else calls.AttemptFailed(error_for("NO_ANSWER", ""))
+
+        client._connections.send = from_afar
+        assert await asyncio.gather(*(outcome(find(client, value, timeout=1)) for value in TEXTS)) == alone
+
+
+@pytest.mark.parametrize("coalesce", [True, False])
+@virtual_time
+async def test_values_are_looked_up_by_their_claims_once_their_index_is_unique(coalesce):
+    """All partitions can miss a value that moves (P19), so a response for several values is not divided."""
+    async with shop(["n"], coalesce=coalesce) as (cluster, client):
+        asks = [lambda at: find(client, -at), lambda at: client.query({"n": -at}, prefix="k")]
+        before = [await outcome(ask(at)) for ask in asks for at in range(12)]
+        await client.drop_index("v")
+        await client.create_index("v", prefix="k", fields=["n"], unique=True)
+        after = await asyncio.gather(*(outcome(ask(at)) for ask in asks for at in range(12)))
+        assert [found for found, *_ in after] == [found for found, *_ in before]
+        assert sum(each.node.gateway.routes.pages["claim"] for each in cluster._machines.values()) == len(after)
 
 
 async def check_that_writes_are_found():

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, cast
 
 from ...errors import TRANSIENT_ERRORS, Overloaded, Reason, RingholdError, error_for
 from .._core.calls import ATTEMPT_S_MIN, Call, Result
-from .._core.window import INTERVAL_S, PATIENCE_SHARE, Place, Traffic, Window
+from .._core.window import INTERVAL_S, Place, Traffic, Window
 from .connections import BlockingSignal, may_wait_for_calls
 
 if TYPE_CHECKING:
@@ -54,16 +54,24 @@ def _run_in_party(traffic: Traffic, call: "PageCall[Result]", run: "Run", shape:
                     raise
         finally:
             party.end()
-    if member.answer is not None:
-        return call.result_of(*member.answer)
+    call.spend(traffic.now() - began_at)
+    return _result_after_party(traffic, call, run, member)
+
+
+def _result_after_party(traffic: Traffic, call: "PageCall[Result]", run: "Run", member: "Member") -> Result:
     if member.refusal is not None:
         raise member.refusal
-    call.spend(traffic.now() - began_at)
-    return _run_in_window(traffic, call, run)
+    if member.answer is None:
+        try:
+            return _run_in_window(traffic, call, run)
+        except TRANSIENT_ERRORS:
+            if member.answer is None:  # else the rest of its time was enough for the party, but not to ask again
+                raise
+    return call.result_of(*member.answer)
 
 
 def _run_in_window(traffic: Traffic, call: Call[Result], run: "Run") -> Result:
-    window, place, now = traffic.windows[call.lane], Place(call.timeout_s), traffic.now()
+    window, place, now = traffic.window(call.lane, call.company), Place(call.timeout_s), traffic.now()
     try:
         if not window.try_begin(place, now) and may_wait_for_calls(run_in_flow):
             _wait_for_place(traffic, window, place, call.client_failures)
@@ -78,13 +86,14 @@ def _run_in_window(traffic: Traffic, call: Call[Result], run: "Run") -> Result:
 
 
 def _wait_for_place(traffic: Traffic, window: Window, place: Place, failures: int) -> None:
-    signal, now = BlockingSignal(), traffic.now()
-    until = now + PATIENCE_SHARE * place.timeout_s
+    signal = BlockingSignal()
+    queued_at = now = traffic.now()
     place.wake = signal.set
     window.queue(place, now, failures)
     # Those near the front notice a stall. Thousands that woke as often would be a load of their own.
     check_s = INTERVAL_S * max(1.0, log2(1 + len(window.waiting) / window.limit))
     while place.began_at is None and not place.is_refused:
+        until = queued_at + window.patience_s(place, now)
         if until - now < ATTEMPT_S_MIN:
             window.stop_waiting(place, now)
             break

@@ -248,6 +248,12 @@ class Call(ABC, Generic[Result]):
     def client_failures(self) -> int:
         return self._context.retry_budget.failures
 
+    @property
+    def company(self) -> str:
+        """Calls of a lane share a window if this is the same. So a slow leader holds up no call for another."""
+        partition = self._partition()
+        return "" if partition is None else self._context.routing.leader_of(partition) or ""
+
     def enter(self, window: Window) -> None:
         """The call may start. It reports its refusals to the window."""
         self.lane, self._window = "", window

@@ -47,6 +47,9 @@ LEADERS_MAX = 16
 PAUSE_S = 5.0
 """How long the client leaves its pages to gateways after a leader has failed."""
 
+REFUSALS_MAX = 3
+"""After so many refusals of a share a gateway is asked: a node that takes no more from clients may serve its peers."""
+
 MergedPage: TypeAlias = tuple[PageResponse, Sequence[Match]]
 """A response as a gateway would have sent it, and beside it the matches."""
 
@@ -68,6 +71,8 @@ class PageCall(ReadCall[Result]):
     """`accept` makes the result of a response, and of its matches if they are not in it."""
 
     lane = "queries"
+    _is_small = False
+    _refusals = 0
 
     def __init__(
         self, *, context: CallContext, request: AnyPageRequest, timeout_s: float, accept: Callable[..., Result]
@@ -82,17 +87,27 @@ class PageCall(ReadCall[Result]):
         self._share_timeout_s = context.config.attempt_timeout_s
         self.may_be_joined = context.config.coalesce
 
+    @property
+    def company(self) -> str:
+        """Cheap pages don't wait behind dear ones. Counts wait with aggregates."""
+        if self._is_small:
+            return "small equalities"
+        return "" if self._query.count_only else "pages"
+
     def as_member(self, shapes: dict[Hashable, Shape]) -> Member | None:
         """None unless it is an equality. If the call then asks alone, `shapes` learns from its answer."""
         if (member := member_of(self._query, self._timeout_s)) is not None:
             self._accept = self._parse = partial(_observed, partial(observe, shapes, member), self._accept)
+            self._is_small = (shape := shapes.get(member.shape)) is not None and not shape.owes
         return member
 
     def for_party(self, party: Party, members: Sequence[Member]) -> Call[None]:
         """The call that asks for all members. It takes shares or a gateway, as any other."""
         request = joined_request(members, NODE_LIMITS.page_items_max)
         accept = partial(_observed, party.accept, lambda *_: None)
-        return PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
+        call = PageCall(context=self._context, request=request, timeout_s=self._timeout_s, accept=accept)
+        call._is_small = True
+        return call
 
     def start(self, now: float) -> Effect[Result]:
         context, offer = self._context, self._context.share_offer
@@ -148,7 +163,11 @@ class PageCall(ReadCall[Result]):
         if reasons == {Reason.OVERLOADED}:
             self._leaders, self._kind = list(errors), type(self._query)
             self._share_timeout_s *= 2
-            return self._handle_error(errors[self._leaders[-1]], now)
+            self._refusals += 1
+            if self._refusals == REFUSALS_MAX:
+                self._leaders = ()
+                self._tried.update(errors)
+            return self._handle_error(errors[self._address], now)
         budget = self._context.retry_budget
         budget.failures += 1
         self._is_refused, self._needs_budget = False, not reasons.isdisjoint(UNANSWERED)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from ..._internal.wire.joining import Shape
 
-LIMITS_BY_LANE: Final = {"queries": (1, 4), "lookups": (8, 64), "writes": (16, 64)}
+LIMITS_BY_LANE: Final = {"queries": (1, 4), "lookups": (8, 64), "writes": (8, 32)}
 """The lowest and the initial limit. A query asks all leaders, a lookup one. Writes need company to share a sync."""
 
 DELAY_S_MAX = 0.25
@@ -38,11 +38,17 @@ RATE_SMOOTHING = 0.5
 
 PATIENCE_SHARE = 0.5
 """A call that has waited for this share of its timeout ends its wait. So no call depends on the end of another."""
+LAST_PATIENCE_SHARE = 0.85
+"""The same while nodes refuse calls. It could only fail then, so it waits for as long as a place is of use."""
+LATENCIES_LEFT_MIN = 3
+"""A wait leaves a call so many times the latency at rest, because page shares get a third of its time."""
 RISES_MAX = 3
 HOPELESS_SHARE = 0.4
 SHEDDING_SHARE = 0.1
 """If the number of calls has reached a new height in RISES_MAX intervals, and the last would wait for HOPELESS_SHARE
 of the timeout, the load can't be waited out as a burst can. Calls that would wait for SHEDDING_SHARE then fail."""
+SHEDDING_S = 10.0
+"""Then the load must prove again that it grows. Lower: under a lasting overload more calls wait before they fail."""
 
 
 class Place:
@@ -58,7 +64,7 @@ class Place:
 
 
 class Window:
-    """The calls of one lane. Each place must `leave`, whatever has become of it."""
+    """The calls of one lane and `Call.company`. Each place must `leave`, whatever has become of it."""
 
     def __init__(self, lowest: int, initial: int) -> None:
         self.limit = float(initial)
@@ -72,7 +78,7 @@ class Window:
         self._moved_at = 0.0
         """When a call has last begun, or the limit has grown because none has."""
         self._stall_step = 1
-        self._refused_at = -inf
+        self._refused_at = self._sheds_until = -inf
         self._failures = 0
         self._forget_queue(0.0)
 
@@ -87,6 +93,9 @@ class Window:
     def queue(self, place: Place, now: float, failures: int) -> None:
         """`failures` counts the attempts of the client that have failed, but not as OVERLOADED."""
         if not self.waiting and not self._is_shedding:
+            self._forget_queue(now)
+        elif self._is_shedding and now >= self._sheds_until:
+            # Callers that repeat refused calls look like a growing load, until they are allowed to wait.
             self._forget_queue(now)
         self._timeout_s_max = max(self._timeout_s_max, place.timeout_s)
         if failures != self._failures and not self._do_nodes_refuse(now):
@@ -120,6 +129,13 @@ class Window:
         """A node has refused an attempt. That shows an overload earlier than the latency of its call does."""
         self._refused_at = now
         self.limit = max(self._lowest, min(self.limit, len(self.running)) - PLACES_PER_REFUSAL)
+
+    def patience_s(self, place: Place, now: float) -> float:
+        """How long the call may wait in all, as things stand."""
+        if self._do_nodes_refuse(now):
+            return LAST_PATIENCE_SHARE * place.timeout_s
+        needed_s = LATENCIES_LEFT_MIN * self._rest_s if self._rest_s < inf else 0.0
+        return min(PATIENCE_SHARE * place.timeout_s, place.timeout_s - needed_s)
 
     def stop_waiting(self, place: Place, now: float) -> None:
         """The call has lost its patience. It runs beside the window, unless that would add to an overload."""
@@ -185,7 +201,7 @@ class Window:
         self._calls_max = calls
         self._rises += 1
         if self._rises >= RISES_MAX and len(self.waiting) > HOPELESS_SHARE * self._timeout_s_max * self._rate > 0:
-            self._is_shedding = True
+            self._is_shedding, self._sheds_until = True, now + SHEDDING_S
 
     def _shorten_queue(self) -> None:
         """Bit by bit: thousands of threads that woke at once would keep the interpreter from those with an answer."""
@@ -212,4 +228,8 @@ class Traffic:
         self.now = now
         self.shapes: dict[Hashable, Shape] = {}
         """Of the equalities that may be joined."""
-        self.windows = {lane: Window(*limits) for lane, limits in LIMITS_BY_LANE.items()}
+        self._windows: dict[tuple[str, str], Window] = {}
+
+    def window(self, lane: str, company: str) -> Window:
+        name = lane, company
+        return self._windows.get(name) or self._windows.setdefault(name, Window(*LIMITS_BY_LANE[lane]))

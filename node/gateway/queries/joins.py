@@ -77,7 +77,11 @@ class Joins:
         if member.refusal is not None:
             raise member.refusal
         if member.answer is None:
-            return await self._alone(member, ask)
+            try:
+                return await self._alone(member, ask)
+            except TRANSIENT_ERRORS:
+                if member.answer is None:  # else the rest of its time was enough for the party, but not to ask again
+                    raise
         self.joined += 1
         return _filled(member, *member.answer)
 

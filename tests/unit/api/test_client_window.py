@@ -12,7 +12,7 @@ from math import inf
 
 import pytest
 from support.busy_node import BusyNode, goodput, now, open_loop, reasons, timed
-from support.client_core import ENDPOINTS, PARTITIONS, core_with_topology, error, topology
+from support.client_core import ENDPOINTS, PARTITIONS, core_with_topology, error, key_led_by, topology
 from support.polling import wait_for_progress
 from support.virtual_time import pass_time, virtual_time
 
@@ -118,6 +118,76 @@ async def test_a_fixed_number_of_callers_is_served_at_the_capacity(distance_s):
     assert goodput(ended, 4, 7) >= 0.85 * CAPACITY
 
 
+@virtual_time
+async def test_a_burst_may_take_most_of_the_timeout():
+    """Also if a node refuses something meanwhile."""
+    client = Querier(busy_nodes())
+    burst = asyncio.gather(*(timed(client.query) for _ in range(7 * CAPACITY)))
+    await pass_time(4.5)
+    client.traffic.window("queries", "pages").record_refusal(now())
+    assert reasons(await burst) == {"OK"}
+
+
+@virtual_time
+async def test_callers_that_repeat_refused_calls_dont_keep_the_window_refusing():
+    """The overload is over after four seconds."""
+    client, ended = Querier(busy_nodes()), []
+
+    async def repeat():
+        while now() < 16:
+            ended.append(await timed(client.query))
+            await pass_time(0.1)
+
+    await asyncio.gather(open_loop(client.query, 3 * CAPACITY, 4), *(repeat() for _ in range(2 * CAPACITY)))
+    assert "OVERLOADED" in reasons(ended)
+    assert reasons([each for each in ended if each.started_at > 14]) == {"OK"}
+
+
+@virtual_time
+async def test_a_node_that_refuses_holds_up_no_write_for_another():
+    """For example while its engine compacts."""
+    core, traffic = core_with_topology(), Traffic(now)
+
+    async def run(call):
+        effect = call.start(now())
+        while isinstance(effect, calls.SendRequest) and effect.address == "a:1":
+            effect = call.handle(calls.AttemptFailed(error("OVERLOADED")), now())
+            while isinstance(effect, calls.Sleep):
+                await pass_time(effect.seconds)
+                effect = call.handle(calls.SleepEnded(), now())
+
+    def write(leader):
+        return timed(partial(run_in_flow, traffic, core.mutate(Set(key_led_by(leader), "v")), run))
+
+    refused = asyncio.gather(*(write("a:1") for _ in range(20)))
+    await pass_time(1)
+    other = await write("b:1")
+    await refused
+    assert (other.reason, other.seconds) == ("OK", 0)
+
+
+@virtual_time
+async def test_a_page_does_not_wait_behind_counts():
+    """A node runs them in slices, so it would answer the page at once."""
+    core, traffic = core_with_topology(), Traffic(now)
+    counts = [page_of(core) for _ in range(20)]
+    for call in counts:
+        call._query.count_only = True
+    runs = [partial(run_in_flow, traffic, call, lambda _: pass_time(0.4)) for call in (*counts, page_of(core))]
+    *_, page = await asyncio.gather(*map(timed, runs))
+    assert page.seconds == pytest.approx(0.4)
+
+
+@virtual_time
+async def test_a_call_does_not_wait_if_it_needs_its_whole_timeout():
+    """The nodes are distant."""
+    core, traffic = core_with_topology(), Traffic(now)
+    await run_in_flow(traffic, page_of(core), lambda _: pass_time(0.1))
+    pages = [page_of(core, 0.25) for _ in range(20)]
+    await asyncio.gather(*(run_in_flow(traffic, call, lambda _: pass_time(0.1)) for call in pages))
+    assert {call.timeout_s for call in pages} == {0.25}
+
+
 @pytest.mark.parametrize("election_s", [0.8, 2.5, 5])
 @virtual_time
 async def test_a_failover_fails_no_query(election_s):
@@ -156,7 +226,7 @@ async def test_the_wait_counts_for_the_timeout_and_leaves_half_of_it():
 async def test_calls_that_have_lost_their_patience_dont_flood_nodes_that_refuse():
     """They would only make the running ones miss their deadlines."""
     core, traffic = core_with_topology(), Traffic(now)
-    traffic.windows["queries"].record_refusal(now())
+    traffic.window("queries", "pages").record_refusal(now())
     runs = [partial(run_in_flow, traffic, page_of(core, 1), lambda _: pass_time(0.9)) for _ in range(3)]
     assert [each.reason for each in await asyncio.gather(*map(timed, runs))] == ["OK", "OVERLOADED", "OVERLOADED"]
 
@@ -171,7 +241,7 @@ async def test_a_cancelled_call_gives_back_its_place():
         task.cancel()
     await asyncio.wait(tasks)
     assert all(task.cancelled() or task.exception() is None for task in tasks)
-    queries = client.traffic.windows["queries"]
+    queries = client.traffic.window("queries", "pages")
     assert (len(queries.running), len(queries.waiting)) == (0, 0)
 
 
@@ -203,7 +273,7 @@ def write(monkeypatch):
     def run(work):
         return blocking.run_in_flow(traffic, core.mutate(Set("k", "v")), lambda _: work())
 
-    run.window = traffic.windows["writes"]
+    run.window = traffic.window("writes", core.mutate(Set("k", "v")).company)
     return run
 
 
@@ -235,7 +305,7 @@ def test_a_forked_process_has_windows_of_its_own():
     """The calls of its parent's threads would never leave them."""
     with Client("localhost:1") as client:
         connections = client._connections
-        connections.traffic.windows["writes"].try_begin(window.Place(1), 0)
+        connections.traffic.window("writes", "").try_begin(window.Place(1), 0)
         connections._pid = parent = os.getppid()
         connections._locks_by_pid[parent] = threading.RLock()
-        assert not connections.traffic.windows["writes"].running
+        assert not connections.traffic.window("writes", "").running

@@ -66,6 +66,23 @@ async def test_an_invalid_value_fails_only_its_own_request():
 
 
 @virtual_time
+async def test_a_member_that_has_lost_its_patience_still_gets_the_answer_of_its_party():
+    """The rest of its time is too short to ask again."""
+    async with small_cluster() as cluster:
+        gateway, ask, alone = await asker(cluster)
+        answer, latency_s = gateway._index_page, 0.7 * (cluster.deadline - cluster.clock.now())
+
+        async def slowly(request, deadline, user):
+            await cluster.clock.sleep(min(latency_s, deadline - cluster.clock.now()))
+            if cluster.clock.now() > deadline - 0.001:
+                raise error_for("INCOMPLETE", "no answer in time")
+            return await answer(request, deadline, user)
+
+        gateway._index_page = slowly
+        assert await asyncio.gather(*map(ask, VALUES), return_exceptions=True) == alone
+
+
+@virtual_time
 async def test_members_dont_ask_alone_after_a_refusal():
     """That would multiply the load (P13)."""
     async with small_cluster() as cluster:

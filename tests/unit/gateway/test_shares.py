@@ -182,6 +182,21 @@ async def test_only_the_leader_that_has_refused_its_share_is_asked_again():
 
 
 @virtual_time
+async def test_another_gateway_answers_if_a_leader_keeps_refusing_the_client():
+    """That leader still serves its peers."""
+    async with small_cluster() as cluster:
+        client = await filled_client(cluster)
+
+        def alter(address, _request, response):
+            if address == "b:1":
+                raise error_for("OVERLOADED", "busy")
+            return response
+
+        client.alter = alter
+        assert (await client.first_page(), client.shares) == (client.expected, [3] * 5 + [0])
+
+
+@virtual_time
 async def test_a_client_finds_a_leader_that_it_did_not_know():
     """It requests the topology, while a gateway answers."""
     async with small_cluster() as cluster:
