@@ -22,7 +22,7 @@ from ..statemachine.backup_commands import INSTANT_BYTES
 from ..statemachine.instants import INSTANTS_MAX
 from ..statemachine.journals import JOURNALS_MAX
 from .calls import GROUPS_AT_ONCE, BackupPeers, decode_reply, for_groups
-from .leader import STRETCH_MAX, committed_by_group
+from .leader import STRETCH_MAX, UNRENEWED_STRETCH_MAX, committed_by_group
 
 PAUSE_HOLDS_MAX = 4
 """After a failed attempt, writes run for at least as long as a hold, and at most this many times as long."""
@@ -169,20 +169,47 @@ class InstantCoordinator:
     async def _hold(self, led: Mapping[str, Sequence[int]], stretch: int) -> dict[str, HoldReply]:
         """Returns the answer of each node. If one fails, the others are released. Raises PEER_ERRORS."""
         holds: dict[str, HoldReply] = {}
+        attempt = self._context.rng.getrandbits(63) if stretch > UNRENEWED_STRETCH_MAX else 0
+        failed = asyncio.Event()
 
         async def hold(node: str) -> None:
-            request = Request(hold=HoldRequest(groups=led[node], stretch=stretch))
-            holds[node] = (await self._peers.call(node, led[node][0], request, self._hold_s_max * stretch)).hold
+            request = Request(hold=HoldRequest(groups=led[node], stretch=stretch, attempt=attempt))
+            try:
+                holds[node] = (await self._peers.call(node, led[node][0], request, self._hold_s_max * stretch)).hold
+            except PEER_ERRORS:
+                failed.set()
+                raise
 
         async def release(node: str) -> None:
             request = Request(release=ReleaseRequest(groups=led[node], number=holds[node].number))
             with suppress(*PEER_ERRORS):  # the hold ends by itself
                 await self._peers.call(node, led[node][0], request, self._hold_s_max)
 
-        for failure in filter(None, await asyncio.gather(*map(hold, led), return_exceptions=True)):
+        spawn = self._context.supervisor.spawn
+        renewing = spawn("hold_renewal", self._renew(led, attempt, failed)) if attempt else None
+        try:
+            failures = await asyncio.gather(*map(hold, led), return_exceptions=True)
+        finally:
+            if renewing is not None:
+                renewing.cancel()
+        for failure in filter(None, failures):
             await asyncio.gather(*map(release, holds))
             raise failure
         return holds
+
+    async def _renew(self, led: Mapping[str, Sequence[int]], attempt: int, failed: asyncio.Event) -> None:
+        """Each round waits for all leaders. So if one of them is silent, the holds of the others end too."""
+
+        async def renew(node: str) -> None:
+            request = Request(hold=HoldRequest(attempt=attempt))
+            try:
+                await self._peers.call(node, led[node][0], request, self._hold_s_max * UNRENEWED_STRETCH_MAX)
+            except PEER_ERRORS:
+                failed.set()
+
+        while not failed.is_set():
+            await self._context.clock.sleep(self._hold_s_max)
+            await asyncio.gather(*map(renew, led))
 
     async def _mark(
         self,

@@ -44,8 +44,10 @@ HOLD_S_MAX = 0.2
 """It leaves room for a late timer within the 250 ms that a write may be held. It grows with the timeouts."""
 
 STRETCH_MAX = 300
-"""A hold must outlast a commit, so a gateway may ask for one that is so many times as long. If that gateway dies,
-writes wait for all of it. Version 0.3.0 grants a factor of 9."""
+"""A hold must outlast a commit, so a gateway may ask for one that is so many times as long."""
+
+UNRENEWED_STRETCH_MAX = 9
+"""A longer hold needs renewals, so a node that dies delays writes by no more. Version 0.3.0 grants no longer one."""
 
 COMMITTED_PARTS_MAX = 32_768
 """In the reply of one node, so that it fits into a frame."""
@@ -67,6 +69,10 @@ class BackupLeader:
 
     async def hold(self, sent: Request) -> Reply:
         """Hold groups, and return when they have applied every command that came before."""
+        unrenewed_s_max = self.hold_s_max * UNRENEWED_STRETCH_MAX
+        if sent.hold.attempt and not sent.hold.groups:
+            self._holds.renew(sent.hold.attempt, unrenewed_s_max)
+            return Reply(hold=HoldReply())
         groups, number = sent.hold.groups, self._context.rng.getrandbits(63)
         # It is unique, because a pending command that is proposed again does not follow those that came meanwhile.
         unique = self._context.rng.randbytes(INSTANT_BYTES)
@@ -79,7 +85,7 @@ class BackupLeader:
                 if group in self._holds.by_group:
                     raise Overloaded(Reason.OVERLOADED, "another instant is being taken", {"retry_after_ms": "250"})
                 barriers.append(self._propose(group, barrier))
-                holds.append(self._holds.begin(group, number, hold_s_max))
+                holds.append(self._holds.begin(group, number, min(hold_s_max, unrenewed_s_max), sent.hold.attempt))
             async with answered_within(hold_s_max):
                 for hold, applied in zip(holds, await asyncio.gather(*barriers), strict=True):
                     hold.log_time_ms = applied.log_time_ms

@@ -15,9 +15,13 @@ from .write_loop import WriteLoop
 
 @dataclass(slots=True)
 class Hold:
-    """`number` is chosen by its owner. `term` is the one in which it began, and `log_time_ms` that of its barrier."""
+    """`number` is chosen by its owner. `term` is the one in which it began, and `log_time_ms` that of its barrier.
+
+    A gateway renews it by its `attempt`, unless that is 0.
+    """
 
     number: int
+    attempt: int
     term: int
     timer: asyncio.TimerHandle
     log_time_ms: int = 0
@@ -33,12 +37,18 @@ class Holds:
         self._admission = admission
         self._write_loop = write_loop
 
-    def begin(self, group: int, number: int, seconds_max: float) -> Hold:
+    def begin(self, group: int, number: int, seconds_max: float, attempt: int) -> Hold:
         """Hold a group that this node leads. The hold ends by itself, so that no other node can stop the group."""
         assert group not in self.by_group, "a group is held twice"
         timer = asyncio.get_running_loop().call_later(seconds_max, self.release, group, number)
-        hold = self.by_group[group] = Hold(number, self._replica_set.replicas[group].term, timer)
+        hold = self.by_group[group] = Hold(number, attempt, self._replica_set.replicas[group].term, timer)
         return hold
+
+    def renew(self, attempt: int, seconds_max: float) -> None:
+        for group, hold in self.by_group.items():
+            if hold.attempt == attempt:
+                hold.timer.cancel()
+                hold.timer = asyncio.get_running_loop().call_later(seconds_max, self.release, group, hold.number)
 
     def find_unbroken(self, group: int, number: int) -> Hold | None:
         """The hold, if this node has led the group and kept every command out of its log since it began."""

@@ -19,6 +19,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Request
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.node.backups.leader import BackupLeader
 from ringhold.node.peers.exchange import RequestLost
 from ringhold.node.statemachine import instants, journals
 from ringhold.node.statemachine.modes import SLOTS_MAX
@@ -213,7 +214,13 @@ async def test_a_beginning_that_fails_leaves_no_journal(monkeypatch):
 
 @pytest.mark.parametrize(
     ("sync_s", "slow", "nodes"),
-    [(0.25, 1, 1), (5, 1, 1), (0.8, 2, 4), pytest.param(2.5, 3, 3, marks=pytest.mark.exhaustive)],
+    [
+        (0.25, 1, 1),
+        (5, 1, 1),
+        (0.8, 2, 4),
+        pytest.param(2, 2, 4, marks=pytest.mark.exhaustive),
+        pytest.param(2.5, 3, 3, marks=pytest.mark.exhaustive),
+    ],
 )
 @virtual_time
 async def test_slow_commits_stop_neither_backups_nor_points(sync_s, slow, nodes):
@@ -247,6 +254,35 @@ async def test_slow_commits_stop_neither_backups_nor_points(sync_s, slow, nodes)
             assert len((await as_a_client(node.backups.take_point, request)).point.partitions) == PARTITIONS
             for writer in writers:
                 writer.cancel()
+
+
+@pytest.mark.parametrize("lost", ["gateway", "leader", "call"])
+@virtual_time
+async def test_a_long_hold_ends_soon_after_its_attempt_is_lost(lost, monkeypatch):
+    """The gateway remembers slow commits, although the cluster is fast again."""
+    hold = BackupLeader.hold
+
+    async def stall_in_one(leader, sent):
+        reply = await hold(leader, sent)
+        if sent.hold.groups and leader._replica_set is made.node(1).replication.replica_set:
+            await asyncio.Event().wait()
+        return reply
+
+    monkeypatch.setattr(BackupLeader, "hold", stall_in_one)
+    async with cluster() as made:
+        gateway, held = made.node(0), made.node(2).replication.proposals.holds.by_group
+        gateway.backups._coordinator._commit_s = 20
+        beginning = gateway.backups.begin(pb2.BeginInstantRequest(request_id=bytes(16)), gateway._clock.now() + 60)
+        call = made.machines[0].process.run(asyncio.ensure_future, beginning)
+        await pass_time(3)
+        numbers = {each.number for each in held.values()}
+        assert numbers
+        if lost == "call":
+            call.cancel()
+        else:
+            made.machines[lost == "leader"].crash(0.0, silently=True)
+        await pass_time(2.1)
+        assert numbers.isdisjoint(each.number for each in held.values())
 
 
 @virtual_time

@@ -715,12 +715,14 @@ class LookupReply(_message.Message):
     def __init__(self, key: _Optional[bytes] = ..., row: _Optional[bytes] = ..., partitions: _Optional[int] = ..., catalog_version: _Optional[int] = ...) -> None: ...
 
 class HoldRequest(_message.Message):
-    __slots__ = ("groups", "stretch")
+    __slots__ = ("groups", "stretch", "attempt")
     GROUPS_FIELD_NUMBER: _ClassVar[int]
     STRETCH_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPT_FIELD_NUMBER: _ClassVar[int]
     groups: _containers.RepeatedScalarFieldContainer[int]
     stretch: int
-    def __init__(self, groups: _Optional[_Iterable[int]] = ..., stretch: _Optional[int] = ...) -> None: ...
+    attempt: int
+    def __init__(self, groups: _Optional[_Iterable[int]] = ..., stretch: _Optional[int] = ..., attempt: _Optional[int] = ...) -> None: ...
 
 class HoldReply(_message.Message):
     __slots__ = ("number", "committed")
