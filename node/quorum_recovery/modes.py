@@ -28,7 +28,7 @@ def last_mode(engine: Engine, group: int, state: GroupState) -> ModeReport:
     for logged in _logged_modes(engine, group, state.applied_index + 1):
         change(replayed, logged)
     # The node may not have run since another recovery.
-    mode = max(replayed.mode, state.recovered_mode.mode, key=lambda each: each.step)
+    mode = max([replayed.mode, *(each.mode for each in state.recovered_modes)], key=lambda each: each.step)
     report = ModeReport(mode.kind, mode.step, mode.cluster_id, mode.stops_expiry)
     if group == SYSTEM_GROUP:
         return replace(report, position=mode.position.hex(), brief_position=mode.brief_position.hex())
@@ -88,8 +88,10 @@ def set_mode(state: GroupState, group: GroupPlan, plan: RecoveryPlan) -> None:
     if group.verdict is GroupVerdict.RESTARTED:
         adopt_mode(state, mode)
     elif plan.topology.feature_level >= SLOTS_LEVEL:
-        state.recovered_mode.mode.CopyFrom(mode)
-        state.recovered_mode.after_term, _ = group.best_position
+        last_term, _ = group.best_position
+        # The mode of an earlier recovery stays if another replica may have adopted it within the surviving log.
+        del state.recovered_modes[sum(each.after_term < last_term for each in state.recovered_modes) :]
+        state.recovered_modes.add(mode=mode, after_term=last_term)
 
 
 def explain_mode(plan: RecoveryPlan) -> Iterator[str]:

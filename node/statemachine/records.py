@@ -147,13 +147,8 @@ class RecordStateMachine:
         # Only an entry without commands can have a configuration. It may pause too, while it shortens the history.
         members_before = None if commands else (state.configuration_index, state.configuration.SerializeToString())
         advance(state, index, entry)
-        if (
-            entry.term != term_before
-            and state.HasField("recovered_mode")
-            and entry.term > state.recovered_mode.after_term
-        ):
-            self._adopt_mode(state.recovered_mode.mode)
-            state.ClearField("recovered_mode")
+        while entry.term != term_before and state.recovered_modes and entry.term > state.recovered_modes[0].after_term:
+            self._adopt_mode(state.recovered_modes.pop(0).mode)
         if state.HasField("unfinished"):
             self._progress.resume(state, entry)
         else:

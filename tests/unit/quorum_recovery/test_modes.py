@@ -9,6 +9,7 @@ from support.stopped_nodes import NEW, OLD, known_topology
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode, LogEntry
 from ringhold.node.quorum_recovery.application import stage_plan
 from ringhold.node.quorum_recovery.inspection import groups_with_replicas, inspect_replica
+from ringhold.node.quorum_recovery.modes import set_mode
 from ringhold.node.quorum_recovery.planning import plan_recovery
 from ringhold.node.quorum_recovery.reports import NodeReport
 from ringhold.node.quorum_recovery.verdicts import summarize
@@ -88,5 +89,17 @@ def test_partitions_bring_back_the_position_of_a_standby(of_system, positions):
 )
 def test_the_plan_warns_where_an_earlier_release_would_diverge(options, warning):
     engine, plan = recovered((NORMAL, FROZEN), (2, 2, 1), **options)
-    assert not load_state(engine, 2).HasField("recovered_mode")
+    assert not load_state(engine, 2).recovered_modes
     assert warning in " ".join(summarize(plan))
+
+
+def test_a_replica_that_has_not_run_between_two_recoveries_adopts_both_modes():
+    """The replicas that did run have taken the write of term 2."""
+    engine, plan = recovered((FROZEN, NORMAL), (2, 1, 1))
+    state = load_state(engine, 1)
+    second = replace(plan, mode=replace(plan.mode, kind=FROZEN, step=2 * plan.mode.step))
+    set_mode(state, replace(plan.groups[1], best_position=(2, 3)), second)
+    machine, staged = RecordStateMachine(group=1, state=state), StagedBatch(engine, WriteBatch())
+    entries = enumerate([*log_of(1, [FROZEN]), write_in(2), write_in(3)], 1)
+    verdicts = [decode_outcome(machine.apply(index, entry, staged)[0]).verdict for index, entry in entries]
+    assert [each is Verdict.APPLIED for each in verdicts[1:]] == [False, True, False]

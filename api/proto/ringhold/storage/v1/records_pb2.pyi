@@ -79,7 +79,7 @@ class Configuration(_message.Message):
     def __init__(self, voters: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., learners: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., outgoing: _Optional[_Iterable[_Union[Member, _Mapping]]] = ...) -> None: ...
 
 class GroupState(_message.Message):
-    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_mode", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields")
+    __slots__ = ("applied_index", "applied_term", "revision", "log_time_ms", "keys", "bytes", "dedupe_records", "configuration", "configuration_index", "expiring_keys", "history_until_ms", "history_changes", "history_bytes", "history_excess_until_ms", "unfinished", "dedupe_bytes", "catalogs_adopted", "catalog_stamp", "has_unfinished_index", "instants", "skipped_after", "skipped_until", "last_backup", "restore_id", "journals", "mode", "last_point_ms", "slots", "expiry_stopped_ms", "recovered_modes", "prepared_parts", "prepared_bytes", "decisions", "claims", "has_unique_index", "postponed_records", "survey", "survey_position", "array_fields")
     class Survey(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         SURVEY_UNSPECIFIED: _ClassVar[GroupState.Survey]
@@ -117,7 +117,7 @@ class GroupState(_message.Message):
     LAST_POINT_MS_FIELD_NUMBER: _ClassVar[int]
     SLOTS_FIELD_NUMBER: _ClassVar[int]
     EXPIRY_STOPPED_MS_FIELD_NUMBER: _ClassVar[int]
-    RECOVERED_MODE_FIELD_NUMBER: _ClassVar[int]
+    RECOVERED_MODES_FIELD_NUMBER: _ClassVar[int]
     PREPARED_PARTS_FIELD_NUMBER: _ClassVar[int]
     PREPARED_BYTES_FIELD_NUMBER: _ClassVar[int]
     DECISIONS_FIELD_NUMBER: _ClassVar[int]
@@ -156,7 +156,7 @@ class GroupState(_message.Message):
     last_point_ms: int
     slots: _containers.RepeatedCompositeFieldContainer[Slot]
     expiry_stopped_ms: int
-    recovered_mode: RecoveredMode
+    recovered_modes: _containers.RepeatedCompositeFieldContainer[RecoveredMode]
     prepared_parts: int
     prepared_bytes: int
     decisions: int
@@ -166,7 +166,7 @@ class GroupState(_message.Message):
     survey: GroupState.Survey
     survey_position: bytes
     array_fields: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_mode: _Optional[_Union[RecoveredMode, _Mapping]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ...) -> None: ...
+    def __init__(self, applied_index: _Optional[int] = ..., applied_term: _Optional[int] = ..., revision: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., dedupe_records: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_index: _Optional[int] = ..., expiring_keys: _Optional[int] = ..., history_until_ms: _Optional[int] = ..., history_changes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., history_excess_until_ms: _Optional[int] = ..., unfinished: _Optional[_Union[UnfinishedEntry, _Mapping]] = ..., dedupe_bytes: _Optional[int] = ..., catalogs_adopted: _Optional[int] = ..., catalog_stamp: _Optional[int] = ..., has_unfinished_index: bool = ..., instants: _Optional[_Iterable[_Union[KeptInstant, _Mapping]]] = ..., skipped_after: _Optional[int] = ..., skipped_until: _Optional[int] = ..., last_backup: _Optional[_Union[LastBackup, _Mapping]] = ..., restore_id: _Optional[bytes] = ..., journals: _Optional[_Iterable[_Union[Journal, _Mapping]]] = ..., mode: _Optional[_Union[GroupMode, _Mapping]] = ..., last_point_ms: _Optional[int] = ..., slots: _Optional[_Iterable[_Union[Slot, _Mapping]]] = ..., expiry_stopped_ms: _Optional[int] = ..., recovered_modes: _Optional[_Iterable[_Union[RecoveredMode, _Mapping]]] = ..., prepared_parts: _Optional[int] = ..., prepared_bytes: _Optional[int] = ..., decisions: _Optional[int] = ..., claims: _Optional[int] = ..., has_unique_index: bool = ..., postponed_records: _Optional[int] = ..., survey: _Optional[_Union[GroupState.Survey, str]] = ..., survey_position: _Optional[bytes] = ..., array_fields: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TransactionStep(_message.Message):
     __slots__ = ("attempt", "prepare", "decide", "finish", "inquire", "forget", "finished", "may_wait", "is_read_only")
