@@ -11,7 +11,7 @@ from typing import Any, Generic, Self, TypeAlias
 from ..._internal.arguments import Duration, check_seconds
 from ...errors import TRANSIENT_ERRORS, RingholdError
 from ...proto.ringhold.v1.kv_pb2 import WatchRequest
-from .._core.present_records import PresentRecords, has_reached
+from .._core.present_records import UNPLACED_COPIES_MAX, PresentRecords, has_reached
 from .._core.watch_stream import WatchMultiplexer, WatchState
 from .._core.wire import change_of
 from .._transport.channels import now_s
@@ -128,8 +128,10 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
         while self._present is not None and self._read_present is not None and not self._state.is_closed:
             if self._unread_present:
                 return self._present.change_of(self._unread_present.popleft())
+            if self._present.unplaced_copies >= UNPLACED_COPIES_MAX:
+                self._look_ahead(self._present)
             if (page := self._read_present()) is None:
-                if self._present.may_be_copies:
+                if self._present.unplaced_copies:
                     self._look_ahead(self._present)
                 self._read_present = None
             else:
@@ -137,15 +139,16 @@ class Watch(Iterator[Change[Value]], Generic[Value]):
         return None
 
     def _look_ahead(self, present: PresentRecords) -> None:
-        """Shows `present` all changes up to now. A second watch reads them, so that none is kept in memory."""
+        """Shows `present` all changes up to now. A second watch reads them, so that no value is kept."""
         with self._another(b"") as from_now:
             from_now._started()
             end = from_now.token
-        with self._another(self._connections.watches.token_of(self._state)) as ahead:
+        with self._another(present.looked_until) as ahead:
             while not self._state.is_closed and not has_reached(ahead.token, end):
                 for _ in range(len(ahead._state.unread) or 1):  # each token costs a pass over them
                     if (change := ahead.poll(PROGRESS_POLL_S)) is not None:
                         present.look_at(change)
+            present.place_copies(ahead.token)
 
     def _another(self, token: bytes) -> "Watch[bytes]":
         return Watch(

@@ -4,8 +4,10 @@ The watch begins first, and the records are read afterwards, so nothing is misse
 position of the watch. The changes up to its version are left out, so that a key never goes back to an older state.
 
 The records of a standby have the versions of its source, which say nothing about positions in its own history. So there
-the watch looks ahead, and leaves out each change that a copy had replaced when the last record was read.
+the watch looks ahead, to find the changes that have brought the reported copies.
 """
+
+from typing import TypeAlias
 
 from ....ring.hashing import partition_of
 from ..._internal.wire.watch_token import decode_watch_token
@@ -15,6 +17,11 @@ VERSIONS_AHEAD = 2**36
 """The revisions of a standby are at least so far above those of its source. So after a promotion, new versions also
 exceed those that the source has given out since the last point. Raising a revision ends watches, so it must be rare."""
 
+UNPLACED_COPIES_MAX = 20_000
+"""After so many, the watch looks ahead, so that it can forget them."""
+
+Copy: TypeAlias = tuple[bytes, int, int]
+
 
 class PresentRecords:
     """`token` is the position at which the watch has begun. Only the records that changed since then are remembered."""
@@ -23,6 +30,10 @@ class PresentRecords:
         self._start = decode_watch_token(token).revisions
         self._newest = dict(self._start)
         self._newer_versions: dict[bytes, int] = {}
+        self.looked_until = token
+        self._unplaced: list[Copy] = []
+        self._arrivals: dict[Copy, tuple[int, int]] = {}
+        """The partition and the version of the last change that has brought a copy."""
 
     def change_of(self, record: Record) -> Change:
         """The change that reports a present record."""
@@ -30,17 +41,27 @@ class PresentRecords:
         partition = partition_of(record.key, len(partitions)) if len(partitions) > 1 else min(partitions)
         if record.version > self._start[partition]:
             self._leave_out(record.key, partition, record.version)
+        elif record.version <= self._start[partition] - VERSIONS_AHEAD:
+            self._unplaced.append(copy_of(record))
         return Change(ChangeKind.SET, record.key, partition, record.version, record, None)
 
     @property
-    def may_be_copies(self) -> bool:
-        """Whether the cluster is a standby, or has been one."""
-        return max(self._start.values(), default=0) >= VERSIONS_AHEAD
+    def unplaced_copies(self) -> int:
+        """How many reported records have the versions of a source, and may have arrived after the watch began."""
+        return len(self._unplaced)
 
     def look_at(self, change: Change) -> None:
         """Note a change that may have preceded the reading of its record."""
         if change.record is not None and change.record.version != change.version:
-            self._leave_out(change.key, change.partition, change.version - 1)
+            self._arrivals[copy_of(change.record)] = change.partition, change.version
+
+    def place_copies(self, token: bytes) -> None:
+        """`look_at` has had all changes up to `token`, which is later than the reading of the reported records."""
+        for copy in self._unplaced:
+            if copy in self._arrivals:
+                self._leave_out(copy[0], *self._arrivals.pop(copy))
+        self._unplaced.clear()
+        self.looked_until = token
 
     def _leave_out(self, key: bytes, partition: int, version: int) -> None:
         self._newer_versions[key] = max(self._newer_versions.get(key, 0), version)
@@ -54,6 +75,11 @@ class PresentRecords:
         """Whether a watch that continues at `token` has no change that they include."""
         revisions = decode_watch_token(token).revisions
         return all(revisions[partition] >= version for partition, version in self._newest.items())
+
+
+def copy_of(record: Record) -> Copy:
+    """The version alone is not enough, because a standby can get another source."""
+    return record.key, record.version, hash(record.value)
 
 
 def has_reached(token: bytes, end: bytes) -> bool:
