@@ -130,6 +130,8 @@ class ArchivedAccess(AccessRules):
     """The rules with the quotas, or None if those are unknown. Only here does version 0.3.0 ignore a new field."""
 
     quotas: tuple[Quota, ...] | None = None
+    has_moved_quotas: bool = False
+    """In a point with `moved_from`: whether that move has copied the quotas of the old cluster."""
 
 
 class BackupInventory(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -290,10 +290,15 @@ def test_a_promotion_hides_no_loss(pair, monkeypatch):
     pair.restart_follower()
     pair.source.set(position_key(b""), RestorePosition(later.id, []).encode())
     assert pair.point().journal == first.journal
-    with pytest.raises(backup.RestoreRefused, match="the source lacked records"):
-        backup.promote_standby(pair.target, pair.destination)
+    for call in (backup.plan_promotion, backup.promote_standby, backup.plan_promotion):
+        with pytest.raises(backup.RestoreRefused, match="the source lacked records"):
+            call(pair.target, pair.destination)
+    during = pair.point()
     pair.source.delete(position_key(b""))
+    assert pair.point().created_ms == backup.plan_promotion(pair.target, pair.destination).point_ms
     pair.copy()
+    with pytest.raises(backup.RestoreRefused, match="the source lacked records"):
+        backup.plan_promotion(pair.target, pair.destination, at=moment(during))
     pair.target.drop_index("by_age")
     (problem,) = backup.promote_standby(pair.target, None).problems
     assert "indexes are not those of the source" in problem

@@ -4,6 +4,7 @@ import asyncio
 import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from io import BytesIO
 from pathlib import Path
 from threading import Event
@@ -27,9 +28,8 @@ from ringhold import (
 from ringhold.api import backup
 from ringhold.api.backup import creating
 from ringhold.api.backup.contents import ArchivedIndex
-from ringhold.api.backup.continuous import (
-    whole_instants,
-)
+from ringhold.api.backup.continuous import promotion_plans, whole_instants
+from ringhold.api.backup.continuous.tickets import Ticket
 from ringhold.api.backup.restored_quotas import present_quotas
 from ringhold.api.bulk import export_file
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
@@ -47,13 +47,17 @@ def copy_of(pair):
     return backup.BackupDestination(folder, KEY)
 
 
-def test_a_ticket_gets_all_writes_or_changes_nothing(pair):
+def test_a_ticket_gets_all_writes_or_changes_nothing(pair, monkeypatch):
     """The files of a copy come late and out of order. A ticket ends with its freeze."""
     calls = pair.target.admin.backups
     pair.copy()
     stale = pair.freeze().ticket
     replica = copy_of(pair)
-    backup.unfreeze_cluster(pair.source)
+    backup.unfreeze_cluster(pair.source, pair.events)
+    assert "use no earlier ticket" in pair.notes[-1]
+    monkeypatch.setattr(promotion_plans, "FRESH_POINT_MS_MAX", -1)
+    (warning,) = backup.plan_promotion(pair.target, replica, ticket=stale).warnings
+    assert "if it was unfrozen since" in warning
     pair.source.set("last", "write")
     with_write = pair.point()
     ticket, mode = pair.freeze().ticket, calls.mode()
@@ -64,6 +68,8 @@ def test_a_ticket_gets_all_writes_or_changes_nothing(pair):
         assert calls.mode() == mode
 
     refused(backup.BackupNotFound, "lacks the point of the ticket")
+    of_copied_disks = Ticket.parse(stale)._replace(created_ms=Ticket.parse(ticket).created_ms)
+    refused(backup.BackupNotFound, "lacks the point of the ticket", ticket=str(of_copied_disks))
     refused(backup.BackupNotFound, "the standby lacks", None)
     refused(backup.RestoreRefused, "was unfrozen", pair.destination, ticket=stale)
     refused(backup.InvalidBackupOptions, "omit --at", at=moment(with_write))
@@ -124,7 +130,7 @@ def test_readers_of_a_standby_see_neither_earlier_states_nor_false_expiries(pair
         pair.copy()
         while seen[-1] != b"4":
             seen.append(next(watch).record.value)
-        assert seen == sorted(seen)
+        assert seen == [b"3", b"4"]
 
         version = target.get("job/1").version
         nearly_over = BackupRecord(key=b"job/1", value=b"4", version=version, create_version=1, ttl_ms=1)
@@ -135,6 +141,30 @@ def test_readers_of_a_standby_see_neither_earlier_states_nor_false_expiries(pair
         source.set("job/1", "5", ttl=TTL_S)
         pair.copy()
         assert next(watch).record.value == b"5"
+
+
+@pytest.mark.long
+def test_a_watch_reports_each_copy_once_among_many_present_ones(pair, monkeypatch):
+    """A point arrives between two pages, after the watch has looked ahead."""
+    monkeypatch.setattr("ringhold.api.client._blocking.watch.UNPLACED_COPIES_MAX", 1)
+    keys = [b"job/%04d" % number for number in range(2500)]
+
+    def write(value, some):
+        pair.source.batch([Set(key, value) for key in some])
+        pair.point()
+        pair.apply()
+
+    for first in range(0, len(keys), 500):
+        write("0", keys[first : first + 500])
+    with pair.target.watch(prefix="job/", with_present=True) as watch:
+        write("1", keys[::100])
+        seen = [next(watch).record for _ in range(1100)]
+        write("2", keys[::100])
+        seen += [next(watch).record for _ in keys[1100:]]
+        write("3", keys[::100])
+        while sum(each.value == b"3" for each in seen) < len(keys[::100]):
+            seen.append(next(watch).record)
+    assert {b"".join(each.value for each in seen if each.key == key) for key in keys[::100]} == {b"123", b"23"}
 
 
 @pytest.mark.long
@@ -305,3 +335,48 @@ def test_version_0_3_promotes_a_standby_of_this_one(pair):
         done = FORMAT_4.python("-P", "-m", "ringhold", "backup", command, str(pair.folder), *flags)
         assert done.returncode == 0, done.stderr
     pair.assert_equal()
+
+
+@pytest.mark.exhaustive
+def test_going_back_keeps_the_quotas_that_version_0_3_has_not_moved(pair):
+    old, new = pair.source, pair.target
+    pair.destination = backup.BackupDestination(pair.folder)
+    pair.restart_follower()
+    pair.copy()
+    old.admin.set_quota("a", 1)
+    pair.freeze()
+    arguments = ("backup", "promote", str(pair.folder), "--endpoints", pair.nodes[1].grpc)
+    assert FORMAT_4.python("-P", "-m", "ringhold", *arguments).returncode == 0
+    back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
+    back.point()
+    back.apply(overwrite=True)
+    backup.promote_standby(old, back.destination, back.events, ticket=back.freeze().ticket)
+    assert (present_quotas(old), present_quotas(new)) == ({b"a": 1}, {})
+    assert any("keeps its own quotas" in each for each in back.notes)
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("earlier", [0, 1])
+def test_a_move_between_clusters_of_mixed_versions(earlier, tmp_path):
+    """The quotas arrive, or the promotion warns."""
+    arguments = ["--partitions", "4", "--replication-factor", "3"]
+    olds, news = (node_processes(tmp_path / name, 3, arguments) for name in ("old", "new"))
+    olds[earlier].release = news[earlier].release = FORMAT_4
+    with ExitStack() as stack:
+        stack.enter_context(running_nodes([*olds, *news]))
+        clients = [stack.enter_context(Client(each.grpc, timeout=60)) for each in (*olds[:2], *news[:2])]
+        fill(clients[0], 60)
+        clients[0].admin.set_quota("a", 1)
+        for number, (old, new) in enumerate([clients[::2], clients[1::2]]):
+            pair = Pair(tmp_path / "backups", (olds[0], news[0]), old, new)
+            old.set("round", str(number), ttl=TTL_S)
+            pair.copy()
+            assert backup.create_backup(new, backup.BackupDestination(tmp_path / "other")).records == old.count()
+            assert old.admin.status().continuous_backup.last_point_ms
+        old.admin.set_quota("a", 2)
+        promotion = backup.promote_standby(new, pair.destination, pair.events, ticket=pair.freeze().ticket)
+        assert (promotion.was_frozen, promotion.problems) == (True, ())
+        pair.assert_equal()
+        assert (present_quotas(new) == {b"a": 2}) != any("quotas may not be" in each for each in pair.notes)
+        backup.stop_following(old, pair.destination)
+        assert old.admin.status().continuous_backup is None

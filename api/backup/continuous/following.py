@@ -3,6 +3,7 @@
 It keeps nothing but its files, so any process on any machine can continue. See docs/internals/continuous-backup.md.
 """
 
+import dataclasses
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -33,10 +34,10 @@ from ..origins import has_replaced, readable_manifests
 from ..patience import Patience
 from ..workers import BackupEvents, SegmentWorkers, pause_work
 from .listings import TimelineReader
-from .modes import moved_from
+from .modes import has_moved_quotas, moved_from
 from .moments import time_text
 from .pacing import STEP_MS_MIN, pause_after_gap_s, time_of_point
-from .points import BackupPoint, PlannedMove, PointId, PointSegment, SeriesHead
+from .points import BackupPoint, PointId, PointSegment, SeriesHead
 from .series import point_named, series_ids
 from .series_writer import SeriesWriter
 from .slots import check_slot_name, default_slot, end_journals
@@ -178,7 +179,7 @@ class Follower:
         self._events = events
         self._patience = Patience(inf, events.note)
         self._stored: Stored | None = None
-        self._moved_from: PlannedMove | None = None
+        self._mode_at_start = ClusterMode()
         self._series: SeriesWriter | None = None
         self._series_id = ""
         """The last series that it has begun, also if that has ended."""
@@ -228,7 +229,7 @@ class Follower:
         mode = call(self._calls.mode)
         if mode.kind == ClusterMode.KIND_STANDBY:
             raise WrongMode(NOT_A_STANDBY)
-        self._moved_from = moved_from(mode)
+        self._mode_at_start = mode
         self._series = None
         is_unreadable = False
         try:
@@ -345,7 +346,7 @@ class Follower:
 
         SegmentWorkers(None).run(copy_changes, range(len(taken.partitions)), self._patience.report)
         name = series.end_changes(created_ms)
-        point = describe_point(name, stored, taken, round(self._options.every_s * 1000), self._moved_from)
+        point = describe_point(name, stored, taken, round(self._options.every_s * 1000), self._mode_at_start)
         series.write_point(point)
         self._series = series
         return point
@@ -402,7 +403,7 @@ def witnessed_since(taken: BeginInstantResponse, stored: Stored) -> tuple[bytes,
 
 
 def describe_point(
-    name: str, before: Stored, taken: BeginInstantResponse, every_ms: int, moved: PlannedMove | None
+    name: str, before: Stored, taken: BeginInstantResponse, every_ms: int, mode: ClusterMode
 ) -> BackupPoint:
     return BackupPoint(
         name=name,
@@ -415,10 +416,10 @@ def describe_point(
         marker=taken.partitions[0].marker,
         every_ms=every_ms,
         frozen_step=min(each.frozen_step for each in taken.partitions),
-        moved_from=moved,
+        moved_from=moved_from(mode),
         indexes=indexes_at(taken),
         unready=tuple(each.name for each in taken.definitions if each.is_unready),
-        access=access_at(taken),
+        access=dataclasses.replace(access_at(taken), has_moved_quotas=has_moved_quotas(mode)),
         segments=tuple(
             PointSegment(each.log_time_ms, each.revision, each.lasting_keys, each.interval) for each in taken.partitions
         ),

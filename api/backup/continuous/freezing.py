@@ -12,6 +12,7 @@ from ..creating import now_ms
 from ..destination import BackupDestination
 from ..errors import BackupError, BackupInterrupted, BackupNotFound, BackupStopped, WrongMode
 from ..restored_quotas import present_quotas
+from ..workers import BackupEvents
 from .copied_indexes import digest_of
 from .modes import next_mode
 from .moments import time_text
@@ -82,9 +83,13 @@ def has_present_rules(point: BackupPoint, client: Client) -> bool:
     )
 
 
-def unfreeze_cluster(client: Client) -> None:
-    """Let a frozen cluster take writes again. Raises WrongMode and RingholdError."""
+def unfreeze_cluster(client: Client, events: BackupEvents | None = None) -> None:
+    """Let a frozen cluster take writes again, which makes its tickets void. Raises WrongMode and RingholdError."""
     client.admin.backups.change_mode(next_mode(mode_unless_standby(client), ClusterMode.KIND_NORMAL))
+    (events or BackupEvents()).note(
+        "warning: use no earlier ticket, and stop a `promote` that waits for one: until its destination has the next "
+        "point, it would succeed without the writes from now on"
+    )
 
 
 def mode_unless_standby(client: Client) -> ClusterMode:

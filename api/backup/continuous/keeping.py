@@ -148,7 +148,7 @@ def with_first_rules(
     events: BackupEvents,
 ) -> StandbyPosition:
     """A new standby keeps its users and quotas, unless a move has handed them to its source."""
-    if move is not None:
+    if move is not None and point.access.has_moved_quotas:
         position = position.with_quotas(present_quotas(client))
     if options.with_users:
         caller = client.whoami().user

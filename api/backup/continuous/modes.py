@@ -26,6 +26,8 @@ class WholePoint(msgspec.Struct, frozen=True):
     frozen_step: Amount
     indexes_digest: bytes
     unready: tuple[str, ...]
+    has_quotas: bool = False
+    """Whether the standby has got those of the source, which a node or a command of version 0.3.0 prevents."""
 
 
 class CopiedAccess(msgspec.Struct, frozen=True):
@@ -152,6 +154,12 @@ def moved_from(mode: ClusterMode) -> PlannedMove | None:
     if position is None or position.whole is None or not position.whole.frozen_step:
         return None
     return PlannedMove(position.source_id, position.whole.frozen_step, position.has_copied_users)
+
+
+def has_moved_quotas(mode: ClusterMode) -> bool:
+    """See `ArchivedAccess.has_moved_quotas`."""
+    position = position_of(mode)
+    return bool(position and position.whole and position.whole.has_quotas)
 
 
 def next_mode(present: ClusterMode, kind: "ClusterMode.Kind", position: StandbyPosition | None = None) -> ClusterMode:

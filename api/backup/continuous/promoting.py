@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
-from ..._internal.restore_positions import POSITION_PREFIX, position_in
 from ...client import Client
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
@@ -16,7 +15,6 @@ from ..errors import (
     BackupError,
     BackupInterrupted,
     BackupStopped,
-    RestoreRefused,
 )
 from ..patience import PASSING_ERRORS, Patience
 from ..workers import BackupEvents
@@ -73,9 +71,9 @@ def promote_standby(
             for warning in planner.describe(standby, target).warnings:
                 events.note(f"warning: {warning}")
             if target is not None:
-                standby.apply(*target)
+                standby.apply(target.point, target.changes)
             if not force:
-                patience.call(check_no_restore, client)
+                planner.check_no_restore()
         return finish(client, standby, target.point if target else None, patience, events)
     except RingholdError as error:
         raise BackupStopped(error, HOW_TO_CONTINUE) from error
@@ -105,16 +103,6 @@ def take_over(planner: PromotionPlanner, *, must_be_whole: bool) -> Standby:
                 raise
         else:
             return standby
-
-
-def check_no_restore(client: Client) -> None:
-    """A standby also gets the position of a restore into its source."""
-    for record in client.scan(prefix=POSITION_PREFIX):
-        if (restore := position_in(record.key, record.value)) is not None and not restore.to_prefix:
-            raise RestoreRefused(
-                f"at this point the source lacked records, because its restore of {restore.describe()} was unfinished: "
-                "choose another with --at, or promote with --as-is --force and resume that restore"
-            )
 
 
 @contextmanager

@@ -7,8 +7,10 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal, NamedTuple
 
+from ..._internal.restore_positions import POSITION_KEY, POSITION_PREFIX, position_in
 from ...client import Client
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
+from ..contents import ArchivedRecord
 from ..creating import now_ms
 from ..destination import BackupDestination
 from ..errors import (
@@ -39,6 +41,9 @@ from .tickets import Ticket
 LATE_POINT_MS_MAX = 5_000
 """A backup that was made before the next point was so late has no more than any failover loses."""
 
+FRESH_POINT_MS_MAX = 15_000
+"""With the usual interval, a last point that is older shows a lagging destination or a stopped archiver."""
+
 TICKET_POLL_S = 0.25
 
 
@@ -58,10 +63,11 @@ class PromotionPlan:
 
 
 class Target(NamedTuple):
-    """A point, and what leads a standby there."""
+    """A point, and what leads a standby there. `restores` has the values of those changes that may be positions."""
 
     point: BackupPoint
     changes: Spool | PointChain
+    restores: dict[bytes, bytes]
 
 
 def plan_promotion(
@@ -78,7 +84,10 @@ def plan_promotion(
     planner = PromotionPlanner(
         client=client, destination=destination, events=events or BackupEvents(), at=at, force=force, ticket=ticket
     )
-    return planner.describe(*planner.wait_for_target(wait_s))
+    standby, target = planner.wait_for_target(wait_s)
+    if not force:
+        planner.check_no_restore(target)
+    return planner.describe(standby, target)
 
 
 class PromotionPlanner:
@@ -171,7 +180,8 @@ class PromotionPlanner:
         if self._ticket is None:
             return
         when = time_text(self._ticket.created_ms)
-        if point is None or point.marker < self._ticket.marker:
+        # Markers and steps come again in a source that was put back to a copy of its disks.
+        if point is None or point.marker < self._ticket.marker or point.created_ms < self._ticket.created_ms:
             raise BackupNotFound(f"{self._destination or 'the standby'} lacks the point of the ticket, from {when}")
         if point.frozen_step != self._ticket.frozen_step:
             raise RestoreRefused(f"the source was unfrozen after the ticket from {when}: freeze it again for a new one")
@@ -189,7 +199,27 @@ class PromotionPlanner:
             # A destination that ends before the time, or has a gap there, lacks writes which the standby may have.
             following = TimelineReader(destination).choose(at_ms, only_points=True).following
             is_chosen = bool(following and following.head and following.head.journal == point.journal)
-        return Target(point, standby.read_changes(destination, point, may_go_back=is_chosen))
+        restores: dict[bytes, bytes] = {}
+
+        def observe(batch: list[ArchivedRecord]) -> None:
+            restores.update((each.key, each.value) for each in batch if POSITION_KEY.fullmatch(each.key))
+
+        return Target(point, standby.read_changes(destination, point, may_go_back=is_chosen, observe=observe), restores)
+
+    def check_no_restore(self, unapplied: Target | None = None) -> None:
+        """A standby also gets the position of a restore into its source."""
+        values: dict[bytes, bytes] = {}
+        if unapplied is None or isinstance(unapplied.changes, Spool):
+            present = self.patience.call(lambda: list(self._client.scan(prefix=POSITION_PREFIX)))
+            values = {each.key: each.value for each in present}
+        if unapplied is not None:
+            values |= unapplied.restores
+        for key, value in values.items():
+            if (restore := position_in(key, value)) is not None and not restore.to_prefix:
+                raise RestoreRefused(
+                    f"at this point the source lacked records, because its restore of {restore.describe()} was "
+                    "unfinished: choose another with --at, or promote with --as-is --force and resume that restore"
+                )
 
     def describe(self, standby: Standby, target: Target | None) -> PromotionPlan:
         position = standby.position
@@ -199,6 +229,11 @@ class PromotionPlanner:
         if self._ticket is None and self._at_ms == LATEST_MS:
             lost = "if the source was unfrozen since" if was_frozen else "if the source has acknowledged any"
             warnings.append(f"later writes are lost {lost}. For a planned move, add the --ticket that `freeze` prints")
+        elif self._ticket is not None and point and now_ms() > point.created_ms + FRESH_POINT_MS_MAX:
+            warnings.append(
+                f"no point shows the source after {time_text(point.created_ms)}: if it was unfrozen since, its later "
+                "writes are lost"
+            )
         if not position.with_users and (target is None or target.point.access.users):
             warnings.append(
                 "the users and tokens are not those of the source, because `restore --follow` last ran with --no-users"
@@ -206,6 +241,8 @@ class PromotionPlanner:
         if target is not None and (quotas := target.point.access.quotas) is not None:
             planned = plan_quotas(quotas, self.patience.call(present_quotas, self._client), position.quotas)
             warnings += [own_quotas_text(planned)] if planned.own else []
+        elif target is not None or (position.whole and not position.whole.has_quotas and not position.problems):
+            warnings.append("the quotas may not be those of the source, because version 0.3.0 has left them out")
         revived = self._revived_tokens(position, target.point) if target and position.with_users else {}
         for token, user in revived.items():
             warnings.append(f"token {token} of {user} was revoked since, and works again after the promotion")

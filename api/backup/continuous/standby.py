@@ -6,7 +6,7 @@ Each step of its mode takes the standby away from every other process, and from 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
+from typing import TypeAlias, TypeVar
 
 from ..._internal.wire.changes import OPERATIONS_MAX
 from ...client import Client
@@ -37,6 +37,7 @@ from .states import PointChain, chain_to
 PROBLEMS_MAX = 20
 
 Result = TypeVar("Result")
+Observer: TypeAlias = Callable[[list[ArchivedRecord]], object]
 
 
 class Standby:
@@ -101,9 +102,17 @@ class Standby:
         return whole is not None and whole.journal == point.journal and whole.marker >= point.marker
 
     def read_changes(
-        self, destination: BackupDestination, point: BackupPoint, *, may_go_back: bool = False
+        self,
+        destination: BackupDestination,
+        point: BackupPoint,
+        *,
+        may_go_back: bool = False,
+        observe: Observer = lambda _batch: None,
     ) -> Spool | PointChain:
-        """The changes since the last whole point, or else the whole state. It checks all files, and changes nothing."""
+        """The changes since the last whole point, or else the whole state. It checks all files, and changes nothing.
+
+        `observe` gets the records in batches, and some twice if a backup is damaged.
+        """
         position = self.position
         if point.cluster_id != position.source_id:
             source = position.source_id or "an unknown one, after `ringhold recover`"
@@ -123,26 +132,31 @@ class Standby:
                 changes = Spool(self._partitions)
                 if point.marker > whole.marker:
                     changes_since(destination, point, whole.name, whole.marker, changes)
-                self._check_limits(point, changes)
+                self._check_limits(point, changes, observe)
                 return changes
-        chain = self._read_state(destination, point)
+        chain = self._read_state(destination, point, observe)
         if whole is not None:
             self._events.note(f"no intact points lead on from {time_text(whole.created_ms)}: comparing all records")
         return chain
 
-    def _read_state(self, destination: BackupDestination, point: BackupPoint) -> PointChain:
+    def _read_state(self, destination: BackupDestination, point: BackupPoint, observe: Observer) -> PointChain:
         """If a chain of backups is damaged, the newest intact one before it serves, with more points."""
-        return chain_to(TimelineReader(destination), point, self._events.note, check=partial(self._verified, point))
+        return chain_to(
+            TimelineReader(destination), point, self._events.note, check=partial(self._verified, point, observe)
+        )
 
-    def _verified(self, point: BackupPoint, chain: PointChain) -> PointChain:
+    def _verified(self, point: BackupPoint, observe: Observer, chain: PointChain) -> PointChain:
         chain.pin()
-        self._check_limits(point, (each for _, records in chain.verified_segments(self._events) for each in records))
+        self._check_limits(
+            point, (each for _, records in chain.verified_segments(self._events) for each in records), observe
+        )
         return chain
 
-    def _check_limits(self, point: BackupPoint, records: Iterable[ArchivedRecord]) -> None:
+    def _check_limits(self, point: BackupPoint, records: Iterable[ArchivedRecord], observe: Observer) -> None:
         selection = self._selection(point)
         limits = LimitCheck()
         for batch in in_batches(records):
+            observe(batch)
             limits.observe(live_among(batch, selection))
         self._patience.call(limits.ask, self._client)
 
@@ -154,7 +168,8 @@ class Standby:
         self.save()
         self._raise_revisions(point)
         problems = self._copy_access(point) if self.position.with_users else []
-        problems += self._copy_quotas(point)
+        missing_quotas = self._copy_quotas(point)
+        problems += missing_quotas
         self.indexes.drop_others(point)
         if isinstance(changes, PointChain):
             self._copy_state(point, changes)
@@ -175,6 +190,7 @@ class Standby:
             frozen_step=point.frozen_step,
             indexes_digest=digest_of(ready_indexes(point)),
             unready=point.unready[:PROBLEMS_MAX],
+            has_quotas=point.access.quotas is not None and not missing_quotas,
         )
         self.position = self.position.applied(whole, problems)
         self.save()

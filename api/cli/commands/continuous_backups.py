@@ -5,6 +5,7 @@ from typing import Annotated, NamedTuple
 import typer
 
 from ..._internal.durations import parse_duration
+from ..._internal.wire.slots import UNNAMED_SLOT
 from ..declarations import argument, option
 from ..errors import ExitCode, UsageError
 from ..options import ClientOptions
@@ -89,7 +90,10 @@ def follow_cluster(
     with source as destination, options.connect() as client:
         if stop or destination is None:
             backup.stop_following(client, destination, slot=flags.slot)
-            options.show(views.sentence_view("the cluster no longer keeps its changes", {"followed": False}))
+            sentence = "the cluster no longer keeps its changes"
+            if flags.slot == UNNAMED_SLOT:  # only the destination knows its journal
+                sentence = "the slot is removed; the cluster keeps its changes until their --lag-max is over"
+            options.show(views.sentence_view(sentence, {"followed": False}))
             return
         with until_stopped() as events:
             backup.follow_cluster(client, destination, wanted, events)
@@ -127,8 +131,8 @@ def unfreeze_cluster(options: ClientOptions) -> None:
     """
     from ... import backup
 
-    with backup_errors(), options.connect() as client:
-        backup.unfreeze_cluster(client)
+    with backup_errors(), options.connect() as client, shown_events() as events:
+        backup.unfreeze_cluster(client, events)
     options.show(views.sentence_view("the cluster takes writes", {"frozen": False}))
 
 
