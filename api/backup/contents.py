@@ -78,6 +78,8 @@ class BackupManifest(msgspec.Struct, frozen=True):
     key_id: bytes = b""
     unready: tuple[Amount, ...] = ()
     """The positions in the inventory of the indexes that were being built or had failed."""
+    log_time_ms: Amount = 0
+    """The highest of all partitions; 0 if unknown."""
 
     def __post_init__(self) -> None:
         if self.parent is not None and self.parent >= self.id:  # so a chain has no circle

@@ -237,6 +237,7 @@ def begin_backup(
             after=point_before(destination, last_point, tag),
             key_id=destination.key_id,
             unready=tuple(at for at, each in enumerate(begun.definitions) if each.is_unready),
+            log_time_ms=max(each.log_time_ms for each in begun.partitions),
         )
         estimate, positions = sum(each.keys for each in begun.partitions), [SegmentPosition()] * len(begun.partitions)
         saved = SavedBackup(begun.instant, estimate, first_inventory(manifest, begun), positions)

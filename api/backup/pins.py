@@ -1,6 +1,6 @@
 """Keeps `prune` away from the backups that a restore reads (P23). See docs/internals/timeline.md.
 
-A pin is an empty file in the folder of a backup. Its age is judged by the times of the destination alone.
+A pin is an empty file in the folder of a backup. Its age is judged by what the destination has stored since.
 """
 
 import time

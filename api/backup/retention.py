@@ -6,8 +6,10 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from enum import StrEnum
+from itertools import pairwise
 from operator import attrgetter
 
+from .ages import surely_older_s
 from .chains import verify_backup
 from .contents import BEGUN, CHUNK_SUFFIX, MANIFEST, BackupManifest
 from .continuous.listings import TimelineReader
@@ -106,7 +108,7 @@ def prunable_backups(
     """The backups that `remove_backups` may remove, the newest first. Raises BackupError.
 
     These stay: the newest `keep` complete backups, of which those of `follow` displace no others; all states of the
-    last `keep_within` before the newest file; the bases of later points; those that a restore has pinned; unfinished
+    last `keep_within` before the newest one; the bases of later points; those that a restore has pinned; unfinished
     ones that were written within `abandoned_after`; links; and all that one of these builds on. So do those of other
     clusters than that of the newest backup, unless `all_clusters` is set. A damaged backup stays until `keep` complete
     ones are newer, because it may have the only copy of some records. If a finished backup is returned, a newer one
@@ -133,6 +135,8 @@ def prunable_backups(
         written_since_s=store_now_s - abandoned_after.total_seconds(),
         exempt=exempt,
     )
+    if keep_within:
+        rule = with_sure_ages(rule, backups, keep_within, events)
     if any(each.state is not BackupState.UNFINISHED for each in rule.prunable(backups)):
         backups = with_newest_verified(destination, backups, exempt, events)
         if reader.series and last_base_of_points(backups):
@@ -142,11 +146,24 @@ def prunable_backups(
                 events.note(f"{base} stays, because points can't continue the later backups of version 0.2.0")
                 rule = replace(rule, exempt=exempt | {base})
         rule = replace(rule, needed=needed_by_points(reader, backups, rule))
-    expired_s = max(0.0, now_s - PIN_LEASE_S)
+    expired_s = max(0.0, min(now_s - PIN_LEASE_S, surely_older_s(complete_among(backups), PIN_LEASE_S)))
     pinned = pinned_among(destination, rule.prunable(backups), expired_s)
     for backup_id in sorted(pinned):
         events.note(f"{backup_id} stays, because a restore reads it, or was interrupted within a day")
     return [replace(each, expired_s=expired_s) for each in replace(rule, needed=rule.needed | pinned).prunable(backups)]
+
+
+def with_sure_ages(
+    rule: "RetentionRule", backups: Sequence[ListedBackup], keep_within: timedelta, events: BackupEvents
+) -> "RetentionRule":
+    since_s = surely_older_s(complete_among(backups), keep_within.total_seconds())
+    sure = replace(rule, created_since_s=min(rule.created_since_s, since_s))
+    if spared := {each.id for each in rule.prunable(backups)} - {each.id for each in sure.prunable(backups)}:
+        events.note(
+            f"some backups stay although their times are old, {len(spared)} up to {max(spared)}: --keep-within counts "
+            "only the time for which the cluster has run before its newest backup"
+        )
+    return sure
 
 
 def exempt_among(
@@ -179,6 +196,12 @@ def needed_by_points(reader: TimelineReader, backups: Sequence[ListedBackup], ru
         position
         for position, state in enumerate(timeline.states)
         if state.created_ms / 1000 > rule.created_since_s or (state.backup and state.backup.id in counted)
+    ]
+    # The archiver's clock may be behind, so the points before a young backup are not known to be old.
+    promised += [
+        position
+        for position, (state, following) in enumerate(pairwise(timeline.states))
+        if state.point and following.created_ms / 1000 > rule.created_since_s
     ]
     positions = set(range(min(promised, default=len(timeline.states)), len(timeline.states)))
     # Only the next point of a running archiver shows whether it can continue a later backup.

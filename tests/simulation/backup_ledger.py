@@ -38,6 +38,8 @@ class BackupLedger:
         self._at_barrier: dict[int, int] = {}
         self._at_marker: dict[tuple[int, int], tuple[dict[bytes, StoredRecord], int]] = {}
         """By group and index: the records, and the position of their last change in `_changed_at`."""
+        self._instants: dict[int, dict[bytes, tuple[int, bool]]] = {group: {} for group in GROUPS}
+        """By group and id: the index of the marker, and whether journals must note it."""
 
     @contextmanager
     def following(self) -> Iterator[None]:
@@ -79,6 +81,8 @@ class BackupLedger:
             self._at_barrier[group] = last_change
         elif kind == "marker":
             self._at_marker[group, machine.state.applied_index] = dict(self._records[group]), last_change
+            if not (marker := command.backup_command.marker).HasField("kept_from"):
+                self._instants[group][command.backup_command.instant] = machine.state.applied_index, marker.is_witnessed
             if last_change != self._at_barrier[group]:
                 self.report(f"group {group} has changed a record between a barrier and its marker")
 
@@ -110,11 +114,26 @@ class BackupLedger:
             last, following, *_ = *self._changed_at[group][changes : changes + 2], inf
             began, ended = max(began, last), min(ended, following)
             expected |= live_at(records, partition.log_time_ms)
+            if partition.tag and partition.tag != journals.tag_of(begun.instant):
+                yield f"the instant {begun.instant.hex()} has the tag {partition.tag.hex()}"
         if began > ended:
             yield f"a backup has a change of {began:.4f}, and lacks one of {ended:.4f}"
         for key in sorted(expected.keys() | found.keys()):
             if expected.get(key) != found.get(key):
                 yield f"a backup has {[found.get(key)]} instead of {[expected.get(key)]}"
+
+    def check_witnessed(self, earlier: BeginInstantResponse, point: BeginInstantResponse, tags: set[bytes]) -> None:
+        """The `tags` are those of the instants that lie between two points in the log of every partition (P23)."""
+        between = []
+        for group, then, now in zip(GROUPS, earlier.partitions, point.partitions, strict=True):
+            noted = [
+                journals.tag_of(instant)
+                for instant, (marker, is_witnessed) in self._instants[group].items()
+                if is_witnessed and then.marker < marker < now.marker
+            ]
+            between.append(set(noted[-journals.WITNESSED_MAX :]))
+        if tags != (expected := set.intersection(*between)):
+            self.report(f"a point witnesses the instants {sorted(tags)} instead of {sorted(expected)}")
 
     def stored_keys(self) -> set[bytes]:
         return {key for records in self._records.values() for key in records}

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from ringhold.api.backup.continuous.following import witnessed_since
 from ringhold.api.client.operations import Delete
 from ringhold.api.errors import InDoubt, ReadOnly, Reason, RingholdError
 from ringhold.api.proto.ringhold.v1 import backups_pb2 as pb2
@@ -88,6 +89,10 @@ class Follower(Archivist):
         point = (await self._insist(request, Reason.JOURNAL_LOST)).point
         self._leased_at = leased_at
         self._taken = invoked, self._now
+        tags = set(witnessed_since(point, stored.instant.partitions[0].marker))
+        self._ledger.check_witnessed(stored.instant, point, tags)
+        if tags:
+            self._trace.count("witnessed instant checked")
 
         copied, found = [], {}
         for number, partition in enumerate(point.partitions):

@@ -36,7 +36,7 @@ from ..workers import BackupEvents, SegmentWorkers, pause_work
 from .listings import TimelineReader
 from .modes import has_moved_quotas, moved_from
 from .moments import time_text
-from .pacing import STEP_MS_MIN, pause_after_gap_s, time_of_point
+from .pacing import BEHIND_MS_MAX, ClockReading, pause_after_gap_s, time_of_point
 from .points import BackupPoint, PointId, PointSegment, SeriesHead
 from .series import point_named, series_ids
 from .series_writer import SeriesWriter
@@ -184,6 +184,7 @@ class Follower:
         self._series_id = ""
         """The last series that it has begun, also if that has ended."""
         self._is_clock_behind = False
+        self._reading = ClockReading(now_ms(), 0, monotonic_ms())
 
     def is_frozen_since(self, point: BackupPoint) -> bool:
         mode = self._patience.call(self._calls.mode)
@@ -332,7 +333,7 @@ class Follower:
         created_ms = self._time_of(taken, stored)
         if any(each.is_standby for each in taken.partitions):
             raise WrongMode(NOT_A_STANDBY)
-        witnessed = witnessed_since(taken, stored)
+        witnessed = witnessed_since(taken, stored.marker)
         steps_back = created_ms < stored.created_ms
         if witnessed or steps_back:  # only a head can tell that to those who lack the key
             if series.points:
@@ -352,15 +353,17 @@ class Follower:
         return point
 
     def _time_of(self, taken: BeginInstantResponse, stored: Stored) -> int:
+        earliest_ms = self._reading.earliest_at(monotonic_ms())  # first, so that a delay here looks like no step
         clock_ms = now_ms()  # after the instant, so that `--at` never gives a write that began after its time
         elapsed_ms = min(
             now.log_time_ms - then.clock_ms for now, then in zip(taken.partitions, stored.segments, strict=True)
         )
-        created_ms = time_of_point(clock_ms, stored.created_ms, elapsed_ms)
+        created_ms = time_of_point(clock_ms, stored.created_ms, elapsed_ms, earliest_ms)
+        self._reading = ClockReading(clock_ms, created_ms, monotonic_ms())
         behind_ms = max(created_ms, stored.created_ms) - clock_ms
-        if behind_ms > STEP_MS_MIN and not self._is_clock_behind:
-            self._events.note(f"warning: this machine's clock is {behind_ms // 1000} s behind the times of the points")
-        self._is_clock_behind = behind_ms > STEP_MS_MIN
+        if behind_ms > BEHIND_MS_MAX and not self._is_clock_behind:
+            self._events.note(f"warning: this machine's clock is {behind_ms / 1000:.1f} s behind the points' times")
+        self._is_clock_behind = behind_ms > BEHIND_MS_MAX
         return created_ms
 
     def _begin_series(self, stored: Stored, ended: SeriesWriter | None) -> SeriesWriter:
@@ -388,18 +391,20 @@ class Follower:
                 return
 
 
+def monotonic_ms() -> float:
+    return 1000 * time.monotonic()
+
+
 def continues(taken: BeginInstantResponse, stored: Stored) -> bool:
     """A partition that has lost a change lacks its interval too. One that was idle shows only by its marker."""
     pairs = zip(taken.partitions, stored.segments, strict=True)
     return taken.partitions[0].marker > stored.marker and all(now.revision >= then.revision for now, then in pairs)
 
 
-def witnessed_since(taken: BeginInstantResponse, stored: Stored) -> tuple[bytes, ...]:
+def witnessed_since(taken: BeginInstantResponse, marker: int) -> tuple[bytes, ...]:
     """The disks of the nodes may have been copied at different times, so every partition must have had an instant."""
     everywhere = set.intersection(*({each.tag for each in partition.witnessed} for partition in taken.partitions))
-    return tuple(
-        each.tag for each in taken.partitions[0].witnessed if each.marker > stored.marker and each.tag in everywhere
-    )
+    return tuple(each.tag for each in taken.partitions[0].witnessed if each.marker > marker and each.tag in everywhere)
 
 
 def describe_point(

@@ -1,9 +1,14 @@
 """The archiver's rules of time: what time a point gets, and how long it waits after a gap."""
 
+from typing import NamedTuple
+
 from ..._internal.backoff import longest_pause_s
 
 STEP_MS_MIN = 5_000
-"""A point gets its time soon after its instant. Only beyond what that delay explains has a clock stepped back."""
+"""A point gets its time soon after its instant. So log time shows only a step that this delay can't explain."""
+
+BEHIND_MS_MAX = 500
+"""A clock that is further behind the times of the points gets a warning."""
 
 STEP_MS_MAX = 3_600_000
 """Beyond this the clock is believed. Otherwise one that was once years ahead would spoil all later times."""
@@ -16,17 +21,35 @@ FIRST_GAP_PAUSE_S = 30.0
 GAP_PAUSE_S_MAX = 3600.0
 
 
-def time_of_point(clock_ms: int, previous_ms: int, elapsed_ms: int) -> int:
+class ClockReading(NamedTuple):
+    """The clock, the time that a point has got for it, and the monotonic clock right after that."""
+
+    clock_ms: int
+    given_ms: int
+    monotonic_ms: float
+
+    def earliest_at(self, monotonic_ms: float) -> int:
+        """A time above all that the clock has shown since, however small a step back it has made.
+
+        >>> [ClockReading(1_000, given_ms, 0).earliest_at(10_000) for given_ms in (1_000, 4_000)]
+        [11000, 13900]
+        """
+        elapsed_ms = monotonic_ms - self.monotonic_ms
+        return max(self.clock_ms + int(elapsed_ms), self.given_ms + int(SLEW * elapsed_ms))
+
+
+def time_of_point(clock_ms: int, previous_ms: int, elapsed_ms: int, earliest_ms: int = 0) -> int:
     """Times do not fall with the clock, or `--at` would give writes that began after its time.
 
-    `elapsed_ms` is by the cluster, whose log time knows no steps.
+    `elapsed_ms` is by the cluster, whose log time knows no steps. `earliest_ms` is exact, but lost in a restart.
 
     >>> [time_of_point(clock_ms, 5_000_000, 10_000) for clock_ms in (5_010_003, 4_980_000, 1_000)]
     [5010003, 5009900, 1000]
     """
     expected_ms = previous_ms + max(1, int(SLEW * elapsed_ms))
     has_stepped = clock_ms <= previous_ms or clock_ms < expected_ms - STEP_MS_MIN
-    return expected_ms if has_stepped and expected_ms - clock_ms <= STEP_MS_MAX else clock_ms
+    times_ms = (clock_ms, earliest_ms, expected_ms if has_stepped else 0)
+    return max(each for each in times_ms if each - clock_ms <= STEP_MS_MAX)
 
 
 def pause_after_gap_s(bases_ms: list[int], last_ms: int) -> float:

@@ -16,6 +16,7 @@ from ..workers import BackupEvents
 from .changes import ChangesReader
 from .listings import TimelineReader
 from .moments import LATEST_MS, time_text
+from .pacing import BEHIND_MS_MAX
 from .points import BackupPoint, PointId
 from .series import point_named
 from .spool import Spool
@@ -84,6 +85,7 @@ def chain_at(destination: BackupDestination, at_ms: int, backup_id: str | None, 
     for warning in warnings:
         note(f"warning: {warning}")
     if state.backup is not None:
+        note_if_later_than_named(destination, state.backup, at_ms, note)
         return BackupChain(destination, destination.backup(state.backup.id))
     assert state.point is not None
     reader.bases_of(state.point, backup_id)  # its refusal has advice, unlike that of reading the point
@@ -167,6 +169,22 @@ def note_doubts(chosen: Base, bases: list[Base], point: PointId, note: Note) -> 
                 f"warning: backup {base.manifest.id} is later than this point by its time, and earlier by its marker. "
                 f"{if_copied}, that backup has the later state"
             )
+
+
+def note_if_later_than_named(destination: BackupDestination, backup: BackupManifest, at_ms: int, note: Note) -> None:
+    """`--at` goes by the clock of the archiver, and that of a scheduled backup may be behind it."""
+    if backup.after is None or backup.origin is None or at_ms == LATEST_MS:
+        return
+    try:
+        point = point_named(destination, backup.after).read()
+    except (BackupDamaged, BackupTooNew, WrongBackupKey):  # as after a prune: no other state is there for that time
+        return
+    taken_ms = point.created_ms + backup.log_time_ms - max(each.clock_ms for each in point.segments)
+    if point.cluster_id == backup.origin.cluster_id and taken_ms > max(at_ms, backup.created_ms + BEHIND_MS_MAX):
+        note(
+            f"warning: the clock of backup {backup.id} was {(taken_ms - backup.created_ms) / 1000:.1f} s behind that "
+            f"of the points, so it may have later writes; the last point before it is {time_text(point.created_ms)}"
+        )
 
 
 def note_if_newest_is_unreadable(destination: BackupDestination, note: Callable[[str], object]) -> None:

@@ -46,6 +46,7 @@ class Site:
         self.notes = []
         self.events = backup.BackupEvents(note=self.notes.append)
         patch.setattr(following, "now_ms", partial(self.now_ms, "follow"))
+        patch.setattr(following, "monotonic_ms", lambda: self.clock.ms)
         patch.setattr(creating, "now_ms", partial(self.now_ms, "create"))
         patch.setattr(retention, "time", SimpleNamespace(time=lambda: self.now_ms("prune") / 1000))
         patch.setattr(series_writer, "SERIES_FILES", 6)
@@ -200,7 +201,7 @@ class Commands(RuleBasedStateMachine):
 
     @rule(
         machine=st.sampled_from(["follow", "create", "prune"]),
-        ms=st.sampled_from([0, -30_001, 30_002, -DAY_MS, 9 * DAY_MS]),
+        ms=st.sampled_from([0, -3_003, -30_001, 30_002, -DAY_MS, 9 * DAY_MS]),
     )
     def set_clock(self, machine, ms):
         self.site.ahead_ms[machine] = ms
@@ -231,7 +232,7 @@ class Commands(RuleBasedStateMachine):
         kept = complete[-keep:] + [each for each in complete if not each.journal][-keep:]
         promised = {each.created_ms for each in kept}
         shown = {each: true_time_of(site.open(each)) for each in site.shown_times()}
-        promised |= {each for each in shown if within_ms and each > site.clock.ms - within_ms + 100}
+        promised |= {each for each in shown if within_ms and max(each, shown[each]) > site.clock.ms - within_ms + 100}
         promised |= {each for each in shown if shown[each] > shown[kept[0].created_ms]}
         site.store.is_full = is_full
         site.prune(keep=keep, keep_within=timedelta(milliseconds=within_ms))
@@ -349,8 +350,66 @@ def test_a_clock_that_steps_back_brings_no_later_write(site, behind_ms):
     assert site.restored(last.created_ms) == site.restored() == site.source.values()
 
 
+@pytest.mark.parametrize("behind_ms", [50, 3_000, 30_000])
+def test_a_running_archiver_notices_the_smallest_step(site, behind_ms):
+    good = site.source.values()
+    site.clock.ms += 10_000
+    before_mistake_ms = site.now_ms("follow")
+    site.source.write(KEYS[0])
+    site.ahead_ms["follow"] = -behind_ms
+    site.archiver.store_point()
+    assert site.restored(before_mistake_ms) == good
+    site.clock.ms += 100 * behind_ms
+    assert site.point().created_ms <= site.now_ms("follow")
+
+
+@pytest.mark.parametrize("behind_ms", [0, 3_000])
+def test_a_backup_whose_clock_is_behind_brings_no_later_write_silently(site, behind_ms):
+    good = site.source.values()
+    site.clock.ms += 8_000
+    before_mistake_ms = site.now_ms("follow")
+    site.source.write(KEYS[0])
+    site.ahead_ms["create"] = -behind_ms
+    site.create()
+    site.point()
+    assert (site.restored(before_mistake_ms) == good) != any("later writes" in each for each in site.notes)
+    site.open(before_mistake_ms + 1_000)
+    assert not site.notes
+
+
+@pytest.mark.parametrize("ahead_ms", [2 * DAY_MS, 400 * DAY_MS, -400 * DAY_MS])
+def test_one_wrong_clock_for_all_shortens_nothing(site, ahead_ms):
+    """As on one machine with a local folder. Pruning goes on when the time has truly passed."""
+
+    def a_day_passes():
+        site.clock.ms += DAY_MS
+        site.point()
+        pruned = site.prune(keep_within=timedelta(days=3.5))
+        site.create()
+        site.point()
+        return pruned + site.prune(keep_within=timedelta(days=3.5))
+
+    assert a_day_passes() + a_day_passes() == []
+    site.ahead_ms = dict.fromkeys(site.ahead_ms, ahead_ms)
+    site.store.now_s = lambda: (site.clock.ms + ahead_ms) / 1000
+    assert a_day_passes() == []
+    site.ahead_ms = dict.fromkeys(site.ahead_ms, 0)
+    del site.store.now_s
+    assert a_day_passes() == []
+    assert site.first.base in [each for _ in range(4) for each in a_day_passes()]
+
+
+def test_a_clock_that_jumps_ahead_ends_no_pin(site):
+    chain = site.open()
+    site.ahead_ms = dict.fromkeys(site.ahead_ms, 2 * DAY_MS)
+    site.store.now_s = lambda: site.now_ms("prune") / 1000
+    site.create()
+    site.point()
+    assert chain.inventory.manifest.id not in site.prune()
+
+
 def test_a_prune_whose_clock_is_ahead_keeps_as_much(site):
-    """A pin ends only when the destination has a file from a day later."""
+    """A pin ends only when the destination has a backup from a day later."""
     site.create()
     site.point()
     site.ahead_ms["prune"] = 400 * DAY_MS
@@ -359,8 +418,9 @@ def test_a_prune_whose_clock_is_ahead_keeps_as_much(site):
     chain = site.open(site.first.created_ms)
     site.clock.ms += 2 * DAY_MS
     assert site.prune() == []
+    site.create()
     site.point()
-    assert site.prune() == [chain.inventory.manifest.id]
+    assert chain.inventory.manifest.id in site.prune()
     assert not any(site.first.base in name for name in site.store.contents)
 
 
