@@ -67,7 +67,8 @@ class Source(Struct, frozen=True):
         if not self.index:
             return b""
         value, end, _ = self.bounds.start.partition(END)
-        return value + END if end and value + END <= self.bounds.end <= value + AFTER_END else None
+        # An empty range has no value: a caller that makes new bounds of it would find matches.
+        return value + END if end and value + END < self.bounds.end <= value + AFTER_END else None
 
     def ranges_in_order(self) -> list[Bounds]:
         """What is within `bounds` of the `ranges`, in the order of the matches."""

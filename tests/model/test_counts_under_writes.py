@@ -98,3 +98,13 @@ async def test_a_slow_caller_loses_its_views_and_without_writes_keeps_the_quick_
         assert await client.count_matches("by_state", "open", hash_tag="0") == JOBS
     assert dropped
     assert not pages_by_key
+
+
+@virtual_time
+async def test_an_empty_range_has_no_matches_under_a_prefix():
+    async with client_of() as client:
+        view = client.namespace("job/")
+        await view.set("1", "{}", indexes={"rank": 5})
+        assert await view.count_matches("rank", start=5, end=5) == 0
+        assert await view.count_by_value("rank", start=5, end=5) == []
+        assert await view.delete_matches("rank", start=5, end=5) == 0

@@ -87,3 +87,13 @@ async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records
             await query(request({"secret": 1}), soon(node), ANN)
         assert "private" not in refused.value.message
         assert len((await query(request({"secret": 1}), soon(node))).records) == 3
+
+
+@virtual_time
+async def test_an_empty_range_has_no_matches_for_a_restricted_user():
+    async with cluster(1) as made:
+        node = made.node(0)
+        entry = {"name": "shared", "value": b"a"}
+        await node.gateway.mutate(kv_pb2.SetRequest(key=b"ann/1", indexes=[entry]), soon(node))
+        asked = kv_pb2.GetByIndexRequest(index="shared", range={"start": b"a", "end": b"a"})
+        assert not (await node.gateway.get_by_index(asked, soon(node), ANN)).matches
