@@ -314,7 +314,7 @@ UNCLEAR = (
 @virtual_time
 async def test_nothing_is_changed_if_two_readings_of_an_operand_select_different_records():
     """They agree on all pages but the last."""
-    async with client_of(page_bytes_max=400) as client:
+    async with client_of(page_bytes_max=400, page_examined_max=2) as client:
         rides = client.collection(Ride, prefix="r/")
         await rides.ensure_indexes()
         dear = RIDES["2"].model_copy(update={"rider": "uma", "host": "a.at"})
@@ -322,6 +322,7 @@ async def test_nothing_is_changed_if_two_readings_of_an_operand_select_different
         before = [each async for each in client.scan()]
         patch = partial(rides.patch_matches, changes={"stops": ["x"]}, allow_scan=True)
         changes = patch, partial(rides.delete_range, prefix=""), partial(rides.delete_matches, "host", whole_index=True)
+        changes += (lambda filter: rides.query(filter, allow_scan=True).delete(),)
         for wanted, change in product(UNCLEAR, changes):
             with pytest.raises(ModelMismatch, match="could mean the value or what is stored"):
                 await change(filter=wanted)

@@ -766,20 +766,20 @@ class Collection(Generic[Model]):
             results._after_each_page(check_order)
         if not wanted.is_plain:
             results._count = partial(self._count_planned, selection, options)
-        results._delete = lambda _: self._delete_planned(filter, options)
+        results._delete = lambda _: self._delete_planned(None if filter is None else selection, options)
         return results._of_records(in_order)
 
-    def _delete_planned(self, filter: Filter | None, options: Mapping[str, Any]) -> int:
+    def _delete_planned(self, selection: PlannedSelection | None, options: Mapping[str, Any]) -> int:
         """See `delete_range` for records that do not fit."""
-        if filter is None:
+        if selection is None:
             raise InvalidRequest(Reason.FILTER_INVALID, "a delete needs a filter; {} matches all records")
-        selection = PlannedSelection(keys=self._keys, given=filter)
         selection.filter.check_for_changes()
         options = {**options, "consistency": "linearizable"}
 
         def delete(chosen: PlannedSelection) -> int:
             if selection.filter.is_plain:
                 return self._unordered(chosen, options)(chosen.criteria()["filter"]).delete()
+            check_readings(selection.filter, partial(self._unordered(chosen, options), chosen.filter.sent))
             is_meant = partial(SelectedEntries(self.model, ()).is_to_be_deleted, selection.filter)
             deletion = Deletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
             return deletion.run(partial(self._walked, chosen, options, partial(self._each_once, chosen, options)))
