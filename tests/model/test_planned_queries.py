@@ -157,14 +157,16 @@ async def test_a_record_with_several_values_stands_at_the_first_in_each_directio
 
 @virtual_time
 async def test_a_range_uses_both_bounds_until_the_first_array_and_after_a_rebuild():
-    async with client_of() as client:
+    async with client_of(3) as client:
         await client.create_index("n", fields=["n"])
         await store(client, {f"{n:02}": {"n": n} for n in range(40)})
         query = partial(client.query, {"n": {"$gte": 10, "$lt": 14}})
         assert (await query().explain()).examined == 4
+        assert not (await query().explain()).advice
         first = query(limit=2)
         assert await keys_of(first) == [b"10", b"11"]
         await client.patch("13", {"n": [0, 99]})
+        assert (await query().explain()).advice.endswith('add {"n.0": {"$exists": false}}')
         assert await keys_of(query(page_token=first.next_page_token)) == [b"12", b"13"]
         assert await query().count() == 4
         await client.rebuild_index("n")
@@ -305,8 +307,6 @@ async def test_a_refusal_says_what_to_do():
         ):
             with pytest.raises(InvalidRequest, match=message):
                 await keys_of(client.query(wanted, **{"prefix": "u/", **options}))
-        explained = await client.query({"age": {"$gt": 1, "$lt": 5}}, prefix="u/").explain()
-        assert explained.advice.endswith('add {"age.0": {"$exists": false}}')
 
 
 @pytest.mark.parametrize("descending", [False, True])

@@ -38,6 +38,8 @@ class NodeMatches(NamedTuple):
     has_more: bool
     examined: int = 0
     read_until: bytes = b""
+    is_narrowed: bool = False
+    """The leader has cut the ranges of the query, because it knows that their field has no arrays."""
 
 
 class Page(NamedTuple):

@@ -318,6 +318,7 @@ class LocalQueries:
     async def _query(self, view: EngineView, viewed: ViewedGroups, spec: QuerySpec, until: float) -> NodeAnswer:
         groups, refused, behind_ms = viewed.selected
         found, counts = NO_MATCHES, NO_COUNTS
+        planned = spec.source
         try:
             if spec.source.index or spec.source.declared or spec.source.outdated_from:
                 check_catalogs(view, viewed, spec)
@@ -347,6 +348,7 @@ class LocalQueries:
                 self._replica_set.rebuild_from_peers(error.group, error.reason)
             raise
         lost = list(filter(self._replica_set.is_replica_lost, refused)) if refused else refused
+        found = found if spec.source is planned else found._replace(is_narrowed=True)
         return NodeAnswer(found, refused, behind_ms, lost, counts)
 
     async def _warm_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:

@@ -220,6 +220,7 @@ class LeaderService:
             lost_groups=lost,
             examined=answer.examined,
             read_until=answer.read_until,
+            is_narrowed=answer.is_narrowed,
         )
         for group, pairs, last, indexes, values, mark in counts:
             sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]

@@ -37,7 +37,7 @@ from .pipeline import Pipeline
 from .planner import Planner
 from .plans import Plan
 from .responses import describe, fill_messages, fill_stored
-from .selected import Asking, Selection, by_criteria, has_claims, page_limit, plan_checksum
+from .selected import Asking, Found, Selection, by_criteria, has_claims, page_limit, plan_checksum
 from .selections import check_paths, invalid
 
 
@@ -125,7 +125,8 @@ class QueryPages:
                 response.claims.MergeFrom(
                     kv_pb2.IndexClaims(name=plan.spec.source.index, fields=len(paths), paths=paths)
                 )
-        await (self._count if request.count_only else self._records)(call, selection, planned.choice, response)
+        fill = self._count if request.count_only else self._records
+        found = await fill(call, selection, planned.choice, response)
         if request.shares:
             response.share.choice = planned.choice
         if request.stored_format:
@@ -134,12 +135,13 @@ class QueryPages:
             response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
         if request.explain and access is not None:
             response.explanation.index = access.definition.name
-            response.explanation.advice = advice_on(access, Scope().within(planned.filter.root))
+            if not found.is_narrowed:
+                response.explanation.advice = advice_on(access, Scope().within(planned.filter.root))
         return response
 
     async def _count(
         self, call: QueryCall, selection: Selection, choice: int, response: queries_pb2.QueryResponse
-    ) -> None:
+    ) -> Found:
         edge, asking = call.cursor.edge, call.asking
         checksum = plan_checksum(selection.plan, "count")
         if selection.hides_keys and counts_pages(selection, asking.topology, edge, checksum):
@@ -153,10 +155,11 @@ class QueryPages:
             response.share.count_checksum = checksum
         if edge:
             response.next_page_token = token_of(Cursor(choice, edge), call.checksum)
+        return found
 
     async def _records(
         self, call: QueryCall, selection: Selection, choice: int, response: queries_pb2.QueryResponse
-    ) -> None:
+    ) -> Found:
         cursor, plan = call.cursor, selection.plan
         spec = self._spec_of(call, plan)
         found = await self._pipeline.page(selection, spec, call.asking)
@@ -176,6 +179,7 @@ class QueryPages:
             fill_stored(response.stored, matches, with_records=True)
         else:
             await fill_messages(partial(_add_records, response), matches, plan)
+        return found
 
     def _spec_of(self, call: QueryCall, plan: Plan) -> QuerySpec:
         """In either direction a record has the place of the same entry, which the plan has chosen by the order."""

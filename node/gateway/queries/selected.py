@@ -83,6 +83,12 @@ class Found(Struct):
     values: Mapping[bytes, int] = MappingProxyType({})
     count_token: bytes = b""
 
+    @property
+    def is_narrowed(self) -> bool:
+        """Whether all leaders are known to have used both bounds."""
+        answers = self.gathered.answers if self.gathered else ()
+        return bool(answers) and all(each.is_narrowed for each in answers)
+
 
 def plan_checksum(plan: Plan, kind: str, *more: bytes, descending: bool = False) -> bytes:
     """Binds page tokens to a plan, and to the `kind` of their use. Released tokens fix what goes into it."""
