@@ -471,7 +471,14 @@ INTERNALS = {
 SELF_TESTED = {"node/server/grpc/completion_queue.py", "node/server/grpc/queue_self_test.py"}
 EXTENDS_ASYNCIO = {"node/runtime/eager_task.py"}
 """Python documents these names, though they begin with an underscore."""
-USES_OWN_INTERNALS = {"api/_internal/aggregates/results.py", "api/_internal/deprecated.py", "api/bulk/export_pages.py"}
+USES_OWN_INTERNALS = {
+    "api/_internal/aggregates/results.py",
+    "api/_internal/deprecated.py",
+    "api/backup/restore_plans.py",
+    "api/backup/restoring.py",
+    "api/bulk/export_pages.py",
+    "api/cli/shell/completion.py",
+}
 """The private members that these use are those of Ringhold's client, not of a dependency."""
 
 

@@ -277,7 +277,8 @@ class RestorePlanner:
 
     def _check_names_are_free(self, names: set[str]) -> None:
         """No index can be declared while a record has an explicit entry under its name."""
-        for name in sorted(names.intersection(self._client.index_sizes())) if names else ():
+        taken = self._client._names_with_entries() if names else []  # noqa: SLF001 - not for programs
+        for name in sorted(names.intersection(taken)):
             for match in self._client.find(name, with_records=False):
                 if self._stays(match.key):
                     raise RestoreRefused(

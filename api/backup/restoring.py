@@ -221,7 +221,8 @@ class BackupRestorer:
             return True
         # An explicit entry under its name has failed it there, and keeps it from being declared here.
         is_declared = any(each.name == index.name for each in self._patience.call(self._client.list_indexes))
-        return not is_declared and index.name in self._patience.call(self._client.index_sizes)
+        list_names = self._client._names_with_entries  # noqa: SLF001 - not for programs
+        return not is_declared and index.name in self._patience.call(list_names)
 
     def _explain_failure(self, index: ArchivedIndex, error: RingholdError) -> str:
         declared = self._patience.call(self._client.list_indexes)

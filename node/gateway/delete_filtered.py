@@ -10,6 +10,7 @@ import msgspec
 
 from ...api._internal.access_rules import Permissions
 from ...api._internal.filters.parsing import Filter, invalid_filter, parse_filter
+from ...api._internal.indexes.selections import WALKS_LEVEL
 from ...api._internal.wire.page_token import query_checksum
 from ...api._internal.wire.positions import position_in, token_of
 from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
@@ -19,7 +20,7 @@ from ..storage.keyspace import Bounds
 from .key_pages import KeyPages, PendingKeys, Recheck
 from .queries.coverage import Coverage
 from .queries.criteria_plans import check_criteria
-from .queries.key_walk import WALKS_LEVEL, KeyWalk, walk_criteria
+from .queries.key_walk import KeyWalk, walk_criteria
 from .queries.planner import Planner
 from .queries.scan import scanned
 from .queries.selected import is_selected_key, plan_checksum

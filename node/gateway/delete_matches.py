@@ -99,7 +99,7 @@ class MatchDeletes:
     ) -> kv_pb2.DeleteMatchesResponse:
         """The walk alone, for a client that tests and deletes the records itself."""
         checksum = plan_checksum(selection.plan, "walk", request.key_prefix)
-        keys, token = await self._pipeline.walk(selection, asking.deadline, request.page_token, checksum)
+        keys, token = await self._pipeline.walk(selection, asking, request.page_token, checksum)
         return kv_pb2.DeleteMatchesResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
 
     async def _counted(

@@ -3,9 +3,10 @@
 The order of the index is the quick way, but it holds only while all pages read the same records. The order of keys
 always holds, because a key can't move. A count's *mark* names its way:
 
-    BY_INDEX | revision (8) | applied index (8)    `last` is a pair. Another revision makes the count begin again.
-    BY_SORTING                                     `last` is a key. Each page sorts all selected entries.
-    BY_SCANNING                                    `last` is a key. They are too many, so the records are scanned.
+    BY_INDEX | revision (8) | catalogs adopted (8) | applied index (8)
+                   `last` is a pair. Another revision or catalog makes the count begin again.
+    BY_SORTING     `last` is a key. Each page sorts all selected entries.
+    BY_SCANNING    `last` is a key. They are too many, or of all indexes, so the records are scanned.
 
 See docs/internals/pages.md.
 """
@@ -17,30 +18,35 @@ from functools import partial
 from heapq import merge
 from itertools import islice
 
+from ...api._internal.keys import common_prefixes
 from ...api._internal.slicing import Sliced, per_slice
 from ...api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ...api.limits import KIB, MIB
 from ..storage.checksums import Damaged
 from ..storage.engine import EngineView
-from ..storage.keyspace import END, PREFIX_BYTES, Kind, bounds_after, keys_with_prefix, prefix, row_ranges
+from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, bounds_after, keys_with_prefix, prefix, row_ranges
 from .contract import load_state
 from .encoding import ROW_HEAD_BYTES
 from .filtered_queries import Examination
 from .index_rows import stored_entries
 from .queries import (
+    INDEX_NAMES_PER_PAGE_MAX,
     LOOKUP_WORK,
     PAIR_WORK,
     SEEK_WORK,
     TESTED_BYTES_PER_PAGE_MAX,
     GroupCount,
+    IndexCount,
     Matching,
     NodeCounts,
     ReadTimes,
     RowsDamaged,
     count_in_slices,
     counted_values,
+    entry_sizes,
     matching_entries,
     selected_by_key,
+    sum_indexes,
     verified_row,
 )
 from .query_spec import WHOLE_PAIR, CountProgress, QuerySpec, selected_entries
@@ -49,7 +55,7 @@ BY_INDEX = b"i"
 BY_SORTING = b"o"
 BY_SCANNING = b"s"
 
-REVISION_END = 9
+APPLIED_INDEX_AT = 17
 
 SORTED_ENTRIES_MAX = 50_000
 SORTED_BYTES_MAX = 4 * MIB
@@ -63,7 +69,7 @@ RECORDS_PER_PAGE_MAX = 10_000
 
 def have_same_records(mark: bytes, other: bytes) -> bool:
     """For two marks BY_INDEX of one group, from any of its replicas."""
-    return mark[:REVISION_END] == other[:REVISION_END]
+    return mark[:APPLIED_INDEX_AT] == other[:APPLIED_INDEX_AT]
 
 
 def count_index(view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> Sliced[NodeCounts]:
@@ -87,7 +93,7 @@ def _mark_of(view: EngineView, group: int) -> bytes:
         state = load_state(view, group)
     except Damaged as error:
         raise RowsDamaged(group, str(error)) from error
-    return BY_INDEX + state.revision.to_bytes(8) + state.applied_index.to_bytes(8)
+    return BY_INDEX + state.revision.to_bytes(8) + state.catalogs_adopted.to_bytes(8) + state.applied_index.to_bytes(8)
 
 
 class CountByKey:
@@ -101,15 +107,17 @@ class CountByKey:
         self._skip = spec.source.pair_offset()
         self._records_max = min(RECORDS_PER_PAGE_MAX, spec.limits.matches_max)
         self._values: Counter[bytes] = Counter()
+        self._indexes: list[IndexCount] = []
         self._pairs = self._examined = self._read_bytes = self._value_bytes = 0
 
     def page(self, progress: CountProgress) -> Sliced[NodeCounts]:
-        selected = (yield from self._entries_after(progress.last)) if progress.mark == BY_SORTING else None
+        may_sort = progress.mark == BY_SORTING and not self._spec.source.all_indexes
+        selected = (yield from self._entries_after(progress.last)) if may_sort else None
         if selected is None:
             mark, last = BY_SCANNING, (yield from self._add_scanned(progress))
         else:
             mark, last = BY_SORTING, (yield from self._add_sorted(*selected))
-        count = GroupCount(self._group, self._pairs, last, values=tuple(self._values.items()), mark=mark)
+        count = GroupCount(self._group, self._pairs, last, self._indexes, tuple(self._values.items()), mark)
         return NodeCounts([count], self._examined)
 
     def _entries_after(self, last: bytes) -> Sliced[tuple[dict[bytes, list[bytes]], Iterator[bytes]] | None]:
@@ -126,7 +134,7 @@ class CountByKey:
                 if entries > SORTED_ENTRIES_MAX or size > SORTED_BYTES_MAX:
                     return None
                 known = len(by_record)
-                for each in stored:
+                for each in selected_by_key(stored, self._skip, self._spec):
                     if (key := each[self._skip :].partition(END)[2]) > last:
                         by_record.setdefault(key, []).append(each)
                 runs.append(sorted(islice(reversed(by_record), len(by_record) - known)))
@@ -141,10 +149,23 @@ class CountByKey:
         return b""
 
     def _add_scanned(self, progress: CountProgress) -> Sliced[bytes]:
+        """Under one prefix of keys after the other, so that no page ends at a key that its user may not read."""
+        outer = None
+        for each in sorted(common_prefixes(self._spec.test.key_prefixes or [b""], progress.prefix)):
+            if outer is None or not each.startswith(outer):
+                outer = each
+                yield SEEK_WORK
+                rest = bounds_after(keys_with_prefix(each), progress.last, descending=False)
+                if last := (yield from self._add_rows(rest)):
+                    return last
+        return b""
+
+    def _add_rows(self, bounds: Bounds) -> Sliced[bytes]:
         group = self._group
-        edges = selected_entries(self._spec)
+        edges, add = selected_entries(self._spec), self._add
+        if self._spec.source.all_indexes:
+            edges, add = (b"",), self._add_sizes
         index_prefix = prefix(Kind.INDEX, group)
-        bounds = bounds_after(keys_with_prefix(progress.prefix), progress.last, descending=False)
         ((start, end),) = row_ranges([group], bounds)
         while start < end and (
             rows := self._view.scan(start, end, limit=self._next_batch(), bytes_max=SCANNED_BYTES_MAX)
@@ -159,7 +180,7 @@ class CountByKey:
                 some[key] = sorted({index_prefix + each + key for each in entries if bisect_right(edges, each) % 2})
             self._read_bytes += (size := sum([len(stored) for _, stored in rows]))
             yield size
-            if last := (yield from self._add(some)):
+            if last := (yield from add(some)):
                 return last
             start = rows[-1][0] + b"\x00"
         return b""
@@ -184,8 +205,18 @@ class CountByKey:
             # The other half of the page is room for the values of one more record.
             if (entries and entries[0] == cut) or self._value_bytes > spec.limits.bytes_max // 2:
                 return key
-        is_full = self._examined >= self._records_max or self._read_bytes >= TESTED_BYTES_PER_PAGE_MAX
-        return next(reversed(records)) if is_full else b""
+        return next(reversed(records)) if self._is_full() else b""
+
+    def _add_sizes(self, records: dict[bytes, list[bytes]]) -> Sliced[bytes]:
+        """As `_add`, for a count of all indexes."""
+        entries = [each for of_record in records.values() for each in of_record]
+        self._indexes = sum_indexes([*self._indexes, *entry_sizes(self._group, entries)])
+        self._examined += len(records)
+        yield 4 * PAIR_WORK * (len(entries) + len(self._indexes))
+        return next(reversed(records)) if self._is_full() or len(self._indexes) >= INDEX_NAMES_PER_PAGE_MAX else b""
+
+    def _is_full(self) -> bool:
+        return self._examined >= self._records_max or self._read_bytes >= TESTED_BYTES_PER_PAGE_MAX
 
     def _count(self, entries: list[bytes]) -> None:
         self._pairs += len(entries)

@@ -317,7 +317,7 @@ def count_in_slices(
                 (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.source.descending)
                 is_cut = False
                 if spec.source.all_indexes:
-                    indexes = sum_indexes([*indexes, *_indexes_of(group, keys)])
+                    indexes = sum_indexes([*indexes, *entry_sizes(group, keys)])
                 else:
                     tagged = selected_by_key(keys, skip, spec) if spec.test.hash_tag or spec.test.key_prefixes else keys
                     tested, live, size = yield from matching(group, tagged, tested_bytes)
@@ -340,7 +340,7 @@ def count_in_slices(
     return NodeCounts(counts, spec.limits.matches_max - left)
 
 
-def _indexes_of(group: int, keys: Sequence[bytes]) -> list[IndexCount]:
+def entry_sizes(group: int, keys: Sequence[bytes]) -> list[IndexCount]:
     try:
         return [IndexCount(split_component(key[PREFIX_BYTES:])[0].decode(), 1, len(key)) for key in keys]
     except ValueError as error:

@@ -65,7 +65,7 @@ class Source(Struct, frozen=True):
     def before_keys(self) -> bytes | None:
         """What all pairs have before their keys. None if that differs, so that a write can move a record among them."""
         if not self.index:
-            return b""
+            return None if self.all_indexes else b""
         value, end, _ = self.bounds.start.partition(END)
         # An empty range has no value: a caller that makes new bounds of it would find matches.
         return value + END if end and value + END < self.bounds.end <= value + AFTER_END else None

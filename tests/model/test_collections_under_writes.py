@@ -66,6 +66,7 @@ async def test_an_aggregate_counts_a_record_once_that_moves_in_the_index(needed_
             result = await accounts.aggregate({"coins": {"$sum": "coins"}}, filter={"rank": {"$gte": 0}})
             assert result.total["coins"] == ACCOUNTS
             assert await accounts.query({"rank": {"$gte": 0}}).count() == ACCOUNTS
+        assert await accounts.query({"rank": {"$gte": 0}}, consistency="stale").count() == ACCOUNTS
 
 
 @pytest.mark.parametrize("needed_level", [4, 99], ids=["sweep", "cluster without sweeps"])
@@ -121,6 +122,8 @@ async def test_without_walks_a_count_of_several_pages_warns():
             assert await accounts.count_matches("by_rank", Between(0, 2), filter={"coins": 1}) == 2
             with pytest.warns(UserWarning, match="below feature level 4"):
                 assert await accounts.count_matches("by_rank", Between(0), filter={"coins": 1}) == ACCOUNTS
+            with pytest.warns(UserWarning, match="below feature level 4"):
+                assert await accounts.query({"rank": {"$gte": 0}}, consistency="stale").count() == ACCOUNTS
 
 
 class Task(BaseModel):

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import ExitStack, asynccontextmanager
+from functools import partial
 from itertools import count
 
 import pytest
@@ -14,10 +15,12 @@ from ringhold.node.gateway.leader.kept_views import KEPT_S_MAX, KeptViews
 from ringhold.node.statemachine.continued_counts import CountByKey
 
 JOBS = 36
+INEXACT = "below feature level 4"
 WAYS = {
     "kept view": {},
     "sorting": {"KEPT_VIEWS_MAX": 0},
     "scanning": {"KEPT_VIEWS_MAX": 0, "SORTED_ENTRIES_MAX": 5},
+    "old view": {"VIEW_AGE_S_MAX": 0},
     "many values": {"WITHHELD_BYTES_MAX": 0},
     "large records": {"KEPT_VIEWS_MAX": 0, "TESTED_BYTES_PER_PAGE_MAX": 1},
 }
@@ -29,8 +32,8 @@ def job(number, rank):
 
 
 @asynccontextmanager
-async def jobs(nodes):
-    async with client_of(nodes=nodes, page_counted_max=5, page_examined_max=5) as client:
+async def jobs(nodes, **limits):
+    async with client_of(nodes=nodes, page_counted_max=5, page_examined_max=5, **limits) as client:
         await client.create_index("by_state", prefix="job/", fields=["state", "ranks"])
         await client.batch([job(number, number) for number in range(JOBS)])
         await client.set("job/{0}/done", '{"state": "done", "ranks": [1]}')
@@ -56,6 +59,7 @@ async def check_counts(client):
     assert await client.count_by_value("by_state") == [("done", 1), ("open", 2 * JOBS)]
     assert await client.delete_matches("by_state", "open", dry_run=True) == JOBS
     assert await client.delete_matches("by_state", "open", key_prefix="job/{0}", dry_run=True) == JOBS // 2
+    assert (await client.index_sizes())["by_state"].entries == 2 * JOBS + 1
     view = client.namespace("job/{1}")
     assert await view.count_matches("by_state", "open") == JOBS
     assert await view.count_by_value("by_state") == [("open", JOBS)]
@@ -85,8 +89,21 @@ async def test_a_record_that_moves_counts_once(way, pages_by_key):
 async def test_the_order_of_the_index_alone_would_count_wrongly():
     async with jobs(nodes=1) as client:
         keep_moving(client)
-        with replaced("WALKS_LEVEL", 99), pytest.raises(AssertionError):
+        with replaced("WALKS_LEVEL", 99), pytest.warns(UserWarning, match=INEXACT), pytest.raises(AssertionError):
             await check_counts(client)
+
+
+@virtual_time
+async def test_below_the_level_each_count_of_several_pages_warns():
+    async with jobs(nodes=1, page_bytes_max=400) as client:
+        view = client.namespace("job/")
+        named = client.count_matches, client.count_by_value, view.count_matches, view.count_by_value
+        calls = [partial(each, "by_state", "open") for each in (*named, partial(view.delete_matches, dry_run=True))]
+        with replaced("WALKS_LEVEL", 99):
+            assert await client.count_matches("by_state", "done") == await view.count_matches("by_state", "done") == 1
+            for call in (*calls, client.index_sizes, view.query({"state": "open"}).count):
+                with pytest.warns(UserWarning, match=INEXACT):
+                    await call()
 
 
 @virtual_time

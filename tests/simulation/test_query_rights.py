@@ -1,6 +1,7 @@
 """`query` shows a user nothing of the other keys in an index, and takes only indexes that the user may query."""
 
 import json
+from itertools import count, product
 
 import pytest
 from simulation.test_index_builds import settled, soon
@@ -8,12 +9,15 @@ from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
 from ringhold.api._internal.access_rules import Permissions, Right
-from ringhold.api.errors import AccessDenied, InvalidRequest
+from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
+from ringhold.node.gateway.queries import index_query, visible_matches
+from ringhold.node.gateway.queries.counts import PADDED_BYTES
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
 from ringhold.node.server.methods import KV, METHODS, QUERIES
+from ringhold.node.statemachine import continued_counts
 
 ANN = Permissions("ann", {Right.READ: (b"ann/",), Right.QUERY: (b"shared",)})
 
@@ -30,12 +34,54 @@ def test_a_query_needs_the_right_to_read_its_whole_prefix():
             check(ANN, request({}, prefix))
 
 
-def test_a_count_of_an_index_needs_the_right_to_read_all_that_it_covers():
+def test_a_plain_count_of_an_index_needs_the_right_to_read_all_keys():
     check = METHODS[f"{KV}/GetByIndex"].check
-    check(ANN, kv_pb2.GetByIndexRequest(index="shared", count_only=True, counted_prefix=b"ann/"))
-    for options in ({}, {"counted_prefix": b"ann"}, {"counted_prefix": b"ann/", "walk": True}):
-        with pytest.raises(AccessDenied):
-            check(ANN, kv_pb2.GetByIndexRequest(index="shared", count_only=True, **options))
+    for options in ({"counted_prefix": b"a"}, {"walk": True}):
+        check(ANN, kv_pb2.GetByIndexRequest(index="shared", count_only=True, **options))
+    with pytest.raises(AccessDenied):
+        check(ANN, kv_pb2.GetByIndexRequest(index="shared", count_only=True))
+
+
+@pytest.mark.parametrize("sorted_max", [0, 99])
+@virtual_time
+async def test_counts_and_walks_have_each_readable_record_once_although_it_moves(monkeypatch, sorted_max):
+    keys = [b"{t}%c/%d" % (owner, number) for owner in b"abc" for number in range(5)]
+    async with cluster(1) as made:
+        node, ranks = made.node(0), count()
+        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_examined_max=3, page_counted_max=3))
+        monkeypatch.setattr(continued_counts, "SORTED_ENTRIES_MAX", sorted_max)
+        monkeypatch.setattr(visible_matches, "SKIPPING_S_MAX", 0)
+
+        async def move(key):
+            value = b'{"same": "x", "rank": %d}' % next(ranks)
+            await node.gateway.mutate(kv_pb2.SetRequest(key=key, value=value), soon(node))
+
+        async def pages(readable, **options):
+            user = Permissions("u", {Right.READ: readable, Right.QUERY: (b"",)})
+            asked, found = kv_pb2.GetByIndexRequest(count_only=True, **options), []
+            while not found or asked.page_token:
+                found.append(await node.gateway.get_by_index(asked, soon(node), user))
+                asked.page_token = found[-1].next_page_token
+                assert b"{t}b/" not in asked.page_token or len(asked.page_token) >= PADDED_BYTES
+                await move(keys[len(found) % 2])
+            return found
+
+        for name in ("same", "rank"):
+            definition = {"name": name, "fields": [name]}
+            await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node), None)
+            await settled(node)
+        for key in keys:
+            await move(key)
+        selections = {"index": "same", "equals": b"x"}, {"index": "rank", "select": {}}
+        for readable, selection in product(((), (b"z",), (b"{t}c",), (b"{t}c", b"{t}a/1", b"{t}a")), selections):
+            expected = [key for key in keys if key.startswith(readable)]
+            walked = await pages(readable, walk=True, **selection)
+            assert sorted(key for page in walked for key in page.walked.keys) == expected
+            counted = await pages(readable, counted_prefix=b"{t}", **selection)
+            assert sum(page.count for page in counted) == len(expected)
+        monkeypatch.setattr(index_query, "WALKS_LEVEL", 99)
+        with pytest.raises(Unsupported):
+            await pages((b"z",), walk=True, **selections[0])
 
 
 @virtual_time

@@ -62,7 +62,7 @@ class ClusterNames:
 
     def _list_indexes(self) -> None:
         try:
-            self._indexes = list(self._client.index_sizes())
+            self._indexes = self._client._names_with_entries()  # noqa: SLF001 - not for programs
         except (RingholdError, ValueError):  # ValueError: the shell has ended and closed the client
             self._indexes = []
 

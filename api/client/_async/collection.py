@@ -34,7 +34,7 @@ from ...errors import (
     RingholdError,
     format_key,
 )
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
+from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE, DeleteMatchesRequest
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.clock_gaps import warn_of_bound, warn_of_skipped
@@ -804,7 +804,10 @@ class AsyncCollection(Generic[Model]):
         self, chosen: PlannedSelection, options: Mapping[str, Any], otherwise: Callable[[], AsyncIterator[list[Record]]]
     ) -> AsyncIterator[list[Record]]:
         criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, allow_scan=options.get("allow_scan", False))
-        return walked(self.client, QueryRequest(criteria=criteria, limit=1), otherwise, options.get("timeout"))
+        request = QueryRequest(criteria=criteria, limit=1)
+        if (consistency := options.get("consistency", "linearizable")) == "stale":
+            request.consistency = CONSISTENCY_STALE
+        return walked(self.client, request, otherwise, options.get("timeout"), consistency)
 
     async def _each_once(self, chosen: PlannedSelection, options: Mapping[str, Any]) -> AsyncIterator[list[Record]]:
         """Without a walk, an index serves only if no record can move between two of its pages."""
@@ -824,11 +827,11 @@ class AsyncCollection(Generic[Model]):
 
         async def count(chosen: PlannedSelection) -> int:
             def by_index() -> AsyncIterator[list[Record]]:
-                return pages_of(query(chosen.filter.sent))
+                return (pages_of if chosen.has_one_entry else pages_with_warning)(query(chosen.filter.sent))
 
             is_stale = options.get("consistency") == "stale"
             each_once = partial(self._each_once, chosen, options)
-            candidates = by_index if is_stale else partial(self._walked, chosen, options, each_once)
+            candidates = partial(self._walked, chosen, options, by_index if is_stale else each_once)
             return await count_tested(chosen.filter, lambda text: query(text).count(), candidates)
 
         return await self._indexes.planned(selection, count, options.get("timeout"))

@@ -9,16 +9,16 @@ from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
 from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields
 from ..._internal.values.paths import VALUES_LEVEL
-from ...errors import AccessDenied, Conflict, InvalidRequest, Reason
+from ...errors import AccessDenied, Conflict, InvalidRequest, Reason, Unsupported
 from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
-from .._core.hints import warn_program
+from .._core.hints import MOVING_RECORDS, warn_program
 from .._core.model_filters import text_of
 from .._core.model_indexes import ModelIndex
 from .._core.model_selections import ModelFilter, joined
-from ..operations import Between, StartsWith
+from ..operations import Between, Consistency, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import AsyncResults
 
@@ -44,11 +44,6 @@ DOUBTS_BYTES_MAX = 16 * KIB
 
 RECORDS_PER_READ_MAX = 128
 """Their sizes are unknown, so this bounds the memory."""
-
-MOVING_RECORDS = (
-    "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
-    "run `ringhold cluster upgrade`"
-)
 
 LOADED_CANDIDATES_MAX = 10_000
 """If the nodes can't test doubts as they add, the client adds up so many itself. More would take too long."""
@@ -94,6 +89,7 @@ async def walked(
     request: QueryRequest | DeleteMatchesRequest,
     otherwise: Callable[[], AsyncIterator[list[Record]]],
     timeout: Duration | None,
+    consistency: Consistency = "linearizable",
 ) -> AsyncIterator[list[Record]]:
     """Pages of records that none can evade by moving in an index. They may have changed since they matched.
 
@@ -104,7 +100,8 @@ async def walked(
     while (page := await client._run(client._core.bulk_read(request, timeout))).HasField("walked"):
         keys = page.walked.keys
         for start in range(0, len(keys), RECORDS_PER_READ_MAX):
-            found = await client.get_many(keys[start : start + RECORDS_PER_READ_MAX], timeout=timeout)
+            some = keys[start : start + RECORDS_PER_READ_MAX]
+            found = await client.get_many(some, consistency=consistency, timeout=timeout)
             yield [each for each in found if each is not None]
         if not page.next_page_token:
             return
@@ -226,13 +223,13 @@ async def selected_entries(
 async def _walked_page(
     client: "AsyncClient", request: GetByIndexRequest, timeout: Duration | None
 ) -> GetByIndexResponse | None:
-    """None below feature level 4, and for a user who may not count: the nodes' own dry run also goes by pages."""
+    """None below feature level 4, where a user who may not read all keys is refused."""
     try:
         response: GetByIndexResponse = await client._run(client._core.bulk_read(request, timeout))
-    except AccessDenied:
+    except (AccessDenied, Unsupported):
         if request.page_token:
             raise
-        return None
+        response = GetByIndexResponse()
     if not response.HasField("walked"):
         warn_program(MOVING_RECORDS)
         return None

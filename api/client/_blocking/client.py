@@ -24,7 +24,7 @@ from ..._internal.arguments import (
     wrong_type,
 )
 from ..._internal.indexes.index_values import CompoundValue, IndexValue, decode_index_value
-from ..._internal.indexes.selections import requested_definition
+from ..._internal.indexes.selections import WALKS_LEVEL, requested_definition
 from ...errors import (
     TRANSIENT_ERRORS,
     ConditionNotMet,
@@ -774,6 +774,7 @@ class Client:
         results: Query[Record] = Query(
             pages=pages,
             page_token=page_token,
+            on_long_count=self._warn_of_moving_records,
             delete=lambda sent: self._delete_pages(sent, timeout_s),
             send=lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)),
         )
@@ -1000,7 +1001,7 @@ class Client:
         selected = selector("value", value, prefix, start, end)
         request = wire.with_filter(wire.query_request(name, selected, prefix, start, end, where, hash_tag), filter)
         request.count_only = True
-        count: int = sum([page.count for page in self._all_pages(request, timeout)])
+        count: int = sum([page.count for page in self._counted_entries(request, timeout)])
         if where and not count:
             self._explain_no_matches(where)
         if not count and not hash_tag:
@@ -1016,7 +1017,7 @@ class Client:
         """
         request = wire.options_request(name, value, options)
         request.count_by_value = True
-        if not (counts := self._value_counts(self._all_pages(request, options.get("timeout")))):
+        if not (counts := self._value_counts(self._counted_entries(request, options.get("timeout")))):
             self._explain_no_matches(options.get("where"))
         return counts
 
@@ -1110,11 +1111,16 @@ class Client:
     def index_sizes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
         """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
         sizes: dict[str, IndexSize] = {}
-        for page in self._all_pages(ListIndexesRequest(), timeout):
+        for page in self._counted_entries(ListIndexesRequest(), timeout):
             for index in page.indexes:
                 before = sizes.get(index.name, IndexSize(0, 0))
                 sizes[index.name] = IndexSize(before.entries + index.entries, before.size_bytes + index.bytes)
         return dict(sorted(sizes.items()))
+
+    def _names_with_entries(self) -> list[str]:
+        """Those of `index_sizes`, without its warning about the numbers."""
+        pages = self._all_pages(ListIndexesRequest(), None)
+        return sorted({index.name for page in pages for index in page.indexes})
 
     def delete_range(
         self,
@@ -1138,8 +1144,9 @@ class Client:
 
     def _delete_pages(self, request: Any, timeout_s: float) -> int:
         count = 0
+        counts_entries = isinstance(request, DeleteMatchesRequest) and request.dry_run
         try:
-            for page in self._all_pages(request, timeout_s):
+            for page in (self._counted_entries if counts_entries else self._all_pages)(request, timeout_s):
                 count += page.count
         except TRANSIENT_ERRORS as error:
             if getattr(request, "dry_run", False) or not request.page_token:
@@ -1388,6 +1395,20 @@ class Client:
             if not page.next_page_token:
                 return
             request.page_token = page.next_page_token
+
+    def _counted_entries(self, request: Any, timeout: Duration | None) -> Iterator[Any]:
+        """The pages of a count in an index."""
+        for page in self._all_pages(request, timeout):
+            if page.next_page_token and not request.page_token:
+                self._warn_of_moving_records()
+            yield page
+
+    def _warn_of_moving_records(self) -> None:
+        """For a count of several pages."""
+        if 0 < self._core.routing.feature_level < WALKS_LEVEL:
+            from .._core.hints import MOVING_RECORDS, warn_program
+
+            warn_program(MOVING_RECORDS)
 
     def _outcome_of(self, call: Call[Result]) -> Result | RingholdError:
         try:

@@ -35,7 +35,7 @@ from ...errors import (
     RingholdError,
     format_key,
 )
-from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest
+from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE, DeleteMatchesRequest
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.clock_gaps import warn_of_bound, warn_of_skipped
@@ -801,7 +801,10 @@ class Collection(Generic[Model]):
         self, chosen: PlannedSelection, options: Mapping[str, Any], otherwise: Callable[[], Iterator[list[Record]]]
     ) -> Iterator[list[Record]]:
         criteria = criteria_of(chosen.criteria()["filter"], chosen.prefix, allow_scan=options.get("allow_scan", False))
-        return walked(self.client, QueryRequest(criteria=criteria, limit=1), otherwise, options.get("timeout"))
+        request = QueryRequest(criteria=criteria, limit=1)
+        if (consistency := options.get("consistency", "linearizable")) == "stale":
+            request.consistency = CONSISTENCY_STALE
+        return walked(self.client, request, otherwise, options.get("timeout"), consistency)
 
     def _each_once(self, chosen: PlannedSelection, options: Mapping[str, Any]) -> Iterator[list[Record]]:
         """Without a walk, an index serves only if no record can move between two of its pages."""
@@ -821,11 +824,11 @@ class Collection(Generic[Model]):
 
         def count(chosen: PlannedSelection) -> int:
             def by_index() -> Iterator[list[Record]]:
-                return pages_of(query(chosen.filter.sent))
+                return (pages_of if chosen.has_one_entry else pages_with_warning)(query(chosen.filter.sent))
 
             is_stale = options.get("consistency") == "stale"
             each_once = partial(self._each_once, chosen, options)
-            candidates = by_index if is_stale else partial(self._walked, chosen, options, each_once)
+            candidates = partial(self._walked, chosen, options, by_index if is_stale else each_once)
             return count_tested(chosen.filter, lambda text: query(text).count(), candidates)
 
         return self._indexes.planned(selection, count, options.get("timeout"))

@@ -23,7 +23,15 @@ Delete: TypeAlias = Callable[[DeleteByCriteriaRequest], int]
 class Query(Results[Item]):
     """An iterator over the records that match a filter. It can also count, delete and explain them."""
 
-    def __init__(self, *, pages: "QueryPages", page_token: str | None, send: Send, delete: Delete) -> None:
+    def __init__(
+        self,
+        *,
+        pages: "QueryPages",
+        page_token: str | None,
+        send: Send,
+        delete: Delete,
+        on_long_count: Callable[[], None],
+    ) -> None:
         super().__init__(pages, partial(fetch_page, send, pages))
         self._convert = lambda match: match.record
         self._query_pages = pages
@@ -32,6 +40,7 @@ class Query(Results[Item]):
         self._page_token = page_token
         self._send = send
         self._delete = delete
+        self._on_long_count = on_long_count
         self._count: Callable[[], int] | None = None
         """A collection sets it if the nodes can't count alone."""
         pages.begin(page_token)
@@ -52,6 +61,8 @@ class Query(Results[Item]):
                 if not count:
                     self._end()
                 return count
+            if not request.page_token:
+                self._on_long_count()
             request.page_token = page.next_page_token
 
     def delete(self) -> int:

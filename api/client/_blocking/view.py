@@ -403,11 +403,15 @@ class View(Generic[Decoded]):
             return self.client.count_matches(name, value, **options)
         request = wire.options_request(name, value, options)
         request.count_only = True
-        count: int = sum([page.count for page in self._counted_pages(request, options)])
-        if count:
+        count = 0
+        if (first := self._first_count(request, options)) is None:
+            for _ in self._counted_matches(name, value, options):
+                count += 1
             return count
-        for match in self.client.find(name, value, with_records=False, **options):
-            count += match.key.startswith(self.prefix)
+        for page in self._counted_pages(first, request, options):
+            count += page.count
+        if not count:
+            self._explain_none(name, value, options)
         return count
 
     def count_by_value(
@@ -419,39 +423,55 @@ class View(Generic[Decoded]):
             return self.client.count_by_value(name, value, **options)
         request = wire.options_request(name, value, options)
         request.count_by_value = True
-        if counted := self.client._value_counts(self._counted_pages(request, options)):
+        if (first := self._first_count(request, options)) is not None:
+            if not (counted := self.client._value_counts(self._counted_pages(first, request, options))):
+                self._explain_none(name, value, options)
             return counted
         given = value if isinstance(value, tuple) else () if value is None else (value,)
         leading = [each for each in given if not isinstance(each, Between | StartsWith | NoDefault)]
         counts: dict[bytes, ValueCount] = {}
-        for match in self.client.find(name, value, with_records=False, **options):
-            if match.key.startswith(self.prefix):
-                found = match.decoded_index_value
-                fields = found[: len(leading) + 1] if isinstance(found, tuple) else (found,)
-                is_tuple = any(isinstance(each, AnyOf) and len(each.values) > 1 for each in leading[: len(fields) - 1])
-                before = counts.get(encoded := encode_index_value(fields), ValueCount(None, 0))
-                counts[encoded] = ValueCount(fields if is_tuple else fields[-1], before.matches + 1)
+        for match in self._counted_matches(name, value, options):
+            found = match.decoded_index_value
+            fields = found[: len(leading) + 1] if isinstance(found, tuple) else (found,)
+            is_tuple = any(isinstance(each, AnyOf) and len(each.values) > 1 for each in leading[: len(fields) - 1])
+            before = counts.get(encoded := encode_index_value(fields), ValueCount(None, 0))
+            counts[encoded] = ValueCount(fields if is_tuple else fields[-1], before.matches + 1)
         return list(counts.values())
 
-    def _counted_pages(self, request: Any, options: MatchOptions) -> Iterator[Any]:
-        """The nodes' count of the view's keys. There is none below feature level 4, or if the user may read only some.
-
-        Without a match the caller goes by `find`, which serves in these cases too, and warns of a mistaken value.
-        """
+    def _first_count(self, request: Any, options: MatchOptions) -> Any:
+        """The first page of the nodes' count. None below feature level 4. If another refusal holds, `find` gets it."""
         request.counted_prefix = self.prefix
-        while True:
-            try:
-                page = self.client._run(self.client._core.bulk_read(request, options.get("timeout")))
-            except (AccessDenied, InvalidRequest, Unsupported):
-                if request.page_token:
-                    raise
-                return
-            if not page.is_within_prefix:
-                return
-            yield page
-            if not page.next_page_token:
-                return
+        try:
+            page = self.client._run(self.client._core.bulk_read(request, options.get("timeout")))
+        except (AccessDenied, InvalidRequest, Unsupported):
+            return None
+        return page if page.is_within_prefix else None
+
+    def _counted_pages(self, page: Any, request: Any, options: MatchOptions) -> Iterator[Any]:
+        yield page
+        while page.next_page_token:
             request.page_token = page.next_page_token
+            page = self.client._run(self.client._core.bulk_read(request, options.get("timeout")))
+            yield page
+
+    def _counted_matches(
+        self, name: str, value: IndexSelection | NoDefault, options: MatchOptions
+    ) -> Iterator[Match[Any]]:
+        """In place of the nodes' count. No record can move within one whole value."""
+        matches = self.client.find(name, value, with_records=False, **options)
+        page = matches._next_page()
+        if matches.next_page_token and not (page and value in (page[0].index_value, page[0].decoded_index_value)):
+            self.client._warn_of_moving_records()
+        while page is not None:
+            for match in page:
+                if match.key.startswith(self.prefix):
+                    yield match
+            page = matches._next_page()
+
+    def _explain_none(self, name: str, value: object, options: MatchOptions) -> None:
+        self.client._explain_no_matches(options.get("where"))
+        if not options.get("hash_tag"):
+            self.client._explain_no_entries(name, value, options.get("start"), options.get("end"))
 
     def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
         """Patches the records of the view that match `filter`, like `Client.patch_matches`."""

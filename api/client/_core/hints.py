@@ -13,6 +13,11 @@ from ..operations import AnyOf, Between
 
 PACKAGE = __name__.partition(".")[0]
 
+MOVING_RECORDS = (
+    "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
+    "run `ringhold cluster upgrade`"
+)
+
 Suspicion: TypeAlias = Literal[
     "condition",
     "dotted name",

@@ -16,27 +16,31 @@ KEPT_VIEWS_MAX = 16
 KEPT_S_MAX = 3.0
 """Raising it serves slower callers, and lets an abandoned count keep old rows alive for longer."""
 
+VIEW_AGE_S_MAX = 300.0
+"""An older view is not kept again. Else a caller that repeats a page would keep RocksDB from ever freeing its files."""
+
 
 class KeptViews(Generic[Checked]):
     """Each has what was checked when it was opened. Several counts may keep one for the same group and mark."""
 
     def __init__(self) -> None:
-        self._kept: dict[EngineView, tuple[int, bytes, Checked, asyncio.TimerHandle]] = {}
+        self._kept: dict[EngineView, tuple[int, bytes, Checked, float, asyncio.TimerHandle]] = {}
 
-    def keep(self, group: int, mark: bytes, view: EngineView, checked: Checked) -> bool:
+    def keep(self, group: int, mark: bytes, view: EngineView, checked: Checked, opened_at: float) -> bool:
         """Take over the view, unless there is no room. If the oldest gave way, many counts would all lose theirs."""
-        if len(self._kept) >= KEPT_VIEWS_MAX:
+        loop = asyncio.get_running_loop()
+        if len(self._kept) >= KEPT_VIEWS_MAX or loop.time() >= opened_at + VIEW_AGE_S_MAX:
             return False
-        self._kept[view] = group, mark, checked, asyncio.get_running_loop().call_later(KEPT_S_MAX, self._drop, view)
+        self._kept[view] = group, mark, checked, opened_at, loop.call_later(KEPT_S_MAX, self._drop, view)
         return True
 
-    def take(self, group: int, mark: bytes) -> tuple[EngineView, Checked] | None:
+    def take(self, group: int, mark: bytes) -> tuple[EngineView, Checked, float] | None:
         """The caller must close the view, or keep it again. The engine may have closed it already."""
-        for view, (kept_group, kept_mark, checked, timer) in self._kept.items():
+        for view, (kept_group, kept_mark, checked, opened_at, timer) in self._kept.items():
             if (kept_group, kept_mark) == (group, mark):
                 timer.cancel()
                 del self._kept[view]
-                return view, checked
+                return view, checked, opened_at
         return None
 
     def _drop(self, view: EngineView) -> None:

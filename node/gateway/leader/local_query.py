@@ -239,12 +239,13 @@ class LocalQueries:
         if progress is None or not groups or not progress.mark.startswith(BY_INDEX):
             with closing(self._open_view()) as view:
                 return await self._query(view, viewed, spec, until)
-        view, viewed = self._kept_views.take(groups[0], progress.mark) or (self._open_view(), viewed)
+        kept = self._kept_views.take(groups[0], progress.mark)
+        view, viewed, opened_at = kept or (self._open_view(), viewed, asyncio.get_running_loop().time())
         is_kept = False
         try:
             answer = await self._query(view, viewed, spec, until)
             (count,) = answer.counts
-            is_kept = bool(count.last) and self._kept_views.keep(count.group, count.mark, view, viewed)
+            is_kept = bool(count.last) and self._kept_views.keep(count.group, count.mark, view, viewed, opened_at)
         finally:
             if not is_kept:
                 view.close()
@@ -400,7 +401,7 @@ def steps_of(
 
 
 def count_all_indexes(view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes) -> Sliced[NodeCounts]:
-    counts, examined = yield from count_in_slices(view, groups, spec, times)
+    counts, examined = yield from count_index(view, groups, spec, times)
     return NodeCounts([with_public_names(view, each) for each in counts], examined)
 
 

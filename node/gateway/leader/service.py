@@ -292,7 +292,7 @@ def query_spec(request: QueryRequest) -> QuerySpec:
 def count_progress(request: QueryRequest) -> CountProgress:
     """Raises RingholdError for a count that no gateway sends."""
     is_count = request.count_only and not request.descending and not request.HasField("aggregate")
-    if not is_count or not request.index or len(request.groups) != 1:
+    if not is_count or not (request.index or request.all_indexes) or len(request.groups) != 1:
         raise RingholdError("UNKNOWN_REQUEST", "only the count of an index in one group can be continued")
     return CountProgress(request.count_mark, request.count_last, request.count_prefix)
 

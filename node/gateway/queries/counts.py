@@ -9,11 +9,13 @@ and holds the partition's numbers back until it is known that none has moved. Se
 
 from collections import Counter
 from collections.abc import Sequence
+from itertools import starmap
 from typing import Annotated, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
+from ....api._internal.indexes.selections import WALKS_LEVEL
 from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ....api._internal.wire.page_token import GROUP_BYTES
@@ -21,13 +23,12 @@ from ....api._internal.wire.positions import Natural, position_in, token_of
 from ....api.limits import KIB
 from ....ring.topology import Topology
 from ...statemachine.continued_counts import BY_INDEX, BY_SORTING, have_same_records
-from ...statemachine.queries import INDEX_NAMES_PER_PAGE_MAX, GroupCount
+from ...statemachine.queries import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
 from ...statemachine.query_spec import CountProgress, QuerySpec
 from ...storage.keyspace import bounds_after
 from ..leader.local_query import max_behind_ms
 from ..records import incomplete_error
 from .coverage import Coverage, GatheredPage
-from .key_walk import WALKS_LEVEL
 from .selected import Asking, Found, Selection
 from .visible_matches import skipping_until
 
@@ -56,6 +57,7 @@ class Begun(msgspec.Struct, array_like=True, frozen=True):
     beginnings: Number = 0
     is_large: bool = False
     """The group has filled a page alone."""
+    indexes: Annotated[Sequence[tuple[str, Number, Number]], msgspec.Meta(max_length=KIB)] = ()
     padding: bytes = b""
 
 
@@ -78,7 +80,7 @@ async def count_page(
     groups, after = selection.plan.groups, b""
     if token:
         position = page_token.decode_position(token, checksum)
-        if spec.source.index and _is_begun(position):
+        if (spec.source.index or spec.source.all_indexes) and _is_begun(position):
             return await _continued(coverage, selection, spec, asking, position_in(token, checksum, Begun), checksum)
         groups, after = decode_count_position(position, groups)
     if after:
@@ -96,16 +98,17 @@ async def count_page(
     if not counts:  # only an invalid answer of a node has no count for its groups
         raise incomplete_error(asked[:1])
     end = counts[-1]
+    may_be_hidden = len(spec.test.key_prefixes) > 1  # the last pair; only a `Begun` is padded
     if not end.last:
         token = _token_at(groups[len(counts) :], checksum)
-    elif end.mark and not after and must_be_continued(spec, asking.topology):
+    elif end.mark and not after and (may_be_hidden or must_be_continued(spec, asking.topology)):
         token = token_of(_holding(counts.pop(), selection, beginnings=1, is_large=False), checksum)
     else:
         token = page_token.encode(page_token.count_position(end.group, end.last), checksum)
-    gathered.counts = {count.group: count for count in counts}
-    gathered.missing = [group for group in gathered.missing if group in gathered.counts]
-    total, values = _sums(counts)
-    return Found(examined=gathered.examined, gathered=gathered, count=total, values=values, count_token=token)
+    gathered.missing = [count.group for count in counts if count.group in missing]
+    found = Found(examined=gathered.examined, gathered=gathered, count_token=token)
+    found.count, found.values, found.indexes = _sums(counts)
+    return found
 
 
 async def visible_count(
@@ -146,7 +149,7 @@ async def _continued(
     is_by_index = begun.mark.startswith(BY_INDEX)
     if is_by_index and begun.rebuilds != selection.plan.rebuilds:
         begun = Begun(group, beginnings=begun.beginnings)
-    spec = spec.with_result(progress=CountProgress(begun.mark, begun.last, selection.scanned_prefix))
+    spec = spec.with_result(progress=CountProgress(begun.mark, begun.last, selection.key_prefix))
     gathered = await coverage.gather([group], spec, asking.reading, asking.deadline)
     found = Found(examined=gathered.examined, gathered=gathered, count_token=_token_at(later, checksum))
     if gathered.missing:
@@ -155,12 +158,13 @@ async def _continued(
         raise incomplete_error([group])
     beginnings = begun.beginnings + 1
     if is_by_index and have_same_records(begun.mark, count.mark):
-        pairs, values = _sums([count, GroupCount(group, begun.pairs, values=list(begun.values.items()))])
-        count, beginnings = count._replace(pairs=pairs, values=list(values.items())), begun.beginnings
+        held = GroupCount(group, begun.pairs, b"", list(starmap(IndexCount, begun.indexes)), list(begun.values.items()))
+        pairs, values, indexes = _sums([count, held])
+        count, beginnings = count._replace(pairs=pairs, values=list(values.items()), indexes=indexes), begun.beginnings
     if is_by_index and count.last:
         found.count_token = token_of(_holding(count, selection, beginnings=beginnings, is_large=True), checksum)
         return found
-    found.count, found.values = _sums([count])
+    found.count, found.values, found.indexes = _sums([count])
     if count.last:
         found.count_token = token_of(Begun(group, count.mark, count.last), checksum)
     elif later and begun.is_large:  # the next is as large, so the other nodes would count in vain
@@ -171,18 +175,21 @@ async def _continued(
 def _holding(count: GroupCount, selection: Selection, *, beginnings: int, is_large: bool) -> Begun:
     """The position after a count in the order of the index, which has the numbers from the group's beginning on."""
     size = sum([len(value) + MATCH_OVERHEAD_BYTES for value, _ in count.values])
+    size += sum([len(each.name.encode()) + MATCH_OVERHEAD_BYTES for each in count.indexes])
     if beginnings > BEGINNINGS_MAX or size > WITHHELD_BYTES_MAX:
         return Begun(count.group, BY_SORTING)
-    rebuilds = selection.plan.rebuilds
-    return Begun(count.group, count.mark, count.last, count.pairs, dict(count.values), rebuilds, beginnings, is_large)
+    values, rebuilds = dict(count.values), selection.plan.rebuilds
+    return Begun(
+        count.group, count.mark, count.last, count.pairs, values, rebuilds, beginnings, is_large, count.indexes
+    )
 
 
-def _sums(counts: Sequence[GroupCount]) -> tuple[int, Counter[bytes]]:
+def _sums(counts: Sequence[GroupCount]) -> tuple[int, Counter[bytes], list[IndexCount]]:
     values: Counter[bytes] = Counter()
     for each in counts:
         if each.values:
             values.update(dict(each.values))
-    return sum([each.pairs for each in counts]), values
+    return sum([each.pairs for each in counts]), values, sum_indexes([it for each in counts for it in each.indexes])
 
 
 def _token_at(left: Sequence[int], checksum: bytes) -> bytes:

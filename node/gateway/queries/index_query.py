@@ -7,22 +7,24 @@ from msgspec.structs import replace
 
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.index_values import split_fields
+from ....api._internal.indexes.selections import WALKS_LEVEL
+from ....api._internal.keys import common_prefixes
 from ....api._internal.wire import page_token
 from ....api._internal.wire.claims import whole_values
 from ....api._internal.wire.merge import Match
 from ....api._internal.wire.positions import position_in, token_of
+from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ...statemachine.encoding import decode_row
 from ...statemachine.levels import not_enabled
-from ...statemachine.queries import sum_indexes
 from ...statemachine.query_spec import NO_INDEX, WHOLE_VALUE, Output, PageLimits, QuerySpec, Source
-from ...storage.keyspace import Bounds, bounds_after, bounds_from, keys_with_prefix, split_pair
+from ...storage.keyspace import NOTHING, Bounds, bounds_after, bounds_from, split_pair
 from ..records import fill_record
 from .counts import count_page
 from .coverage import Coverage, Reading, groups_of, reading_of
 from .joins import may_be_joined
-from .key_walk import WALKS_LEVEL, is_walk
+from .key_walk import is_walk
 from .pipeline import Pipeline
 from .plans import Plan
 from .responses import describe, fill_messages, fill_stored
@@ -59,6 +61,8 @@ async def index_page(
     is_count = request.count_only or request.count_by_value
     asking = Asking(topology, deadline, user, reading_of(request), request.shares, request.explain and not is_count)
     if is_count:
+        selection = _within(selection, request, topology, pipeline.coverage.limits)
+        response.is_within_prefix = bool(request.counted_prefix)
         await (_list_entries if is_walk(request, topology) else _count)(pipeline, request, selection, asking, response)
         return response
     checksum = plan_checksum(plan, request.WhichOneof("match") or "", descending=request.descending)
@@ -117,10 +121,6 @@ async def _count(
     asking: Asking,
     response: kv_pb2.GetByIndexResponse,
 ) -> None:
-    if request.counted_prefix:
-        pipeline.coverage.limits.check_key(request.counted_prefix)
-        selection = _within(selection, request.counted_prefix, asking.topology, request.page_token)
-        response.is_within_prefix = True
     plan = selection.plan
     leading: list[int] = []
     counted = 0
@@ -143,13 +143,26 @@ async def _count(
     await fill_messages(fill, sorted(found.values), plan)
 
 
-def _within(selection: Selection, prefix: bytes, topology: Topology, token: bytes) -> Selection:
-    """Raises Unsupported while a gateway may ignore the prefix. A token shows that another one knows the level."""
-    if topology.feature_level < WALKS_LEVEL and not token:
+def _within(selection: Selection, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits) -> Selection:
+    """Only the keys with the counted prefix that the user may read.
+
+    Raises Unsupported while a node may count others too. A token shows that another gateway knows the level.
+    """
+    if request.counted_prefix:
+        limits.check_key(request.counted_prefix)
+    elif not selection.hides_keys:
+        return selection
+    if topology.feature_level < WALKS_LEVEL and not request.page_token:
         raise not_enabled(WALKS_LEVEL, topology.feature_level)
-    spec = selection.plan.spec.with_test(key_prefixes=(prefix,))
-    if (value := spec.source.before_keys) is not None:
-        spec = spec.with_source(bounds=keys_with_prefix(value + prefix))
+    spec = selection.plan.spec
+    prefixes = common_prefixes(spec.test.key_prefixes if selection.hides_keys else [b""], request.counted_prefix)
+    spec = spec.with_test(key_prefixes=prefixes)
+    if not prefixes:  # to a leader, that means all keys
+        spec = spec.with_source(bounds=NOTHING, ranges=())
+        selection = replace(selection, claimed_by=())
+    elif spec.source.before_keys == spec.source.bounds.start and len(prefixes) == 1 and not request.walk:
+        # The others may come to scan records, whose entries have no keys to compare with such bounds.
+        spec = spec.with_source(bounds=bounds_of_keys(spec.source.bounds, prefixes))
     return replace(selection, plan=selection.plan._replace(spec=spec))
 
 
@@ -184,8 +197,7 @@ async def index_sizes(
     plan = Plan(QuerySpec(source, limits, result=Output(count_only=True)), groups_of(topology), None, {})
     asking, checksum = Asking(topology, deadline, None, Reading()), plan_checksum(plan, "indexes")
     found = await count_page(coverage, Selection(plan), plan.spec, asking, request.page_token, checksum)
-    assert found.gathered is not None
     response = kv_pb2.ListIndexesResponse(next_page_token=found.count_token)
-    for name, entries, size in sum_indexes(each for count in found.gathered.counts.values() for each in count.indexes):
+    for name, entries, size in found.indexes:
         response.indexes.add(name=name, entries=entries, bytes=size)
     return response

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from ....api._internal.indexes.selections import WALKS_LEVEL
 from ....api._internal.keys import common_prefixes
 from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import Page, truncate_to_bytes
@@ -22,9 +23,6 @@ from .criteria_plans import QueryPlan
 from .selected import Selection, by_criteria
 from .visible_matches import skipping_until
 from .walk_positions import WalkPosition
-
-WALKS_LEVEL = 4
-"""From this feature level on every gateway can continue a walk that a client has begun, and a count."""
 
 SORTED_KEYS_MAX = 4_096
 """So many matches of an index are read at one moment and sorted, for each page again. Raising it makes pages dearer,
@@ -42,12 +40,19 @@ class KeyWalk:
     """One call's part of a walk. A page has as many keys as `limits` allow, by default as many as fit a response."""
 
     def __init__(
-        self, *, coverage: Coverage, selection: Selection, deadline: float, limits: PageLimits | None = None
+        self,
+        *,
+        coverage: Coverage,
+        selection: Selection,
+        deadline: float,
+        limits: PageLimits | None = None,
+        reading: Reading | None = None,
     ) -> None:
         examined_max = coverage.limits.page_examined_max
         self._coverage = coverage
         self._selection = selection
         self._deadline = deadline
+        self._reading = reading or Reading()
         self._sorted = PageLimits(min(SORTED_KEYS_MAX, examined_max), coverage.limits.page_bytes_max, examined_max)
         self._spec = replace(selection.plan.spec, limits=limits or self._sorted)
         self.prefixes = common_prefixes(self._spec.test.key_prefixes or [b""], selection.key_prefix)
@@ -133,7 +138,7 @@ class KeyWalk:
         return keys, position.after_groups() if len(keys) == len(left) else replace(position, last_key=keys[-1])
 
     async def _read(self, groups: Sequence[int], spec: QuerySpec) -> Page:
-        gathered = await self._coverage.gather(groups, spec, Reading(), self._deadline)
+        gathered = await self._coverage.gather(groups, spec, self._reading, self._deadline)
         return gathered.merge(spec, groups)
 
 

@@ -62,11 +62,11 @@ class Pipeline:
         return found
 
     async def walk(
-        self, selection: Selection, deadline: float, token: bytes, checksum: bytes
+        self, selection: Selection, asking: Asking, token: bytes, checksum: bytes
     ) -> tuple[list[bytes], bytes]:
         """The next keys of a walk, and its next token. Raises InvalidRequest."""
         start = position_in(token, checksum, WalkPosition) if token else None
-        walk = KeyWalk(coverage=self.coverage, selection=selection, deadline=deadline)
+        walk = KeyWalk(coverage=self.coverage, selection=selection, deadline=asking.deadline, reading=asking.reading)
         keys, following = await walk.next_keys(start)
         self.routes.add_read(has_tag=selection.has_tag)
         return keys, token_of(following, checksum)

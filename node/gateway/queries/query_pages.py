@@ -82,9 +82,13 @@ class QueryPages:
     ) -> queries_pb2.QueryResponse:
         """Raises as the planner and `Pipeline`."""
         limits = self._pipeline.coverage.limits
+        reading = Reading(is_stale(request.consistency))
+        asking = Asking(topology, deadline, user, reading, request.shares, request.explain)
         if is_walk(request, topology):
-            walk = partial(self._walk, request, deadline)
-            return await self._planner.run_criteria(request.criteria, topology, deadline, user, walk)
+            walk = partial(self._walk, request, asking)
+            return await self._planner.run_criteria(
+                request.criteria, topology, deadline, user, walk, preferences=Preferences(reading=reading)
+            )
         if request.fields:
             check_query_lists(request, limits)
             check_paths(request.fields)
@@ -96,8 +100,6 @@ class QueryPages:
         cursor = position_in(request.page_token, checksum, Cursor) if request.page_token else Cursor()
         if request.shares and cursor.is_backward:
             raise invalid("there are no shares of a previous page: ask without `shares`")
-        reading = Reading(is_stale(request.consistency))
-        asking = Asking(topology, deadline, user, reading, request.shares, request.explain)
         answer = partial(self._answer, QueryCall(request, asking, cursor, checksum))
         preferences = Preferences(order, cursor.choice, reading)
         return await self._planner.run_criteria(
@@ -105,12 +107,12 @@ class QueryPages:
         )
 
     async def _walk(
-        self, request: queries_pb2.QueryRequest, deadline: float, planned: QueryPlan
+        self, request: queries_pb2.QueryRequest, asking: Asking, planned: QueryPlan
     ) -> queries_pb2.QueryResponse:
         criteria = request.criteria
         identity = [criteria.prefix, criteria.hash_tag, planned.filter.text.encode()]
         checksum = page_token.query_checksum("", "walk", identity, descending=False)
-        keys, token = await self._pipeline.walk(by_criteria(criteria, planned), deadline, request.page_token, checksum)
+        keys, token = await self._pipeline.walk(by_criteria(criteria, planned), asking, request.page_token, checksum)
         return queries_pb2.QueryResponse(walked=kv_pb2.WalkedKeys(keys=keys), next_page_token=token)
 
     async def _answer(self, call: QueryCall, planned: QueryPlan) -> queries_pb2.QueryResponse:

@@ -13,7 +13,7 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
-from ...statemachine.queries import has_hash_tag
+from ...statemachine.queries import IndexCount, has_hash_tag
 from .coverage import GatheredPage, Reading
 from .criteria_plans import QueryPlan
 from .plans import Plan
@@ -39,12 +39,6 @@ class Selection(Struct, frozen=True):
     def key_prefix(self) -> bytes:
         """One that all keys have."""
         return self.criteria_prefix or (self.plan.definition.prefix if self.plan.definition else b"")
-
-    @property
-    def scanned_prefix(self) -> bytes:
-        """The longest that all matches are known to have."""
-        given = self.plan.spec.test.key_prefixes
-        return max(self.key_prefix, given[0], key=len) if len(given) == 1 else self.key_prefix
 
 
 def by_criteria(criteria: queries_pb2.Criteria, planned: QueryPlan) -> Selection:
@@ -81,6 +75,7 @@ class Found(Struct):
     explanation: kv_pb2.QueryExplanation | None = None
     count: int = 0
     values: Mapping[bytes, int] = MappingProxyType({})
+    indexes: Sequence[IndexCount] = ()
     count_token: bytes = b""
 
     @property

@@ -10,6 +10,7 @@ from ...statemachine.query_spec import WHOLE_PAIR, CountProgress
 from ..records import incomplete_error
 from .coverage import Coverage
 from .selected import Asking, Selection
+from .visible_matches import skipping_until
 from .walk_positions import WalkPosition
 
 
@@ -17,20 +18,31 @@ async def next_entries(
     coverage: Coverage, selection: Selection, asking: Asking, start: WalkPosition | None
 ) -> tuple[list[bytes], WalkPosition | None]:
     """As `KeyWalk.next_keys`, but with a pair for each entry. It asks as many partitions as fit in a page."""
+    clock, groups = coverage.router.clock, len(selection.plan.groups)
+    stop_at = skipping_until(clock, asking.deadline)
+    position = start or WalkPosition(0, groups)
+    while True:
+        pairs, position = await _step(coverage, selection, asking, position)
+        if position.done >= groups:
+            return pairs, None
+        if pairs or clock.now() >= stop_at:
+            return pairs, position
+
+
+async def _step(
+    coverage: Coverage, selection: Selection, asking: Asking, position: WalkPosition
+) -> tuple[list[bytes], WalkPosition]:
     plan = selection.plan
-    position = start or WalkPosition(0, len(plan.groups))
     if not (groups := plan.groups[position.done : position.done + position.span]):
         raise page_token.damaged_token()
     if len(groups) == 1:
-        pairs, position = await _in_key_order(coverage, selection, asking, groups, position)
-    else:
-        limit = coverage.limits.page_examined_max
-        spec = plan.spec.with_limits(matches_max=limit, examined_max=limit)
-        page = (await coverage.gather(groups, spec, asking.reading, asking.deadline)).merge(spec, groups)
-        if page.more:
-            return [], replace(position, span=len(groups) // 2)
-        pairs, position = [pair for pair, _ in page.matches], position.after_groups()
-    return pairs, position if position.done < len(plan.groups) else None
+        return await _in_key_order(coverage, selection, asking, groups, position)
+    limit = coverage.limits.page_examined_max
+    spec = plan.spec.with_limits(matches_max=limit, examined_max=limit)
+    page = (await coverage.gather(groups, spec, asking.reading, asking.deadline)).merge(spec, groups)
+    if page.more:
+        return [], replace(position, span=len(groups) // 2)
+    return [pair for pair, _ in page.matches], position.after_groups()
 
 
 async def _in_key_order(

@@ -103,12 +103,11 @@ def check_ticket(permissions: Permissions, request: turns_pb2.TakeTurnRequest) -
 
 
 def check_query(permissions: Permissions, request: kv_pb2.GetByIndexRequest) -> None:
-    """A count has no keys to filter by, so it needs the right to read all that it covers."""
+    """A count would not show that keys are hidden, so only those that stand in for a `find` may leave some out."""
     for name in (request.index, *(each.index for each in request.where)):
         require(permissions, Right.QUERY, name.encode())
-    if request.count_only or request.count_by_value:
-        prefix = b"" if request.walk else request.counted_prefix
-        needs_for_range(Right.READ)(permissions, kv_pb2.ScanRequest(prefix=prefix))
+    if (request.count_only or request.count_by_value) and not (request.walk or request.counted_prefix):
+        needs_for_range(Right.READ)(permissions, kv_pb2.ScanRequest(prefix=b""))
 
 
 def check_index_creation(permissions: Permissions, request: indexes_pb2.CreateIndexRequest) -> None:
