@@ -187,8 +187,10 @@ class Window:
 
     def _forget_queue(self, now: float) -> None:
         self._interval_at, self._limit_before = now, self.limit
-        self._ended = self._calls_max = self._rises = 0
-        self._rate = self._timeout_s_max = 0.0
+        self._ended: int = 0
+        self._calls_max = self._rises = 0
+        self._rate = 0.0
+        self._timeout_s_max: float = 0.0
         self._is_shedding = False
 
     def _end_interval(self, rate: float, now: float) -> None:
