@@ -80,6 +80,7 @@ class Window:
         self._stall_step = 1
         self._refused_at = self._sheds_until = -inf
         self._failures = 0
+        self._timeout_s_max: float
         self._forget_queue(0.0)
 
     def try_begin(self, place: Place, now: float) -> bool:
@@ -189,8 +190,7 @@ class Window:
         self._interval_at, self._limit_before = now, self.limit
         self._ended: int = 0
         self._calls_max = self._rises = 0
-        self._rate = 0.0
-        self._timeout_s_max: float = 0.0
+        self._rate = self._timeout_s_max = 0.0
         self._is_shedding = False
 
     def _end_interval(self, rate: float, now: float) -> None:
