@@ -10,7 +10,7 @@ from ringhold.node.cli.app import main
 
 def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys, monkeypatch):
     with Client(shared_one.grpc) as client:
-        client.batch([Set(f"song/{n}", json.dumps({"genre": "xy"[n % 2], "year": n})) for n in range(8)])
+        client.batch([Set(f"song/{n}", json.dumps({"genre": "xy"[n % 2], "year": n, "fee": "1.5"})) for n in range(8)])
 
     def run(*arguments):
         return main([*arguments, "--endpoints", shared_one.grpc]), *capsys.readouterr()
@@ -38,6 +38,11 @@ def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys, monk
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"n\n")))
         for refused in ((*newest, "--delete", "--yes"), (*query, "--yes"), ("query", "--delete"), (*query, "--delete")):
             assert run(*refused)[0]
+        assert run(*query, "--dry-run")[0] == 2
+        assert lines(*query, "--delete", "--dry-run", "--yes") == [{"count": 4}]
+        _, shown, note = run("query", '{"genre": "x", "fee": {"$gt": 1}}', "--prefix", "song/", "--delete", "--yes")
+        assert shown == "deleted no records\n"
+        assert "$numberDecimal" in note
         assert lines(*query, "--delete", "--yes") == [{"deleted": 4}]
         assert run(*query, "--delete", "-o", "plain")[:2] == (0, "0\n")
     finally:

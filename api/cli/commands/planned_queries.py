@@ -11,7 +11,7 @@ from ..output import count_text, number_view
 from ..parsers import RecordCommand
 from ..views.records import query_explanation_view, scan_view
 from .queries import Limit, PageToken, Paging, show_results
-from .records import PANEL, KeyPrefix, Stale, confirm_or_fail, consistency_of
+from .records import PANEL, KeyPrefix, Stale, consistency_of, is_deletion_confirmed
 
 if TYPE_CHECKING:
     from ...client import Query, Record
@@ -37,6 +37,7 @@ class Deleting(NamedTuple):
 
     delete: Annotated[bool, option("--delete", "Delete the matches instead, if you confirm their number.")] = False
     yes: Annotated[bool, option("--yes -y", "Delete them without asking.")] = False
+    dry_run: Annotated[bool, option("--dry-run", "Only count what `--delete` would delete.")] = False
 
 
 class QueryOutput(NamedTuple):
@@ -76,10 +77,12 @@ def query_records(
     """
     if count and (explain or any(shown)):
         raise UsageError("--count can't be combined with --order-by, --limit, --page-token, --field or --explain")
-    if deleting.delete and (count or explain or stale or any(each is not None for each in shown) or not wanted):
-        raise UsageError("--delete needs a filter, and goes only with --prefix, --hash-tag, --allow-scan and --yes")
-    if deleting.yes and not deleting.delete:
-        raise UsageError("--yes needs --delete")
+    if deleting.delete and (count or explain or stale or any(each is not None for each in shown)):
+        raise UsageError("--delete goes only with --prefix, --hash-tag, --allow-scan, --dry-run and --yes")
+    if deleting.delete and not wanted:
+        raise UsageError("--delete needs a filter; '{}' matches all records")
+    if (deleting.yes or deleting.dry_run) and not deleting.delete:
+        raise UsageError("--yes and --dry-run need --delete")
     with options.connect() as client, warnings_as_notes():
         results: Query[Record | bytes] = client.query(
             wanted,
@@ -90,8 +93,11 @@ def query_records(
             fields=shown.fields or None,
             consistency=consistency_of(stale),
         )
-        if deleting.delete:
-            deleted = results.delete() if deleting.yes or is_confirmed(results.count()) else 0
+        if deleting.dry_run:
+            matches = results.count()
+            options.show(number_view(matches, f"would delete {count_text(matches, 'record')}", {"count": matches}))
+        elif deleting.delete:
+            deleted = results.delete() if deleting.yes or is_deletion_confirmed(results.count()) else 0
             options.show(number_view(deleted, f"deleted {count_text(deleted, 'record')}", {"deleted": deleted}))
         elif count:
             matches = results.count()
@@ -100,10 +106,3 @@ def query_records(
             options.show(query_explanation_view(results.explain(), is_chosen=True))
         else:
             show_results(options.output, results, scan_view(results), "records", Paging(shown.limit, shown.page_token))
-
-
-def is_confirmed(matches: int) -> bool:
-    """False if there is nothing to delete. Raises if the user declines."""
-    if matches:
-        confirm_or_fail(f"Delete {count_text(matches, 'record')}?", "nothing was deleted")
-    return matches > 0

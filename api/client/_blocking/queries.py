@@ -72,7 +72,10 @@ class Query(Results[Item]):
         """
         if self._request.order_by or self._page_token or self._query_pages.has_limit:
             raise InvalidRequest(Reason.QUERY_INVALID, "delete() removes all matches: it takes no order, limit or page")
-        return self._delete(DeleteByCriteriaRequest(criteria=self._request.criteria))
+        deleted = self._delete(DeleteByCriteriaRequest(criteria=self._request.criteria))
+        if not deleted:
+            self._end()
+        return deleted
 
     def explain(self) -> QueryExplanation:
         """Runs the query up to its `limit`, or else for `page_size` results, and returns how they were found."""
