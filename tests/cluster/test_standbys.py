@@ -238,6 +238,21 @@ def test_each_destination_has_a_slot_that_is_stopped_without_it(pair):
 
 
 @pytest.mark.long
+def test_a_shared_slot_gets_a_warning_and_a_stopped_one_no_freeze(pair):
+    other = Pair(pair.folder.with_name("other"), pair.nodes, pair.source, pair.target)
+    for each in (pair, pair, other):
+        each.restart_follower(slot="offsite")
+        each.point()
+        assert any("another --slot" in note for note in each.notes) == (each is other)
+    with pytest.raises(backup.BackupNotFound, match="has no slot for"):
+        backup.freeze_cluster(pair.source, pair.destination, wait_s=0)
+    backup.stop_following(pair.source, slot="offsite")
+    with pytest.raises(backup.BackupNotFound, match="has no slot for"):
+        backup.freeze_cluster(pair.source, other.destination, wait_s=0)
+    assert pair.source.set("still", "writable")
+
+
+@pytest.mark.long
 def test_quotas_move_forth_and_back(pair):
     """The standby's own stay. One that the new cluster has removed is gone in the old one too."""
     old, new = pair.source, pair.target

@@ -114,6 +114,9 @@ class MemorySource:
         for disk in self.disks:
             disk.apply(instant=journal, end_journal=True)
 
+    def state(self):
+        return SimpleNamespace(journals_by_slot={})
+
     def mode(self):
         return pb2.ClusterMode(kind=pb2.ClusterMode.KIND_NORMAL)
 

@@ -40,7 +40,7 @@ from .pacing import BEHIND_MS_MAX, ClockReading, pause_after_gap_s, time_of_poin
 from .points import BackupPoint, PointId, PointSegment, SeriesHead
 from .series import point_named, series_ids
 from .series_writer import SeriesWriter
-from .slots import check_slot_name, default_slot, end_journals
+from .slots import check_slot_name, default_slot, end_journals, is_slot_of_another
 
 EVERY_S_MIN = 0.1
 LAG_S_MAX = 3600.0
@@ -194,6 +194,8 @@ class Follower:
         """Returns when the point is durable. If the cluster lacks the changes since the last one, a backup is made."""
         self._check_is_only_one()
         stored = self._stored or self._find_start(lost=None)
+        if self._stored is None:
+            self._warn_of_shared_slot(stored.journal)
         while (point := self._point_after(stored)) is None or not self._can_be_restored(point):
             lost = stored if point is None else stored_point(point)
             self._check_is_only_one()
@@ -202,6 +204,14 @@ class Follower:
         self._patience.call(self._calls.record_point, point.created_ms, slot=self._slot, journal=point.journal)
         self._events.progress(f"last point {time_text(point.created_ms)}", 0, 0)
         return point
+
+    def _warn_of_shared_slot(self, journal: bytes) -> None:
+        """It is no error, because a new destination may replace a lost one."""
+        if self._patience.call(is_slot_of_another, self._client, self._destination, self._slot, journal):
+            self._events.note(
+                f"warning: the slot {self._slot} was that of other backups. If those are still followed, choose "
+                "another --slot: in one slot, each hides the lag of the other"
+            )
 
     def _can_be_restored(self, point: BackupPoint) -> bool:
         """Asked once for each series. Without it, a lost file would make all points useless until the next backup."""

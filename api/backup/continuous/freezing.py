@@ -18,11 +18,14 @@ from .modes import next_mode
 from .moments import time_text
 from .points import BackupPoint
 from .series import newest_points
+from .slots import lacks_slot
 from .tickets import Ticket
 
 POLL_S = 0.1
 OVERDUE_MS_MAX = 60_000
 """If a point is so late, the follower has probably stopped, and writes would pause in vain."""
+SLOT_WAIT_S = 5.0
+"""A follower tells the cluster of its slot just after it has stored its first point."""
 
 HOW_TO_GO_ON = "the cluster may refuse writes now: freeze it again, or run `ringhold backup unfreeze`"
 
@@ -46,6 +49,8 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     last = newest_point_of(cluster_id, destination)
     if now_ms() > last.created_ms + last.every_ms + OVERDUE_MS_MAX:
         raise BackupError(f"the last point is from {time_text(last.created_ms)}: start `ringhold backup follow` first")
+    if not is_repeated:
+        check_has_slot(client, cluster_id, destination, min(wait_s, SLOT_WAIT_S))
     check_no_rebuild(client.list_indexes(), b"", BackupError)  # no point has the new definition
     give_up_at = time.monotonic() + wait_s
     try:
@@ -69,6 +74,15 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     point = FrozenPoint(last.created_ms)
     point.ticket = str(Ticket.of(last))
     return point
+
+
+def check_has_slot(client: Client, cluster_id: str, destination: BackupDestination, wait_s: float) -> None:
+    """After `follow --stop` the last point may be recent, but writes would pause in vain."""
+    give_up_at = time.monotonic() + wait_s
+    while lacks_slot(client, newest_point_of(cluster_id, destination).journal):
+        if time.monotonic() >= give_up_at:
+            raise BackupNotFound(f"this cluster has no slot for {destination}: start `ringhold backup follow` first")
+        time.sleep(POLL_S)
 
 
 def has_present_rules(point: BackupPoint, client: Client) -> bool:

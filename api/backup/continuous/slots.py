@@ -12,6 +12,7 @@ from ..origins import readable_manifests
 from ..stores import FolderStore
 from .series import series_ids, series_named
 
+NAMED_SLOTS_LEVEL = 4
 ENDED_JOURNALS_MAX = 4
 """A cluster keeps no more."""
 
@@ -28,6 +29,20 @@ def check_slot_name(name: str) -> str:
     if not is_slot_name(name):
         raise InvalidBackupOptions(SLOT_RULE)
     return name
+
+
+def lacks_slot(client: Client, journal: bytes) -> bool:
+    """False if that is not known: the unnamed slot has no journal, and a node of version 0.3.0 lists none."""
+    slots = client.admin.backups.state().journals_by_slot
+    if not slots:
+        return client.admin.status().feature_level >= NAMED_SLOTS_LEVEL
+    return UNNAMED_SLOT not in slots and journal not in slots.values()
+
+
+def is_slot_of_another(client: Client, destination: BackupDestination, slot: str, journal: bytes) -> bool:
+    """Whether the slot has neither the present `journal` of the destination, nor an earlier one."""
+    held = client.admin.backups.state().journals_by_slot.get(slot)
+    return bool(held) and held != journal and all(each.journal != held for each in readable_manifests(destination))
 
 
 def stop_following(client: Client, destination: BackupDestination | None = None, *, slot: str | None = None) -> None:
