@@ -199,7 +199,7 @@ def failover(reports: Mapping[str, Report]) -> str:
     return table(["", *ENGINES], [*figure_rows(reports["failover"], titles), *start])
 
 
-def overload_table(runs: Mapping[tuple[str, str, float], overload.OverloadRun]) -> str:
+def overload_table(runs: overload.Runs) -> str:
     rows = []
     for workload, caller in dict.fromkeys(key[:2] for key in runs):
         both = [runs[workload, caller, factor] for factor in overload.FACTORS]
@@ -208,11 +208,23 @@ def overload_table(runs: Mapping[tuple[str, str, float], overload.OverloadRun]) 
         rows.append([f"{workload}, {CALLER_NAMES[caller]}", *(f"{100 * each:.0f} %" for each in shares), *refusals])
     columns = ("goodput at {} times", "worst second at {} times", "p99 of refusals at {} times, ms")
     header = [column.format(factor) for column in columns for factor in overload.FACTORS]
-    errors = sum(run.errors.total() for run in runs.values())
+    return f"{table(['', *header], rows)}\n\n{overload_remarks(runs)}"
+
+
+def overload_remarks(runs: overload.Runs) -> str:
+    """Each fault has the name of its load."""
+    named = {f"{work}, {CALLER_NAMES[caller]}, {factor:g} times": run for (work, caller, factor), run in runs.items()}
+    errors = [f"{count:,} `{reason}` ({name})" for name, run in named.items() for reason, count in run.errors.items()]
+    last = max(named, key=lambda name: named[name].recovery_s)
+    if (recovery_s := named[last].recovery_s) > overload.RECOVERY_GIVE_UP_S:
+        recovery = f"still not normal {overload.RECOVERY_GIVE_UP_S:g}"
+    else:
+        recovery = f"normal at most {rounded(recovery_s)}"
     return (
-        f"{table(['', *header], rows)}\n\n"
-        f"Leaderships lost: {sum(run.elections for run in runs.values())}. Other errors than `OVERLOADED`: {errors:,}. "
-        f"Latency was normal at most {rounded(max(run.recovery_s for run in runs.values()))} s after a load."
+        f"Leaderships lost: {sum(run.elections for run in runs.values())}. "
+        f"The slowest call took {max(run.slowest_s for run in runs.values()):.1f} s. "
+        f"Latency was {recovery} s after a load ({last}).\n"
+        f"Other errors than `OVERLOADED`: {'; '.join(errors) or 'none'}."
     )
 
 

@@ -28,6 +28,7 @@ from .overload_callers import (
     CALLERS,
     KEYS,
     MANY_CLIENTS,
+    NOT_OFFERED,
     OK,
     OVERLOADED,
     WORKLOADS,
@@ -47,6 +48,10 @@ NORMAL_FACTOR, NORMAL_S_MIN = 3, 0.05
 """A request has normal latency if it takes at most this multiple of the median at rest, or at most this time."""
 NORMAL_IN_A_ROW = 10
 RECOVERY_GIVE_UP_S = 30.0
+
+REST_INTERVAL_S, REST_WAIT_S_MAX = 0.5, 5.0
+REST_SHARE_MAX = 0.25
+"""Of their core, which the nodes use at rest."""
 
 FACTORS = (3, 10)
 GOODPUT_MIN = 0.8
@@ -100,6 +105,7 @@ class OverloadRun:
     goodput_by_cpu: float
     shares: Shares
     refusals_s: Sequence[float]
+    slowest_s: float
     errors: Counter[str]
     recovery_s: float
     elections: int
@@ -115,7 +121,7 @@ class OverloadRun:
         return (
             f"{self.offered:4.1f} x offered: goodput {self.goodput:4.0%} ({self.goodput_by_cpu:.0%} by CPU time), "
             f"worst second {self.worst_second:.0%}, "
-            f"{self.shares}, refused in {p50:3.0f} ms (p99 {p99:4.0f}), "
+            f"{self.shares}, refused in {p50:3.0f} ms (p99 {p99:4.0f}), slowest call {self.slowest_s:.1f} s, "
             f"{self.elections} leaderships lost, normal after {self.recovery_s:.1f} s, "
             f"other errors: {dict(self.errors) or 0}{'' if self.is_on_target else '  MISSED'}"
         )
@@ -150,7 +156,15 @@ class Load:
         seconds = time.monotonic() - began_at
         return Shares((self._nodes_cpu_s() - nodes_s) / seconds, (time.process_time() - load_s) / seconds)
 
+    async def wait_for_rest(self) -> None:
+        """The nodes go on working after a load of writes, which would count against the next measurement."""
+        until = time.monotonic() + REST_WAIT_S_MAX
+        while (now := time.monotonic()) < until:
+            if (await self.shares(now, now + REST_INTERVAL_S)).nodes <= REST_SHARE_MAX:
+                return
+
     async def baseline(self) -> Baseline:
+        await self.wait_for_rest()
         at_rest = [(await self.one()).seconds for _ in range(NORMAL_IN_A_ROW)]
         samples, begin = [], time.monotonic() + CAPACITY_S / 3
 
@@ -201,7 +215,7 @@ async def overload(load: Load, baseline: Baseline, factor: float, seconds: float
     measuring = asyncio.create_task(load.shares(settled, end))
     started = await load.start_at_rate(factor * baseline.capacity, begin, end)
     recovery_s = await load.recovery_s(baseline.normal_s)
-    samples = await asyncio.gather(*started)
+    samples = [each for each in await asyncio.gather(*started) if each.reason != NOT_OFFERED]
     steady = [each for each in samples if each.started_at >= settled]
     goodput = successes_per_s(samples, settled, end) / baseline.capacity
     by_second = [successes_per_s(samples, begin + at, begin + at + 1) for at in range(int(SETTLE_S + seconds))]
@@ -213,6 +227,7 @@ async def overload(load: Load, baseline: Baseline, factor: float, seconds: float
         goodput_by_cpu=goodput * baseline.shares.nodes / shares.nodes,
         shares=shares,
         refusals_s=[each.seconds for each in steady if each.reason == OVERLOADED],
+        slowest_s=max(each.seconds for each in samples),
         errors=Counter(each.reason for each in samples if each.reason not in (OK, OVERLOADED)),
         recovery_s=recovery_s,
         elections=await sum_of_terms(admin) - terms,
@@ -225,19 +240,18 @@ async def measure(cluster: Cluster, token: str, options: argparse.Namespace) -> 
     addresses = cluster.addresses
     async with AsyncClient(addresses, token=token, timeout=60) as admin:
         for workload in options.workloads:
-            baselines: dict[str, Baseline] = {}
             for caller in options.callers:
                 # Ringhold's clients merge pages themselves, so the nodes complete more of their queries.
                 reference = caller.replace("many", "async") if workload == "queries" else "grpc"
-                if (baseline := baselines.get(reference)) is None:
-                    async with CALLERS[reference](addresses, token) as send:
-                        baseline = baselines[reference] = await Load(send, workload, numbers, cluster.cpu_s).baseline()
-                    print(f"{workload} by {reference}: capacity {baseline.capacity:.0f}/s, {baseline.shares}")
+                async with CALLERS[reference](addresses, token) as send:  # again for each caller: the capacity drifts
+                    baseline = await Load(send, workload, numbers, cluster.cpu_s).baseline()
+                print(f"{workload} by {reference}: capacity {baseline.capacity:.0f}/s, {baseline.shares}")
                 for factor in options.factors:
                     async with CALLERS[caller](addresses, token) as send:
                         load = Load(send, workload, numbers, cluster.cpu_s)
                         for _ in range(3 * MANY_CLIENTS if caller == "many" else 3):  # they connect
                             await load.one()
+                        await load.wait_for_rest()
                         found = await overload(load, baseline, factor, options.seconds, admin)
                     runs[workload, caller, factor] = found
                     print(f"  {caller:8} {found}", flush=True)

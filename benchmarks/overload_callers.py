@@ -1,6 +1,7 @@
 """The requests of benchmarks/overload.py, and the callers that send them: plain gRPC and both clients."""
 
 import asyncio
+import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -17,6 +18,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 
 OK = "OK"
 OVERLOADED = "OVERLOADED"
+NOT_OFFERED = "NOT_OFFERED"
+"""The caller had no free thread, so Ringhold has not seen the request."""
 TIMEOUT_S = 10.0
 
 KEYS = 1_000
@@ -122,6 +125,33 @@ async def async_clients(count: int, addresses: Sequence[str], token: str) -> Asy
         yield send
 
 
+def start_all(threads: ThreadPoolExecutor, count: int) -> None:
+    """Starting them on demand would take the processor for the first second of the load."""
+    starting = threading.Lock()
+
+    def wait_for_all() -> None:
+        with starting:
+            pass
+
+    with starting:
+        waits = [threads.submit(wait_for_all) for _ in range(count)]
+    for each in waits:
+        each.result()
+
+
+def in_free_thread(send: Callable[[str, int], str], threads: ThreadPoolExecutor, count: int) -> Send:
+    """The queue of an executor has no bound. It would prolong the load, and its delay would count as Ringhold's."""
+    free = asyncio.Semaphore(count)
+
+    async def send_if_free(workload: str, number: int) -> str:
+        if free.locked():
+            return NOT_OFFERED
+        async with free:
+            return await asyncio.wrap_future(threads.submit(send, workload, number))
+
+    return send_if_free
+
+
 @asynccontextmanager
 async def blocking_client(addresses: Sequence[str], token: str) -> AsyncIterator[Send]:
     """One client, and a thread for each call in flight."""
@@ -140,7 +170,8 @@ async def blocking_client(addresses: Sequence[str], token: str) -> AsyncIterator
                 return error.reason
             return OK
 
-        yield lambda workload, number: asyncio.wrap_future(threads.submit(send, workload, number))
+        start_all(threads, THREADS_MAX)
+        yield in_free_thread(send, threads, THREADS_MAX)
 
 
 CALLERS = {
