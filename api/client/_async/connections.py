@@ -331,6 +331,11 @@ def may_wait_for_calls(_running: Callable[..., object]) -> bool:
     return True
 
 
+async def pause_before_refusal(_traffic: Traffic, _left_s: float) -> None:
+    """A caller that repeats its call at once must let the others run."""
+    await asyncio.sleep(0)
+
+
 class AsyncWakeup:
     """Wakes one task. It is cheaper than an `AsyncSignal`, which counts if each call needs one."""
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, cast
 from ...errors import TRANSIENT_ERRORS, Overloaded, Reason, RingholdError, error_for
 from .._core.calls import ATTEMPT_S_MIN, Call, Result
 from .._core.window import INTERVAL_S, Place, Traffic, Window
-from .connections import AsyncWakeup, may_wait_for_calls
+from .connections import AsyncWakeup, may_wait_for_calls, pause_before_refusal
 
 if TYPE_CHECKING:
     from ..._internal.wire.joined_pages import Member
@@ -98,9 +98,11 @@ async def _wait_for_place(traffic: Traffic, window: Window, place: Place, failur
         if until - now < ATTEMPT_S_MIN:
             window.stop_waiting(place, now)
             break
-        await signal.sleep(min(check_s, until - now))
-        window.advance(now := traffic.now())
+        await signal.sleep(pause_s := min(check_s, until - now))
+        due_at, now = now + pause_s, traffic.now()
+        window.record_wakeup(due_at, now)
+        window.advance(now)
     if place.is_refused:
-        await asyncio.sleep(0)  # a caller that repeats its call at once must let the others run
+        await pause_before_refusal(traffic, queued_at + place.timeout_s - now)
         message = "this client makes more calls than the cluster completes; this one was not sent"
         raise error_for(Reason.OVERLOADED, message, {"retry_after_ms": "100"})

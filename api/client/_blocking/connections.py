@@ -59,6 +59,9 @@ HOLDING_LOCKS = (
 
 LANES_WITH_WINDOW = frozenset(LIMITS_BY_LANE)
 
+REFUSAL_SPACING_S = 0.0002
+"""Between calls that the windows refuse; about what one costs. Higher: refusals come later."""
+
 SIDE_BY_SIDE_S_MAX = 0.05
 """How long one thread waits for the responses of several calls. A slow one must not delay the retries of the others."""
 
@@ -354,6 +357,21 @@ def may_wait_for_calls(running: Callable[..., object]) -> bool:
     codes = [frame.f_code for frame, _ in traceback.walk_stack(inspect.currentframe())]
     is_nested = codes.count(running.__code__) > 1 or any(each.co_qualname.startswith(HOLDING_LOCKS) for each in codes)
     return not is_nested and not sys.is_finalizing()
+
+
+def pause_before_refusal(traffic: Traffic, left_s: float) -> None:
+    """Threads leave one by one, and the more slowly, the longer each waits for the interpreter.
+
+    Those of a pool make their next calls at once. Hundreds of them would keep it from the threads with an answer.
+    """
+    may_hold = True  # also if the exception of a signal handler hides the result
+    try:
+        may_hold = traffic.refusing.acquire(timeout=min(max(0.0, left_s / 2), WAIT_S_MAX))
+        time.sleep(REFUSAL_SPACING_S)
+    finally:
+        if may_hold:
+            with suppress(RuntimeError):  # an interrupted thread has released it
+                traffic.refusing.release()
 
 
 class BlockingSignal:

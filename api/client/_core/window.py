@@ -2,10 +2,11 @@
 
 The limit follows the latency, as the window of TCP Vegas does. See docs/internals/network.md.
 
-There is no lock, which a signal handler or a fork could find taken. Each change of a collection is one step, and
+A window has no lock, which a signal handler or a fork could find taken. Each change of a collection is one step, and
 nothing iterates over one. A race between threads can only let one more call run, or lose a sample.
 """
 
+import threading
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from math import inf
@@ -39,7 +40,10 @@ RATE_SMOOTHING = 0.5
 PATIENCE_SHARE = 0.5
 """A call that has waited for this share of its timeout ends its wait. So no call depends on the end of another."""
 LAST_PATIENCE_SHARE = 0.85
-"""The same while nodes refuse calls. It could only fail then, so it waits for as long as a place is of use."""
+"""The same under overload. It could only fail then, so it waits for as long as a place is of use."""
+FLOOD_CALLS = 128
+"""So many waiting calls would overload nodes whose latency is raised already. That these refuse none is the window's
+doing."""
 LATENCIES_LEFT_MIN = 3
 """A wait leaves a call so many times the latency at rest, because page shares get a third of its time."""
 RISES_MAX = 3
@@ -78,7 +82,7 @@ class Window:
         self._moved_at = 0.0
         """When a call has last begun, or the limit has grown because none has."""
         self._stall_step = 1
-        self._refused_at = self._sheds_until = -inf
+        self._refused_at = self._delayed_at = self._sheds_until = -inf
         self._failures = 0
         self._timeout_s_max: float
         self._forget_queue(0.0)
@@ -131,17 +135,26 @@ class Window:
         self._refused_at = now
         self.limit = max(self._lowest, min(self.limit, len(self.running)) - PLACES_PER_REFUSAL)
 
+    def record_wakeup(self, due_at: float, now: float) -> None:
+        """If it is late, this process is starved. That is then why no call ends, and more calls would not help."""
+        if now - due_at > DELAY_S_MAX:
+            self._moved_at = self._delayed_at = now
+
     def patience_s(self, place: Place, now: float) -> float:
         """How long the call may wait in all, as things stand."""
-        if self._do_nodes_refuse(now):
+        if self._is_overloaded(now):
             return LAST_PATIENCE_SHARE * place.timeout_s
         needed_s = LATENCIES_LEFT_MIN * self._rest_s if self._rest_s < inf else 0.0
         return min(PATIENCE_SHARE * place.timeout_s, place.timeout_s - needed_s)
 
     def stop_waiting(self, place: Place, now: float) -> None:
         """The call has lost its patience. It runs beside the window, unless that would add to an overload."""
+        place.is_refused = self._is_shedding or self._is_overloaded(now)
         self.waiting.pop(place, None)
-        place.is_refused = self._is_shedding or self._do_nodes_refuse(now)
+
+    def _is_overloaded(self, now: float) -> bool:
+        would_flood = len(self.waiting) > FLOOD_CALLS and now <= self._delayed_at + REFUSAL_MEMORY_S
+        return would_flood or self._do_nodes_refuse(now)
 
     def _do_nodes_refuse(self, now: float) -> bool:
         return now <= self._refused_at + REFUSAL_MEMORY_S
@@ -167,6 +180,8 @@ class Window:
                 self.limit += 1
             elif latency_s - self._rest_s < GROWING_SHARE * delay_s_max:
                 self.limit += max(SLOW_GROWTH, 1 / self.limit)
+            else:
+                self._delayed_at = now
         latencies = self._latencies
         latencies.append(latency_s)
         if (calls := len(latencies)) >= ROUND_CALLS_MAX or 2 * calls >= self.limit:
@@ -228,6 +243,8 @@ class Traffic:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self.now = now
+        self.refusing = threading.Lock()
+        """Threads whose calls were not sent pass it one by one. None waits for it without a timeout."""
         self.shapes: dict[Hashable, Shape] = {}
         """Of the equalities that may be joined."""
         self._windows: dict[tuple[str, str], Window] = {}

@@ -9,6 +9,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from math import inf
+from types import SimpleNamespace
 
 import pytest
 from support.busy_node import BusyNode, goodput, now, open_loop, reasons, timed
@@ -18,6 +19,7 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Client, RingholdError, Set, Touch
 from ringhold.api.client._async.flow import run_in_flow
+from ringhold.api.client._blocking import connections
 from ringhold.api.client._blocking import flow as blocking
 from ringhold.api.client._core import calls, retry_budget, window
 from ringhold.api.client._core.pages import Pages
@@ -229,6 +231,37 @@ async def test_calls_that_have_lost_their_patience_dont_flood_nodes_that_refuse(
     traffic.window("queries", "pages").record_refusal(now())
     runs = [partial(run_in_flow, traffic, page_of(core, 1), lambda _: pass_time(0.9)) for _ in range(3)]
     assert [each.reason for each in await asyncio.gather(*map(timed, runs))] == ["OK", "OVERLOADED", "OVERLOADED"]
+
+
+@virtual_time
+async def test_a_long_queue_does_not_flood_nodes_that_the_window_has_kept_from_refusing():
+    """The burst needs twice its timeout."""
+    client = Querier(busy_nodes())
+    ended = await asyncio.gather(*(timed(client.query) for _ in range(20 * CAPACITY)))
+    assert min(goodput(ended, at, at + 1) for at in range(8)) >= 0.5 * CAPACITY
+    assert reasons(ended) == {"OK", "OVERLOADED"}
+
+
+@virtual_time
+async def test_a_starved_client_does_not_open_its_window():
+    """Its clock runs three times as fast as its timers, so each of these is late."""
+    core, traffic, never = core_with_topology(), Traffic(lambda: 3 * now()), asyncio.Event()
+    hanging = asyncio.gather(*(run_in_flow(traffic, page_of(core, inf), lambda _: never.wait()) for _ in range(50)))
+    await pass_time(3)
+    assert len(traffic.window("queries", "pages").running) == 4
+    never.set()
+    await hanging
+
+
+def test_refused_threads_leave_one_by_one_but_by_their_deadlines(monkeypatch):
+    """A thread that has no time left passes the one whose turn it is."""
+    traffic, turns = Traffic(now), []
+    monkeypatch.setattr(connections, "time", SimpleNamespace(sleep=lambda _: turns.append(traffic.refusing.locked())))
+    connections.pause_before_refusal(traffic, inf)
+    assert turns == [True]
+    assert traffic.refusing.acquire(blocking=False)
+    connections.pause_before_refusal(traffic, -1)
+    assert traffic.refusing.locked()
 
 
 @virtual_time
