@@ -33,7 +33,7 @@ def tagged(count):
 async def test_a_node_that_crashes_in_every_stage_is_verified(monkeypatch):
     """No process lives long enough for a single range, and half a range is not mistaken for missing rows."""
     monkeypatch.setattr(scrubber, "FIRST_PASS_DELAY_S", 0)
-    monkeypatch.setattr(scrubber, "SAVE_INTERVAL_S", 0.1)
+    monkeypatch.setattr(scrubber, "SAVE_INTERVAL_S", 0)
     monkeypatch.setattr(checks, "CHECKED_ROW_WORK", 4_096)
     monkeypatch.setattr(claim_audit, "ENTRIES_MAX", 8)
     monkeypatch.setattr(machines, "SCRUB_BYTES_PER_S", 0)
@@ -43,13 +43,22 @@ async def test_a_node_that_crashes_in_every_stage_is_verified(monkeypatch):
         await store_without_claims(made.node(0), {b"{p}unclaimed": "z"})
         monkeypatch.setattr(machines, "SCRUB_BYTES_PER_S", 100_000)
         stages = set()
+
+        def stored_stages():
+            stored = made.machines[0].engine.get(SCRUB_KEY)
+            running = stored and ScrubRecord.decode(stored).background
+            return {running.position.stage} if running else set()
+
         for _ in range(60):
             node = await restarted(made)
-            await pass_time(0.8)
+            for _ in range(160):  # a short stage would otherwise be met only by chance
+                await pass_time(0.005)
+                if stored_stages() - stages:
+                    break
             assert node.scrubber.damage_found == 0
             if node.scrubber.last_pass_age_s is not None:
                 break
-            stages.add(ScrubRecord.decode(made.machines[0].engine.get(SCRUB_KEY)).background.position.stage)
+            stages |= stored_stages()
         assert node.scrubber.last_pass_age_s is not None
         assert stages == set(Stage)
         assert await damage_on(node) == [], "the missing claim was skipped"
