@@ -246,7 +246,8 @@ def test_a_shared_slot_gets_a_warning_and_a_stopped_one_no_freeze(pair):
         assert any("another --slot" in note for note in each.notes) == (each is other)
     with pytest.raises(backup.BackupNotFound, match="has no slot for"):
         backup.freeze_cluster(pair.source, pair.destination, wait_s=0)
-    backup.stop_following(pair.source, slot="offsite")
+    backup.stop_following(pair.source, slot="offsite", events=backup.BackupEvents(note=other.notes.append))
+    assert "gets its slot back" in other.notes[-1]
     with pytest.raises(backup.BackupNotFound, match="has no slot for"):
         backup.freeze_cluster(pair.source, other.destination, wait_s=0)
     assert pair.source.set("still", "writable")

@@ -10,6 +10,7 @@ from ..destination import BackupDestination
 from ..errors import BackupDamaged, BackupNotFound, DestinationFailed, InvalidBackupOptions
 from ..origins import readable_manifests
 from ..stores import FolderStore
+from ..workers import BackupEvents
 from .series import series_ids, series_named
 
 NAMED_SLOTS_LEVEL = 4
@@ -45,7 +46,13 @@ def is_slot_of_another(client: Client, destination: BackupDestination, slot: str
     return bool(held) and held != journal and all(each.journal != held for each in readable_manifests(destination))
 
 
-def stop_following(client: Client, destination: BackupDestination | None = None, *, slot: str | None = None) -> None:
+def stop_following(
+    client: Client,
+    destination: BackupDestination | None = None,
+    *,
+    slot: str | None = None,
+    events: BackupEvents | None = None,
+) -> None:
     """Tell the cluster that nobody follows it to a destination, or by a slot. Raises BackupError and RingholdError."""
     calls = client.admin.backups
     slots = dict(calls.state().journals_by_slot)
@@ -64,6 +71,8 @@ def stop_following(client: Client, destination: BackupDestination | None = None,
         if journal := slots.get(name):
             calls.end_journal(journal)
         calls.record_point(0, slot=name)
+    # The cluster can't tell a follower that has just ended from one that waits for its next point.
+    (events or BackupEvents()).note("warning: a `follow` that still runs gets its slot back: end it, and repeat this")
 
 
 def end_at(client: Client, destination: BackupDestination, slots: dict[str, bytes]) -> list[str]:

@@ -89,7 +89,8 @@ def follow_cluster(
     source = backup_errors() if place is None else opened(place, key_file)
     with source as destination, options.connect() as client:
         if stop or destination is None:
-            backup.stop_following(client, destination, slot=flags.slot)
+            with shown_events() as events:
+                backup.stop_following(client, destination, slot=flags.slot, events=events)
             sentence = "the cluster no longer keeps its changes"
             if flags.slot == UNNAMED_SLOT:  # only the destination knows its journal
                 sentence = "the slot is removed; the cluster keeps its changes until their --lag-max is over"

@@ -191,10 +191,11 @@ def backups_view(backups: Sequence["ListedBackup"], series: Sequence["ListedSeri
         for each in backups:
             name, state, _, parent, encrypted, records, _ = listed_row(each)
             shown.add_row(*map(styled, (name, state, parent, encrypted, records, size_text(each.size))))
+        oldest_ms = min((each.manifest.created_ms if each.manifest else 0 for each in backups), default=0)
         return stacked(
             shown,
             *map(styled, changes_of_cluster(backups)),
-            *map(styled, series_lines(series)),
+            *map(styled, series_lines(series, oldest_ms)),
             *(styled(each.problem, "red") for each in backups if each.problem),
             *(styled(each.problem, "red") for each in series if each.problem),
         )

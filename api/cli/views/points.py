@@ -74,7 +74,7 @@ def series_json(series: "ListedSeries") -> Json:
     }
 
 
-def series_lines(listed: Sequence["ListedSeries"]) -> Iterator[str]:
+def series_lines(listed: Sequence["ListedSeries"], oldest_backup_ms: int = 0) -> Iterator[str]:
     """One line for the points that can be restored from one gap to the next."""
     runs = [(run, series) for series in listed for run in series.restorable]
     starts = [position for position, (run, _) in enumerate(runs) if run.follows_gap or not position]
@@ -83,7 +83,10 @@ def series_lines(listed: Sequence["ListedSeries"]) -> Iterator[str]:
         size = sum(series.size * run.points // series.points for run, series in runs[start:stop])
         span = f"from {moment_text(runs[start][0].first_ms)} to {moment_text(runs[stop - 1][0].last_ms)}"
         yield f"{'after a gap, ' if start else ''}{points} {span}, {size_text(size)}"
-    if useless := sum(each.points for each in listed) - sum(run.points for run, _ in runs):
+    without_base = (each for each in listed if not each.restorable and not each.problem)
+    if outdated := sum(each.points for each in without_base if each.last_ms <= oldest_backup_ms):
+        yield f"a later `prune` removes {count_text(outdated, 'point')} from before the oldest backup"
+    if useless := sum(each.points for each in listed) - sum(run.points for run, _ in runs) - outdated:
         yield f"{count_text(useless, 'point')} can't be restored, because an earlier file is pruned or missing"
     if unchecked := sum(each.points for each in listed if not each.is_checked):
         yield f"only --all-files and `verify` look for the files of {count_text(unchecked, 'older point')}"

@@ -12,6 +12,7 @@ import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
+from rich.console import Console
 from support.backup_sources import PARTITIONS, Clock, ClockedStore, MemorySource
 
 from ringhold.api import backup
@@ -22,6 +23,7 @@ from ringhold.api.backup.continuous.moments import LATEST_MS
 from ringhold.api.backup.continuous.points import MERGED_CHUNK, PointId
 from ringhold.api.backup.continuous.series import newest_point_after
 from ringhold.api.backup.continuous.states import chain_at
+from ringhold.api.cli.views.backups import backups_view
 
 KEYS = [b"{k%d}%d" % (tag, number) for tag in (0, 3) for number in range(4)]
 """Four in each partition."""
@@ -487,3 +489,22 @@ def test_requests_grow_with_series_and_not_with_points(site, monkeypatch):
     with pytest.raises(backup.BackupDamaged, match="point 000025"):
         requests_of(site.restored)
     assert len(site.store.requests) < 100
+
+
+def test_a_list_tells_points_that_a_prune_has_left_from_lost_ones(site):
+    def listed():
+        view = backups_view(backup.list_backups(site.destination()), backup.list_series(site.destination()), "")
+        screen = Console(width=200)
+        with screen.capture() as shown:
+            screen.print(view.table())
+        return shown.get()
+
+    for key in KEYS[:2]:
+        site.point(key)
+    site.create()
+    points = [site.point(key) for key in KEYS[:2]]
+    assert site.prune(keep=1)
+    assert "removes 3 points from before" in listed()
+    assert "can't be restored" not in listed()
+    del site.store.contents[points[0].name]
+    assert "1 point can't be restored" in listed()
