@@ -1006,7 +1006,7 @@ class Replica(Generic[Pending]):
         elif self._has_lost_quorum(state, now):
             self._become_follower(self.term, None, now)  # check-quorum (section 6.2)
             return
-        if state.transfer is not None and now >= state.transfer.deadline:
+        if state.transfer is not None and self._is_overdue(state.transfer, now):
             if state.transfer.has_sent_timeout_now:  # this leader can't have a lease in this term again
                 self._become_follower(self.term, None, now)
                 return
@@ -1030,6 +1030,12 @@ class Replica(Generic[Pending]):
             progress.is_disk_full = bool(can_spare_full_disks) and node in full_disks
             self._tick_member(state, node, progress, now)
         self._advance_membership(state, now)
+
+    def _is_overdue(self, transfer: LeadershipTransfer, now: float) -> bool:
+        """A target that can't be reached loses the time that it has got for slow syncs."""
+        if transfer.target in self.support.broken_links:
+            transfer.deadline = min(transfer.deadline, now + TRANSFER_TIMEOUT_S * self.support.timeout_factor)
+        return now >= transfer.deadline
 
     def _has_lost_quorum(self, state: LeaderState[Pending], now: float) -> bool:
         """Whether a leader without the support of a majority should stop waiting for it."""

@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from simulation.healing_cluster import HealingCluster, run
+from simulation.health import leader_of
 from simulation.machines import SYNC_S
 from support.virtual_time import pass_time
 
@@ -269,5 +270,20 @@ def test_a_transfer_waits_for_the_syncs_of_its_target() -> None:
         await cluster.write_records(16 * RECORDS, timeout_s=10)
         assert led <= set(cluster.node("n3").groups.led_groups)
         assert leaderships_gained(cluster, without="n3") == gained
+
+    run(scenario, 3)
+
+
+@pytest.mark.long
+def test_a_slow_leader_does_not_wait_for_a_dead_successor() -> None:
+    async def scenario(cluster: HealingCluster) -> None:
+        await cluster.start(heal_after_s=0)
+        replica = leader_of(1, cluster.machines)
+        target, _, leader = sorted(cluster.machines, key=lambda each: each.node_id == replica.node_id)
+        replica.support.usual_sync_s = 9
+        cluster.kill(target.name)
+        replica.transfer_leadership(target.node_id, leader.clock.now())
+        await pass_time(3)
+        assert not replica.is_transferring_leadership
 
     run(scenario, 3)
