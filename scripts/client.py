@@ -31,12 +31,13 @@ CLIENT_PHRASES = {
     "# `make client` adds `mapping` here. The methods of a dictionary can only block.": MAPPING,
     "from .view import": "from .mapping import RecordMapping\nfrom .view import",
 }
-PHRASES = {SOURCE.name: CLIENT_PHRASES, "iterators.py": {NO_TRUTH: "return self.exists()"}}
+PHRASES = {SOURCE.name: CLIENT_PHRASES, "iterators.py": {NO_TRUTH: "return self._read_ahead()"}}
 """Text that differs by more than a name, by its module. Each phrase must occur."""
 
 AWAITABLE = re.compile(r"Awaitable\[((?:[^][]|\[\w+\])*)\]")
 
 CLASSES = (
+    "Actions",
     "Admin",
     "BackupCalls",
     "Client",
@@ -50,12 +51,14 @@ CLASSES = (
     "Lock",
     "MatchPatches",
     "Matches",
+    "ModelActions",
     "PageMigration",
     "PlannedPages",
     "Query",
     "RateLimiter",
     "Results",
     "Run",
+    "StoredActions",
     "Transaction",
     "TransactionScope",
     "Turn",

@@ -564,10 +564,9 @@ class PatchProgress:
     resume_token: str | None
 
 
-class ResumableOptions(EditOptions, total=False):
-    """The options of `Collection.patch_matches`."""
+class QueryPatchOptions(EditOptions, total=False):
+    """The options of `Query.patch`."""
 
-    allow_scan: bool
     ttl: Duration | None
     keep_ttl: bool
     dry_run: bool
@@ -575,6 +574,12 @@ class ResumableOptions(EditOptions, total=False):
     on_progress: Callable[[PatchProgress], object] | None
     on_refused: Callable[[bytes, Exception], object] | None
     timeout: Duration | None
+
+
+class ResumableOptions(QueryPatchOptions, total=False):
+    """The options of `Collection.patch_matches`."""
+
+    allow_scan: bool
 
 
 class PatchMatchesOptions(ResumableOptions, total=False):

@@ -96,6 +96,7 @@ from ..operations import (
     check_patch_ttl,
 )
 from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
+from .collection_actions import AsyncModelActions, snapshot_of
 from .collection_deletes import AsyncDeletion
 from .collection_indexes import AsyncCollectionIndexes, AsyncPlannedPages
 from .collection_matches import (
@@ -769,13 +770,13 @@ class AsyncCollection(Generic[Model]):
             results._after_each_page(check_order)
         if not wanted.is_plain:
             results._count = partial(self._count_planned, selection, options)
-        results._delete = lambda _: self._delete_planned(None if filter is None else selection, options)
+        filter = snapshot_of(filter)
+        results._actions = AsyncModelActions(collection=self, filter=filter, selection=selection, options=options)
+        results._anew = partial(self.query, filter, order_by=order_by, on_mismatch=on_mismatch, **options)
         return results._of_records(in_order)
 
-    async def _delete_planned(self, selection: PlannedSelection | None, options: Mapping[str, Any]) -> int:
+    async def _delete_planned(self, selection: PlannedSelection, options: Mapping[str, Any]) -> int:
         """See `delete_range` for records that do not fit."""
-        if selection is None:
-            raise InvalidRequest(Reason.FILTER_INVALID, "a delete needs a filter; {} matches all records")
         selection.filter.check_for_changes()
         options = {**options, "consistency": "linearizable"}
 

@@ -36,6 +36,9 @@ class AsyncResults(AsyncIterator[Item]):
 
     async def exists(self) -> bool:
         """Whether there is any result, including those already returned. It fetches up to the first, and keeps that."""
+        return await self._read_ahead()
+
+    async def _read_ahead(self) -> bool:
         if not self._has_results:
             self._token_of_ahead = self.next_page_token
             async for first in self:

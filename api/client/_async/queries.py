@@ -1,26 +1,32 @@
-"""The iterator of a query whose index the cluster chooses. See docs/guide/filters.md."""
+"""The object of a query whose index the cluster chooses. See docs/guide/filters.md."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from copy import copy
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any, TypeAlias, Unpack
 
+from ..._internal.arguments import Duration
 from ...errors import InvalidRequest, Reason
-from ...proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, QueryRequest, QueryResponse
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
+from ..operations import Fields, QueryPatchOptions
 from ..results import QueryExplanation
 from .iterators import AsyncResults, Item
+from .query_actions import AsyncActions
 
 if TYPE_CHECKING:
+    from ..._internal.aggregates.notation import Measures
+    from ..._internal.aggregates.results import Aggregate
     from .._core.query_pages import QueryPages
 
 Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
 """Sends a request, and returns what a function makes of the response."""
 
-Delete: TypeAlias = Callable[[DeleteByCriteriaRequest], Awaitable[int]]
-
 
 class AsyncQuery(AsyncResults[Item]):
-    """An iterator over the records that match a filter. It can also count, delete and explain them."""
+    """An iterator over the records that match a filter. Its methods ask the cluster anew, and leave it where it is."""
+
+    _anew: "Callable[[], AsyncQuery[Item]] | None" = None
+    """Makes the same query again. A collection sets it, because it keeps state while it checks the results."""
 
     def __init__(
         self,
@@ -28,7 +34,7 @@ class AsyncQuery(AsyncResults[Item]):
         pages: "QueryPages",
         page_token: str | None,
         send: Send,
-        delete: Delete,
+        actions: AsyncActions,
         on_long_count: Callable[[], None],
     ) -> None:
         super().__init__(pages, partial(fetch_page, send, pages))
@@ -38,11 +44,23 @@ class AsyncQuery(AsyncResults[Item]):
         self._request.CopyFrom(pages.request)  # `copy` would serialize it
         self._page_token = page_token
         self._send = send
-        self._delete = delete
+        self._actions = actions
         self._on_long_count = on_long_count
         self._count: Callable[[], Awaitable[int]] | None = None
         """A collection sets it if the nodes can't count alone."""
         pages.begin(page_token)
+
+    async def first(self) -> Item | None:
+        """Returns the result with which the query begins, or None. It fetches only that."""
+        results = self._restarted() if self._anew is None else self._anew()
+        results._query_pages.begin_with_one()
+        async for first in results:
+            return first
+        return None
+
+    async def exists(self) -> bool:
+        """Returns whether the query has a `first` result."""
+        return await self.first() is not None
 
     async def count(self) -> int:
         """Returns the number of all records that match, whatever the order, the limit and the page token.
@@ -67,14 +85,46 @@ class AsyncQuery(AsyncResults[Item]):
     async def delete(self) -> int:
         """Removes all records that match, each only if it still does then, and returns their number.
 
-        The query needs a filter, and must have no order, limit or page token. It is not atomic: see `delete_range`.
+        The query needs a filter, and must have no order, limit, offset or page token. It is not atomic.
         """
-        if self._request.order_by or self._page_token or self._query_pages.has_limit:
-            raise InvalidRequest(Reason.QUERY_INVALID, "delete() removes all matches: it takes no order, limit or page")
-        deleted = await self._delete(DeleteByCriteriaRequest(criteria=self._request.criteria))
+        self._check_has_filter("delete")
+        self._refuse("delete() removes all matches", self._order_and_window())
+        deleted = await self._actions.delete()
         if not deleted:
             await self._end()
         return deleted
+
+    async def patch(self, changes: Fields | None = None, /, **options: Unpack[QueryPatchOptions]) -> int:
+        """Patches each record that matches, once, if it still does then. Returns their number.
+
+        It takes the changes of `patch` of the client, view or collection. `dry_run` only counts. The query needs a
+        filter, and must have no order, limit, offset or page token.
+
+        It works page by page, each within `timeout`. `on_progress` gets a `PatchProgress` after each. If it stops
+        early, it raises PartlyPatched with the `resume_token` that continues the same call. It also raises that, at the
+        end, if records have refused the patch, unless `on_refused` has got each key and its error.
+        """
+        check_names("patch", options, QueryPatchOptions.__optional_keys__)
+        self._check_has_filter("patch")
+        self._refuse("patch() changes all matches", self._order_and_window())
+        return await self._actions.patch(changes, options)
+
+    async def aggregate(
+        self,
+        measures: "Measures",
+        *,
+        group_by: str | Sequence[str] = (),
+        skip_invalid: bool = False,
+        groups_max: int | None = None,
+        timeout: Duration | None = None,
+    ) -> "Aggregate":
+        """Computes `measures` of all matches, in total and by the fields of `group_by`. See `AsyncClient.aggregate`.
+
+        The query must have no order, limit, offset or page token.
+        """
+        self._refuse("aggregate() covers all matches", self._order_and_window())
+        options = {"group_by": group_by, "skip_invalid": skip_invalid, "groups_max": groups_max, "timeout": timeout}
+        return await self._actions.aggregate(measures, options)
 
     async def explain(self) -> QueryExplanation:
         """Runs the query up to its `limit`, or else for `page_size` results, and returns how they were found."""
@@ -85,6 +135,37 @@ class AsyncQuery(AsyncResults[Item]):
         assert pages.explanation is not None, "there is always a first page"
         return pages.explanation
 
+    def _restarted(self) -> "AsyncQuery[Item]":
+        results: AsyncQuery[Item] = AsyncQuery(
+            pages=self._query_pages.restarted(copy(self._request)),
+            page_token=self._page_token,
+            send=self._send,
+            actions=self._actions,
+            on_long_count=self._on_long_count,
+        )
+        results._convert = self._convert
+        results._explain_none = self._explain_none
+        return results
+
+    def _order_and_window(self) -> dict[str, bool]:
+        """By the arguments of `query`: whether each is given."""
+        return {
+            "order_by": bool(self._request.order_by),
+            "limit": self._query_pages.limit is not None,
+            "offset": bool(self._query_pages.offset),
+            "page_token": bool(self._page_token),
+        }
+
+    def _check_has_filter(self, action: str) -> None:
+        """None would select all records, and is often a variable that was not set."""
+        if not self._actions.has_filter:
+            raise InvalidRequest(Reason.FILTER_INVALID, f"a {action} needs a filter; {{}} matches all records")
+
+    @staticmethod
+    def _refuse(reason: str, given: Mapping[str, bool]) -> None:
+        if names := [name for name, is_given in given.items() if is_given]:
+            raise InvalidRequest(Reason.QUERY_INVALID, f"{reason}: its query takes no {' and no '.join(names)}")
+
     def _of_records(self, convert: Callable[[Any], Any]) -> "AsyncQuery[Any]":
         """From now on returns what `convert` makes of each record, unless that is None. Views use it."""
         self._convert = lambda match: convert(match.record)
@@ -94,6 +175,12 @@ class AsyncQuery(AsyncResults[Item]):
         """From now on calls `wrapper` with the function that sends, and with its arguments. Collections use it."""
         self._send = partial(wrapper, self._send)
         self._fetch = partial(fetch_page, self._send, self._query_pages)
+
+
+def check_names(method: str, options: Mapping[str, object], known: frozenset[str]) -> None:
+    """An option that selects records would replace that of the query."""
+    if unknown := options.keys() - known:
+        raise TypeError(f"{method}() of a query has no option {min(unknown)!r}; it has {', '.join(sorted(known))}")
 
 
 async def fetch_page(send: Send, pages: "QueryPages") -> list[Any] | None:

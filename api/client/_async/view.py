@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from .._core.model_writes import OnLoss
     from .client import AsyncClient
     from .collection import AsyncCollection
+    from .query_actions import AsyncStoredActions
     from .transactions import AsyncTransactionScope
 
 Other = TypeVar("Other")
@@ -392,8 +393,9 @@ class AsyncView(Generic[Decoded]):
     ) -> AsyncQuery[Record[Decoded]]:
         """Returns the records of the view that match `filter`, like `AsyncClient.query`."""
         self._check_filter(RangeOptions(filter=filter))
-        self._check_filter({"filter": filter})
-        return self.client.query(filter, prefix=self.key(prefix), **options)._of_records(self.decoded)
+        results = self.client.query(filter, prefix=self.key(prefix), **options)
+        cast("AsyncStoredActions", results._actions).key_prefix = self.prefix
+        return results._of_records(self.decoded)
 
     async def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]

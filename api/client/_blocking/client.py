@@ -119,6 +119,7 @@ from .flow import run_in_flow
 from .iterators import Matches, Results
 from .mapping import RecordMapping
 from .queries import Query
+from .query_actions import StoredActions
 from .recipes import Counter, Election, Lock, RateLimiter
 from .run import Result
 from .transact import Transaction
@@ -764,7 +765,7 @@ class Client:
         order depends on the index. If no index serves the filter or gives the order, the iterator raises InvalidRequest
         (INDEX_NEEDED), which says what to create. With `allow_scan` and without an order, all records are read instead.
 
-        The result can also `count`, `delete` and `explain`. See `find` for the other options.
+        The result can also count, patch, delete and aggregate the matches. See `find` for the other options.
         """
         queries = query_pages_module()
         self._connections.check_usable()
@@ -775,7 +776,7 @@ class Client:
             pages=pages,
             page_token=page_token,
             on_long_count=self._warn_of_moving_records,
-            delete=lambda sent: self._delete_pages(sent, timeout_s),
+            actions=StoredActions(self, request.criteria, timeout_s),
             send=lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)),
         )
         if request.criteria.filter and not page_token and limit != 0:

@@ -33,10 +33,13 @@ class Results(Iterator[Item]):
         return f"<{type(self).__name__} {self._pages}>"
 
     def __bool__(self) -> bool:
-        return self.exists()
+        return self._read_ahead()
 
     def exists(self) -> bool:
         """Whether there is any result, including those already returned. It fetches up to the first, and keeps that."""
+        return self._read_ahead()
+
+    def _read_ahead(self) -> bool:
         if not self._has_results:
             self._token_of_ahead = self.next_page_token
             for first in self:

@@ -62,6 +62,7 @@ if TYPE_CHECKING:
     from .._core.model_writes import OnLoss
     from .client import Client
     from .collection import Collection
+    from .query_actions import StoredActions
     from .transactions import TransactionScope
 
 Other = TypeVar("Other")
@@ -391,8 +392,9 @@ class View(Generic[Decoded]):
     ) -> Query[Record[Decoded]]:
         """Returns the records of the view that match `filter`, like `Client.query`."""
         self._check_filter(RangeOptions(filter=filter))
-        self._check_filter({"filter": filter})
-        return self.client.query(filter, prefix=self.key(prefix), **options)._of_records(self.decoded)
+        results = self.client.query(filter, prefix=self.key(prefix), **options)
+        cast("StoredActions", results._actions).key_prefix = self.prefix
+        return results._of_records(self.decoded)
 
     def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 from xxhash import xxh32_digest
 
@@ -55,6 +55,7 @@ class QueryPages(Pages):
     """The pages of a `QueryRequest`. Its items are matches, whose index values only say where they stand."""
 
     _is_start_exact = True
+    _asks_for_one = False
 
     def __init__(self, *, query: queries_pb2.QueryRequest, **options: Any) -> None:
         self.request = query
@@ -64,8 +65,27 @@ class QueryPages(Pages):
         """Of all pages so far, if the request has `explain`."""
 
     @property
-    def has_limit(self) -> bool:
-        return self._options["limit"] is not None
+    def limit(self) -> int | None:
+        return cast("int | None", self._options["limit"])
+
+    @property
+    def offset(self) -> int:
+        return self._options.get("offset") or 0
+
+    def restarted(self, request: queries_pb2.QueryRequest) -> "QueryPages":
+        """The pages of the same query from its beginning."""
+        return QueryPages(query=request, **self._options)
+
+    def begin_with_one(self) -> None:
+        """Asks for one record first. If that is no result, the further pages have the usual size."""
+        self._asks_for_one = True
+
+    def next_request(self) -> Any:
+        request = super().next_request()
+        if self._asks_for_one and request is not None:
+            self._asks_for_one = False
+            request.limit = 1
+        return request
 
     def explaining(self, request: queries_pb2.QueryRequest) -> "QueryPages":
         """The pages of the same query from its beginning, which end with the limit or else with one page's size."""
