@@ -106,7 +106,7 @@ def check_updated(value: Given) -> Given:
     return value
 
 
-def check_keys(keys: Iterable[Text]) -> Iterable[Text]:
+def check_keys(keys: Iterable[Given]) -> Iterable[Given]:
     if isinstance(keys, str | bytes) or not isinstance(keys, Iterable):
         raise wrong_type("keys", "a list of keys", keys)
     return keys

@@ -69,6 +69,12 @@ OrderBy: TypeAlias = str | Sequence[str]
 Written_co = TypeVar("Written_co", default=Text, covariant=True)
 """The type of a value in an operation: bytes or str, unless a view encodes it."""
 
+AnyKey: TypeAlias = Text | int | UUID
+"""A key of a collection. A number or a UUID stands for its text."""
+
+Named_co = TypeVar("Named_co", Text, AnyKey, default=Text, covariant=True)
+"""The type of the key of an operation. Only the batch of a collection takes `AnyKey`."""
+
 Consistency: TypeAlias = Literal["linearizable", "stale"]
 """Which writes a read must include: every write acknowledged before the call, or those that any one replica has."""
 
@@ -85,15 +91,15 @@ VERSION_MAX = 2**64 - 1
 
 
 @dataclass(frozen=True, slots=True)
-class Get:
+class Get(Generic[Named_co]):
     """Reads a record in a batch or a transaction. The result is a `Record`."""
 
     _request_type: ClassVar = kv_pb2.GetRequest
 
-    key: Text
+    key: Named_co
     consistency: Consistency = "linearizable"
 
-    def _fill(self, request: kv_pb2.GetRequest) -> None:
+    def _fill(self: "Get", request: kv_pb2.GetRequest) -> None:
         request.key = to_bytes("key", self.key)
         request.consistency = consistency_of(self.consistency)
 
@@ -111,7 +117,7 @@ class Conditional:
 
 
 @dataclass(frozen=True, slots=True)
-class Set(Conditional, Generic[Written_co]):
+class Set(Conditional, Generic[Written_co, Named_co]):
     """Creates a record, or replaces its value and all index entries. The result is the new version.
 
     `request_id` and `anchor` are needed only to retry a mutation that failed with InDoubt. Without them the mutation
@@ -120,7 +126,7 @@ class Set(Conditional, Generic[Written_co]):
 
     _request_type: ClassVar = kv_pb2.SetRequest
 
-    key: Text
+    key: Named_co
     value: Written_co
     indexes: Indexes = field(default_factory=dict)
     request_id: bytes | None = None
@@ -133,16 +139,16 @@ class Set(Conditional, Generic[Written_co]):
 
 
 @dataclass(frozen=True, slots=True)
-class Delete(Conditional):
+class Delete(Conditional, Generic[Named_co]):
     """Removes a key. The result is the version of the removal, 0 if the key did not exist. See `Set` for the rest."""
 
     _request_type: ClassVar = kv_pb2.DeleteRequest
 
-    key: Text
+    key: Named_co
     request_id: bytes | None = None
     anchor: int | None = None
 
-    def _fill(self, request: kv_pb2.DeleteRequest) -> None:
+    def _fill(self: "Delete", request: kv_pb2.DeleteRequest) -> None:
         request.key = to_bytes("key", self.key)
 
 
@@ -169,17 +175,17 @@ class Increment(Conditional):
 
 
 @dataclass(frozen=True, slots=True)
-class Touch(Conditional):
+class Touch(Conditional, Generic[Named_co]):
     """Replaces the TTL of a record, or removes it if `ttl` is None. The result is its version. See `Client.touch`."""
 
     _request_type: ClassVar = kv_pb2.TouchRequest
 
-    key: Text
+    key: Named_co
     ttl: Duration | None
     request_id: bytes | None = None
     anchor: int | None = None
 
-    def _fill(self, request: kv_pb2.TouchRequest) -> None:
+    def _fill(self: "Touch", request: kv_pb2.TouchRequest) -> None:
         request.key = to_bytes("key", self.key)
         request.ttl_ms = 0 if self.ttl is None else to_ttl_ms(self.ttl)
 
@@ -642,10 +648,9 @@ class WatchOptions(StreamOptions, total=False):
     index: tuple[str, IndexValue | CompoundValue] | None
 
 
-class ScanOptions(RangeOptions, total=False):
-    """The options of `Client.scan` that do not determine the type of its result."""
+class ScanPageOptions(TypedDict, total=False):
+    """The options of a scan that select no keys."""
 
-    after: Text | None
     descending: bool
     limit: int | None
     allow_partial: bool
@@ -653,6 +658,12 @@ class ScanOptions(RangeOptions, total=False):
     consistency: Consistency
     segment: tuple[int, int] | None
     page_token: str | None
+
+
+class ScanOptions(RangeOptions, ScanPageOptions, total=False):
+    """The options of `Client.scan` that do not determine the type of its result."""
+
+    after: Text | None
 
 
 class MatchOptions(TypedDict, total=False):

@@ -17,9 +17,12 @@ from ..errors import RingholdError
 Value = TypeVar("Value", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)
 """The type of `Record.value`: bytes, unless a codec has decoded it."""
 
+Key = TypeVar("Key", default=bytes, covariant=True)  # noqa: PLC0105 (programs see the name)
+"""The type of `Record.key`: bytes, unless a collection has a `key_type`."""
+
 
 @dataclass(frozen=True, slots=True)
-class Record(Generic[Value]):
+class Record(Generic[Value, Key]):
     """A key with its value and index entries.
 
     `version` and `create_version` are the revisions of the partition at the last change and at the creation of the key.
@@ -32,7 +35,7 @@ class Record(Generic[Value]):
     `ttl_s` is the time from the read until the record expires, None if it does not.
     """
 
-    key: bytes
+    key: Key
     value: Value
     version: int
     create_version: int
@@ -100,18 +103,18 @@ class ChangeKind(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Change(Generic[Value]):
+class Change(Generic[Value, Key]):
     """What a watch reports. `version` is the revision of the `partition`.
 
     `record` is None unless the kind is SET. `previous` is None if there was no record, or if it was not requested.
     """
 
     kind: ChangeKind
-    key: bytes
+    key: Key
     partition: int
     version: int
-    record: Record[Value] | None
-    previous: Record[Value] | None
+    record: Record[Value, Key] | None
+    previous: Record[Value, Key] | None
 
 
 @dataclass(frozen=True, slots=True)

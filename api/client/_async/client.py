@@ -106,6 +106,7 @@ from ..operations import (
 )
 from ..results import (
     IndexSize,
+    Key,
     QueryExplanation,
     Record,
     Resolution,
@@ -1317,6 +1318,7 @@ class AsyncClient:
         """Returns a view that converts values: "bytes", "text", "json", "msgpack", or by a `Codec`."""
         return self.namespace(b"").with_codec(codec)
 
+    @overload
     def collection(
         self,
         model: type[Model],
@@ -1325,7 +1327,42 @@ class AsyncClient:
         index_prefix: str = "",
         on_loss: "OnLoss" = "warn",
         shard_key: str | None = None,
-    ) -> "AsyncCollection[Model]":
+    ) -> "AsyncCollection[Model]": ...
+
+    @overload
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text,
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: None = None,
+        key_type: type[Key],
+    ) -> "AsyncCollection[Model, Key]": ...
+
+    @overload
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text,
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str,
+        key_type: type[Key],
+    ) -> "AsyncCollection[Model, bytes, Key]": ...
+
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text,
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str | None = None,
+        key_type: type = bytes,
+    ) -> "AsyncCollection[Model, Any, Any]":
         """Returns the records under `prefix` as objects of a pydantic model, a dataclass or a msgspec struct.
 
         In the cluster, the names of the model's `__indexes__` begin with `index_prefix`. `on_loss` says what a write
@@ -1333,6 +1370,9 @@ class AsyncClient:
 
         `shard_key` names a field. The records with one value in it are stored in one partition: see `shard` of the
         collection. All programs that use the prefix must name the same field.
+
+        Keys may be numbers and UUIDs, which are stored as their texts. Results have keys of the `key_type`: int, UUID,
+        str or bytes.
         """
         from .collection import AsyncCollection
 
@@ -1344,6 +1384,7 @@ class AsyncClient:
             index_prefix=index_prefix,
             on_loss=on_loss,
             shard_key=shard_key,
+            key_type=key_type,
         )
 
     # `make client` adds `mapping` here. The methods of a dictionary can only block.

@@ -7,7 +7,9 @@ from collections.abc import Set as AbstractSet
 from copy import copy, deepcopy
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Unpack, cast, overload
+
+from typing_extensions import TypeVar
 
 from ..._internal.arguments import (
     Duration,
@@ -45,12 +47,15 @@ from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.model_checks import RecordProblem, SelectedEntries, has_several_entries
 from .._core.model_descriptors import descriptor_at
 from .._core.model_indexes import ModelIndex, ModelSelection
+from .._core.model_keys import bound_text, warn_of_text_order
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_operands import warn_of_entries
 from .._core.model_options import (
     ModelMatchOptions,
     ModelPatchOptions,
     ModelQueryOptions,
+    ModelRangeOptions,
+    ModelScanOptions,
     OnMismatch,
     check_on_mismatch,
     check_options,
@@ -65,6 +70,7 @@ from .._core.query_pages import criteria_of
 from .._core.value_codecs import Codec, Model, decoded_results
 from .._transport.channels import now_s
 from ..operations import (
+    AnyKey,
     Bounds,
     Delete,
     DeleteOptions,
@@ -81,10 +87,8 @@ from ..operations import (
     Patch,
     PatchMatchesOptions,
     PlannedOptions,
-    RangeOptions,
     ReadOptions,
     ResumableOptions,
-    ScanOptions,
     Set,
     SetOptions,
     StartsWith,
@@ -95,7 +99,7 @@ from ..operations import (
     check_operations,
     check_patch_ttl,
 )
-from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
+from ..results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
 from .collection_actions import AsyncModelActions, snapshot_of
 from .collection_deletes import AsyncDeletion
 from .collection_indexes import AsyncCollectionIndexes, AsyncPlannedPages
@@ -130,12 +134,18 @@ if TYPE_CHECKING:
     from .transactions import AsyncTransactionScope
 
 Fallback = TypeVar("Fallback")
+KeyInShard = TypeVar("KeyInShard", default=Key, covariant=True)  # noqa: PLC0105 (programs see the name)
+"""With a shard key, the `key_type` is that of the keys within a shard."""
+
+BOUNDS = ("start", "end", "after")
 
 
-class AsyncCollection(Generic[Model]):
+class AsyncCollection(Generic[Model, Key, KeyInShard]):
     """The records under a `prefix` as objects of a `model`. Keys in arguments and results are without the prefix.
 
     The methods are those of `AsyncClient`. A name or a value that does not fit the model raises ModelMismatch.
+
+    A key may be an int or a UUID, which stands for its text. Results have keys of the `key_type`.
 
     With a `shard_key`, each key begins with the value of that field, as in "{ann}/1". See `shard` and `key_for`.
     """
@@ -149,6 +159,7 @@ class AsyncCollection(Generic[Model]):
         index_prefix: str,
         on_loss: OnLoss = "warn",
         shard_key: str | None = None,
+        key_type: type = bytes,
     ) -> None:
         if not is_model(model):
             raise wrong_type("model", "a pydantic model, a dataclass or a msgspec struct", model)
@@ -159,25 +170,25 @@ class AsyncCollection(Generic[Model]):
         self._namespace = client.namespace(prefix)
         self._writer = ModelWriter(model, on_loss)
         self.codec: Codec[Model] = Codec(self._writer.encode, partial(load_model, model))
-        self._keys = keys_of(model, prefix, shard_key)
+        self._keys = keys_of(model, prefix, shard_key, key_type)
         self._indexes = AsyncCollectionIndexes(client=client, keys=self._keys, index_prefix=index_prefix)
 
     def __repr__(self) -> str:
         return f"<AsyncCollection of {self.model.__name__} at {format_key(self.prefix)} in {self.client!r}>"
 
-    def shard(self, value: ShardValue) -> Self:
+    def shard(self, value: ShardValue) -> "AsyncCollection[Model, KeyInShard, KeyInShard]":
         """Returns the collection of the records whose shard key has `value`. Its keys are without that value.
 
         Its queries ask one partition, and its transactions are one command unless they change a unique value. It sends
         nothing, so call it for each use.
         """
-        shard = copy(self)
+        shard: AsyncCollection[Model, Any, Any] = copy(self)
         shard._keys = self._sharded_keys().of_shard(value)
         shard.prefix = shard._keys.prefix
         shard._namespace = self.client.namespace(shard.prefix)
         return shard
 
-    def key_for(self, value: ShardValue, key: Text) -> bytes:
+    def key_for(self, value: ShardValue, key: AnyKey) -> bytes:
         """Returns the key in the whole collection for `key` in `shard(value)`, as for a batch over several shards."""
         return self._sharded_keys().of_shard(value).whole(key).removeprefix(self.prefix)
 
@@ -268,14 +279,20 @@ class AsyncCollection(Generic[Model]):
             warn_program(f"{progress.failed} of the records were not migrated: {progress.problems[0].message}")
         return progress
 
-    def key(self, key: Text) -> bytes:
+    def key(self, key: AnyKey) -> bytes:
         """Returns `key` with the prefix of the collection, for methods that only the client has."""
         return self._keys.whole(key)
 
-    def decoded(self, record: Record[Any]) -> Record[Model]:
+    def key_of(self, whole_key: bytes) -> Key:
+        """The inverse of `key`, for the keys in errors, such as `DuplicateValue.other_key`."""
+        if not whole_key.startswith(self.prefix):
+            raise ModelMismatch(f"{format_key(whole_key)} is no key under {format_key(self.prefix)}")
+        return cast("Key", self._keys.own(whole_key))
+
+    def decoded(self, record: Record[Any]) -> Record[Model, Key]:
         """Returns a record that the client has read under `key(…)` as the collection would."""
         value = self._keys.loaded(record.key, record.value)
-        return replace(record, key=record.key.removeprefix(self.prefix), value=value)
+        return cast("Record[Model, Key]", replace(record, key=self._keys.own(record.key), value=value))
 
     def _encoded(self, whole_key: bytes, value: Model, stored: bytes | None) -> bytes:
         """Returns what a transaction writes for an object: its JSON, with the unknown fields of a `stored` value."""
@@ -288,23 +305,25 @@ class AsyncCollection(Generic[Model]):
         return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
 
     @overload
-    async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Model]: ...
+    async def get(self, key: AnyKey, **options: Unpack[ReadOptions]) -> Record[Model, Key]: ...
 
     @overload
     async def get(
-        self, key: Text, *, default: Fallback, **options: Unpack[ReadOptions]
-    ) -> Record[Model] | Fallback: ...
+        self, key: AnyKey, *, default: Fallback, **options: Unpack[ReadOptions]
+    ) -> Record[Model, Key] | Fallback: ...
 
-    async def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
+    async def get(self, key: AnyKey, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
         """Returns the record of `key` with its object. Without one, returns `default` or raises KeyNotFound."""
         found = await self.client.get(self.key(key), default=default, **options)
         return default if found is default else self.decoded(found)
 
-    async def exists(self, key: Text, **options: Unpack[ReadOptions]) -> bool:
+    async def exists(self, key: AnyKey, **options: Unpack[ReadOptions]) -> bool:
         """Returns whether `key` has a record, also one that does not fit the model."""
         return await self.client.exists(self.key(key), **options)
 
-    async def get_many(self, keys: Iterable[Text], **options: Unpack[GetManyOptions]) -> list[Record[Model] | None]:
+    async def get_many(
+        self, keys: Iterable[AnyKey], **options: Unpack[GetManyOptions]
+    ) -> list[Record[Model, Key] | None]:
         """Returns the record of each key, or None, in the order of the keys."""
         records = await self.client.get_many(map(self.key, check_keys(keys)), **options)
         return [None if each is None else self.decoded(each) for each in records]
@@ -312,7 +331,7 @@ class AsyncCollection(Generic[Model]):
     @overload
     async def set(
         self,
-        key: Text,
+        key: AnyKey,
         value: Model,
         indexes: Indexes | None = None,
         *,
@@ -323,7 +342,7 @@ class AsyncCollection(Generic[Model]):
     @overload
     async def set(
         self,
-        key: Text,
+        key: AnyKey,
         value: Model,
         indexes: Indexes | None = None,
         *,
@@ -331,7 +350,7 @@ class AsyncCollection(Generic[Model]):
         **options: Unpack[SetOptions],
     ) -> WithPrevious: ...
 
-    async def set(self, key: Text, value: Model, indexes: Indexes | None = None, **options: Any) -> Any:
+    async def set(self, key: AnyKey, value: Model, indexes: Indexes | None = None, **options: Any) -> Any:
         """Stores an object under `key`, and returns the new version. See `AsyncClient.set` for conditions and TTLs.
 
         Raises ModelMismatch if `get` would return another object. It replaces the whole record.
@@ -344,11 +363,11 @@ class AsyncCollection(Generic[Model]):
 
     async def batch(
         self,
-        operations: Iterable[Get | Set[Model] | Delete | Touch],
+        operations: Iterable[Get[AnyKey] | Set[Model, AnyKey] | Delete[AnyKey] | Touch[AnyKey]],
         *,
         request_id: bytes | None = None,
         timeout: Duration | None = None,
-    ) -> list[Record[Model] | int | RingholdError]:
+    ) -> list[Record[Model, Key] | int | RingholdError]:
         """Executes operations like `AsyncClient.batch`, and returns a result or an error for each.
 
         If the object of a Set does not fit, it raises ModelMismatch and sends nothing. The result of a Get whose record
@@ -373,13 +392,13 @@ class AsyncCollection(Generic[Model]):
 
     @overload
     async def update(
-        self, key: Text, function: Callable[[Model], Model], **options: Unpack[UpdateOptions]
+        self, key: AnyKey, function: Callable[[Model], Model], **options: Unpack[UpdateOptions]
     ) -> Model: ...
 
     @overload
     async def update(
         self,
-        key: Text,
+        key: AnyKey,
         function: Callable[[Model | Fallback], Model],
         *,
         default: Fallback,
@@ -388,7 +407,7 @@ class AsyncCollection(Generic[Model]):
 
     async def update(
         self,
-        key: Text,
+        key: AnyKey,
         function: Callable[[Any], Model],
         *,
         default: Any = NoDefault.NO_DEFAULT,
@@ -420,7 +439,7 @@ class AsyncCollection(Generic[Model]):
     @overload
     async def patch(
         self,
-        key: Text,
+        key: AnyKey,
         changes: Mapping[str, object] | None = None,
         *,
         return_record: Literal[False] = False,
@@ -430,16 +449,16 @@ class AsyncCollection(Generic[Model]):
     @overload
     async def patch(
         self,
-        key: Text,
+        key: AnyKey,
         changes: Mapping[str, object] | None = None,
         *,
         return_record: Literal[True],
         **options: Unpack[ModelPatchOptions],
-    ) -> Record[Model]: ...
+    ) -> Record[Model, Key]: ...
 
     async def patch(
         self,
-        key: Text,
+        key: AnyKey,
         changes: Mapping[str, object] | None = None,
         *,
         upsert: bool = False,
@@ -455,7 +474,7 @@ class AsyncCollection(Generic[Model]):
         remove_where: ElementFilters | None = None,
         minimum: Bounds | None = None,
         maximum: Bounds | None = None,
-    ) -> int | Record[Model]:
+    ) -> int | Record[Model, Key]:
         """Replaces the fields in `changes` and edits others, atomically. Nested fields have dotted names.
 
         The edits and `keep_ttl` are those of `AsyncClient.patch`, with at most one edit for each field. They take a
@@ -556,53 +575,60 @@ class AsyncCollection(Generic[Model]):
         )
         return replace(present, value=value, version=version, ttl_s=present.ttl_s if keep_ttl else ttl_s)
 
-    async def touch(self, key: Text, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
+    async def touch(self, key: AnyKey, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
         """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its version."""
         return await self.client.touch(self.key(key), ttl, **options)
 
     @overload
     async def delete(
-        self, key: Text, *, return_previous: Literal[False] = False, **options: Unpack[DeleteOptions]
+        self, key: AnyKey, *, return_previous: Literal[False] = False, **options: Unpack[DeleteOptions]
     ) -> int: ...
 
     @overload
     async def delete(
-        self, key: Text, *, return_previous: Literal[True], **options: Unpack[DeleteOptions]
+        self, key: AnyKey, *, return_previous: Literal[True], **options: Unpack[DeleteOptions]
     ) -> WithPrevious: ...
 
-    async def delete(self, key: Text, **options: Any) -> Any:
+    async def delete(self, key: AnyKey, **options: Any) -> Any:
         """Removes `key`. Returns the version of the removal, or 0 if the key did not exist. See `set` for options."""
         return await self.client.delete(self.key(key), **options)
 
     @overload
     def scan(
-        self, *, keys_only: Literal[False] = False, on_mismatch: OnMismatch = None, **options: Unpack[ScanOptions]
-    ) -> AsyncResults[Record[Model]]: ...
+        self, *, keys_only: Literal[False] = False, on_mismatch: OnMismatch = None, **options: Unpack[ModelScanOptions]
+    ) -> AsyncResults[Record[Model, Key]]: ...
 
     @overload
-    def scan(self, *, keys_only: Literal[True], **options: Unpack[ScanOptions]) -> AsyncResults[bytes]: ...
+    def scan(
+        self, *, keys_only: Literal[True], on_mismatch: OnMismatch = None, **options: Unpack[ModelScanOptions]
+    ) -> AsyncResults[Key]: ...
 
     def scan(
-        self, *, keys_only: bool = False, on_mismatch: OnMismatch = None, **options: Unpack[ScanOptions]
+        self, *, keys_only: bool = False, on_mismatch: OnMismatch = None, **given: Unpack[ModelScanOptions]
     ) -> AsyncResults[Any]:
-        """Returns the records in the order of their keys, like `AsyncClient.scan`. See `find` for `on_mismatch`."""
+        """Returns the records in the order of their keys, like `AsyncClient.scan`. See `find` for `on_mismatch`.
+
+        That is the order of their texts. So a bound can't be an int, and with int keys a call without a prefix or a
+        bound warns.
+        """
         check_on_mismatch(on_mismatch)
-        wanted = self._take_filter(options)
-        self._keys.check_bounds(options.get("after"))
+        options, wanted = self._range(given)
+        if self._keys.key_type.kind is int and all(options.get(each) is None for each in ("prefix", *BOUNDS)):
+            warn_of_text_order()
         self._namespace._select(options)
         needs_records = not check_bool("keys_only", keys_only) or not wanted.is_plain
         scan: Callable[..., AsyncResults[Any]] = partial(self.client.scan, keys_only=not needs_records, **options)
         records = tested(wanted, lambda: scan(**wanted.options()), lambda: scan(**wanted.earlier_options()))
         if not needs_records:
-            return records._converted(lambda key: key.removeprefix(self.prefix))
+            return records._converted(lambda key: self._fitting_key(key, on_mismatch))
         if keys_only:
-            return records._converted(lambda it: it.key.removeprefix(self.prefix) if wanted.matches(it) else None)
+            return records._converted(lambda it: self._fitting_key(it.key, on_mismatch) if wanted.matches(it) else None)
         return records._converted(lambda record: self._fitting(record, on_mismatch, wanted))
 
-    async def count(self, **options: Unpack[RangeOptions]) -> int:
+    async def count(self, **given: Unpack[ModelRangeOptions]) -> int:
         """Returns the number of records in the collection, or in a `prefix` or a range of its keys."""
-        check_options(options, RangeOptions.__optional_keys__)
-        wanted = self._take_filter(options)
+        check_options(given, ModelRangeOptions.__optional_keys__)
+        options, wanted = self._range(given)
         self._namespace._select(options)
         count = partial(self.client.count, **options)
         if wanted.sent is None:
@@ -610,14 +636,14 @@ class AsyncCollection(Generic[Model]):
         scan = partial(self.client.scan, **options)
         return await count_tested(wanted, lambda text: count(filter=text), lambda: pages_of(scan(filter=wanted.sent)))
 
-    async def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
+    async def delete_range(self, *, dry_run: bool = False, **given: Unpack[ModelRangeOptions]) -> int:
         """Removes the records in a `prefix` or a range of keys, and returns their number. prefix="" is all.
 
         Unless the nodes can judge the `filter` alone, each record is loaded and tested. One that does not fit the
         model raises ModelMismatch if it matches as it is stored, but the model might read that differently.
         """
-        check_options(options, RangeOptions.__optional_keys__)
-        wanted = self._take_filter(options)
+        check_options(given, ModelRangeOptions.__optional_keys__)
+        options, wanted = self._range(given)
         wanted.check_for_changes()
         if wanted.sent is not None:
             options["filter"] = wanted.sent
@@ -636,20 +662,22 @@ class AsyncCollection(Generic[Model]):
             count += is_meant(record, record)
         return count
 
-    def _take_filter(self, options: RangeOptions) -> ModelFilter:
-        """Checks the bounds, and takes the filter out of the options."""
-        self._keys.check_bounds(options.get("prefix"), options.get("start"), options.get("end"))
-        return ModelFilter(model=self.model, given=options.pop("filter", None))
+    def _range(self, given: Mapping[str, Any]) -> tuple[Any, ModelFilter]:
+        """The options with checked texts as their bounds, and the filter, which it takes out of them."""
+        bounds = {name: bound_text(name, given[name]) for name in BOUNDS if given.get(name) is not None}
+        self._keys.check_bounds(given.get("prefix"), *bounds.values())
+        options = {**given, **bounds}
+        return options, ModelFilter(model=self.model, given=options.pop("filter", None))
 
     async def watch(
         self,
-        key: Text | NoDefault = NoDefault.NO_DEFAULT,
+        key: AnyKey | NoDefault = NoDefault.NO_DEFAULT,
         *,
         prefix: Text | None = None,
         index: tuple[str, ModelSelection] | None = None,
         on_mismatch: OnMismatch = None,
         **options: Unpack[StreamOptions],
-    ) -> AsyncWatch[Model]:
+    ) -> AsyncWatch[Model, Key]:
         """Watches a `key`, a `prefix`, a value of an `index` of the model, or all records. See `AsyncClient.watch`.
 
         A change whose record or previous record does not fit raises ModelMismatch, and the watch can continue after it.
@@ -657,8 +685,8 @@ class AsyncCollection(Generic[Model]):
         """
         check_on_mismatch(on_mismatch)
         self._keys.check_bounds(prefix)
-        if isinstance(key, str | bytes):
-            self.key(key)  # refuses one that no record of the collection can have
+        if isinstance(key, AnyKey):
+            key = self.key(key).removeprefix(self.prefix)
         entry: Any = None
         if index is not None:
             if not isinstance(index, tuple) or len(index) != 2:
@@ -670,7 +698,7 @@ class AsyncCollection(Generic[Model]):
         watch = await self._namespace.watch(key, prefix=prefix, index=entry, **options)
         return watch._converted(lambda change: self._fitting_change(change, on_mismatch))
 
-    def _fitting_change(self, change: Change[Any], on_mismatch: OnMismatch) -> Change[Model] | None:
+    def _fitting_change(self, change: Change[Any], on_mismatch: OnMismatch) -> Change[Model, Key] | None:
         if not change.key.startswith(self.prefix):
             return None
         loaded: dict[str, Any] = {}
@@ -679,11 +707,12 @@ class AsyncCollection(Generic[Model]):
                 loaded[name] = self._fitting(record, on_mismatch)
                 if loaded[name] is None:
                     return None
-        return replace(change, key=change.key.removeprefix(self.prefix), **loaded)
+        key: Any = self._fitting_key(change.key, on_mismatch)
+        return None if key is None else cast("Change[Model, Key]", replace(change, key=key, **loaded))
 
     async def transaction(
         self,
-        function: Callable[["AsyncTransactionScope[Model]"], Awaitable[Result]],
+        function: Callable[["AsyncTransactionScope[Model, Key]"], Awaitable[Result]],
         *,
         timeout: Duration | None = None,
     ) -> Result:
@@ -699,7 +728,7 @@ class AsyncCollection(Generic[Model]):
         *,
         limit: int | None = None,
         **options: Unpack[ModelQueryOptions],
-    ) -> AsyncResults[Record[Model]]:
+    ) -> AsyncResults[Record[Model, Key]]:
         """Returns the records that the model's index `name` has for `value`, or all, in the order of the index.
 
         `value` is a value, `AnyOf`, `Between` or `StartsWith`; a tuple of these for leading fields; or a mapping from
@@ -739,7 +768,7 @@ class AsyncCollection(Generic[Model]):
         order_by: OrderBy | None = None,
         on_mismatch: OnMismatch = None,
         **options: Unpack[PlannedOptions],
-    ) -> AsyncQuery[Record[Model]]:
+    ) -> AsyncQuery[Record[Model, Key]]:
         """Returns the records whose objects match `filter`, like `AsyncClient.query`. See `find` for `on_mismatch`.
 
         `filter` and `order_by` have the names and the types of the model. A record that lacks a field matches by its
@@ -753,7 +782,7 @@ class AsyncCollection(Generic[Model]):
         criteria = selection.criteria()
         results = tested(wanted, lambda: query(**criteria), lambda: query(**selection.earlier_criteria()))
 
-        def in_order(record: Record) -> Record[Model] | None:
+        def in_order(record: Record) -> Record[Model, Key] | None:
             if (found := self._fitting(record, on_mismatch, wanted)) is not None:
                 selection.order.check_next(found.value, record.key)
             return found
@@ -1068,9 +1097,18 @@ class AsyncCollection(Generic[Model]):
         await self._indexes.check_existence(indexes, options.get("timeout"))
         return query | wanted.options(), wanted
 
+    def _fitting_key(self, whole_key: bytes, on_mismatch: OnMismatch) -> Key | None:
+        try:
+            return self.key_of(whole_key)
+        except ModelMismatch as error:
+            if on_mismatch is None:
+                raise
+            on_mismatch(error)
+            return None
+
     def _fitting(
         self, record: Record, on_mismatch: OnMismatch, wanted: ModelFilter | None = None
-    ) -> Record[Model] | None:
+    ) -> Record[Model, Key] | None:
         try:
             found = self.decoded(record)
             return found if wanted is None or wanted.is_plain or wanted.holds_for(found.value, record.key) else None

@@ -27,19 +27,20 @@ from .._core.record_changes import incremented_number
 from .._core.retry_state import without_doubt
 from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
-from ..operations import Delete, EditOptions, Fields, Increment, Indexes, Set, check_edit_names, check_patch_ttl
-from ..results import Record
+from ..operations import AnyKey, Delete, EditOptions, Fields, Increment, Indexes, Set, check_edit_names, check_patch_ttl
+from ..results import Key, Record
 
 if TYPE_CHECKING:
     from .client import AsyncClient
 
 Result = TypeVar("Result")
 Other = TypeVar("Other")
+OtherKey = TypeVar("OtherKey")
 
 KEYS_SHOWN_MAX = 4
 
 
-class AsyncKeySpace(Protocol[Decoded]):
+class AsyncKeySpace(Protocol[Decoded, Key]):
     """A view or a collection."""
 
     codec: Codec[Decoded]
@@ -47,9 +48,9 @@ class AsyncKeySpace(Protocol[Decoded]):
     @property
     def client(self) -> "AsyncClient": ...
 
-    def key(self, key: Text) -> bytes: ...
+    def key(self, key: Any) -> bytes: ...
 
-    def decoded(self, record: Record) -> Record[Decoded]: ...
+    def decoded(self, record: Record) -> Record[Decoded, Key]: ...
 
     def _encoded(self, whole_key: bytes, value: Decoded, stored: bytes | None) -> bytes: ...
 
@@ -58,19 +59,19 @@ class AsyncKeySpace(Protocol[Decoded]):
     def _patched(self, record: Record, changes: Any, edits: Any) -> bytes: ...
 
 
-class AsyncTransactionScope(Generic[Decoded]):
+class AsyncTransactionScope(Generic[Decoded, Key]):
     """The records as the function of `AsyncClient.transaction` sees them, with the keys and values of its caller.
 
     A key is read once in a run, and later reads return the same record, or what the run has written. Writes send
     nothing: they take effect together after the function has returned. Any later use raises ValueError.
     """
 
-    def __init__(self, *, space: AsyncKeySpace[Decoded], reads: ReadSet, timeout: Duration | None) -> None:
+    def __init__(self, *, space: AsyncKeySpace[Decoded, Key], reads: ReadSet, timeout: Duration | None) -> None:
         self._space = space
         self._reads = reads
         self._timeout = timeout
 
-    def of(self, records: AsyncKeySpace[Other]) -> "AsyncTransactionScope[Other]":
+    def of(self, records: AsyncKeySpace[Other, OtherKey]) -> "AsyncTransactionScope[Other, OtherKey]":
         """Returns the same transaction with the keys and values of a view or a collection of the same client."""
         self._reads.check_open()
         if not hasattr(records, "codec"):
@@ -80,12 +81,12 @@ class AsyncTransactionScope(Generic[Decoded]):
         return AsyncTransactionScope(space=records, reads=self._reads, timeout=self._timeout)
 
     @overload
-    async def get(self, key: Text) -> Record[Decoded]: ...
+    async def get(self, key: AnyKey) -> Record[Decoded, Key]: ...
 
     @overload
-    async def get(self, key: Text, *, default: Other) -> Record[Decoded] | Other: ...
+    async def get(self, key: AnyKey, *, default: Other) -> Record[Decoded, Key] | Other: ...
 
-    async def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT) -> Any:
+    async def get(self, key: AnyKey, *, default: Any = NoDefault.NO_DEFAULT) -> Any:
         """Returns the record of `key`. Without one, returns `default` or raises KeyNotFound.
 
         The versions of a record that the transaction has written are 0.
@@ -95,18 +96,18 @@ class AsyncTransactionScope(Generic[Decoded]):
         (record,) = await self.get_many([key])
         return record or default
 
-    async def exists(self, key: Text) -> bool:
+    async def exists(self, key: AnyKey) -> bool:
         """Returns whether `key` has a record."""
         return await self._whole_records([key]) != [None]
 
-    async def get_many(self, keys: Iterable[Text]) -> list[Record[Decoded] | None]:
+    async def get_many(self, keys: Iterable[AnyKey]) -> list[Record[Decoded, Key] | None]:
         """Returns the record of each key, or None, in the order of the keys. They are fetched side by side."""
         return [self._space.decoded(each) if each else None for each in await self._whole_records(check_keys(keys))]
 
     @overload
     def set(
         self: "AsyncTransactionScope[bytes]",
-        key: Text,
+        key: AnyKey,
         value: Text,
         indexes: Indexes | None = None,
         *,
@@ -117,7 +118,7 @@ class AsyncTransactionScope(Generic[Decoded]):
     @overload
     def set(
         self,
-        key: Text,
+        key: AnyKey,
         value: Decoded,
         indexes: Indexes | None = None,
         *,
@@ -127,7 +128,7 @@ class AsyncTransactionScope(Generic[Decoded]):
 
     def set(
         self,
-        key: Text,
+        key: AnyKey,
         value: Any,
         indexes: Indexes | None = None,
         *,
@@ -144,14 +145,14 @@ class AsyncTransactionScope(Generic[Decoded]):
         self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
         self._reads.before_commit[self._space._before_write] = None
 
-    def delete(self, key: Text) -> None:
+    def delete(self, key: AnyKey) -> None:
         """Removes `key` at the commit, if it has a record."""
         whole_key = self._space.key(key)
         self._reads.write(whole_key, Delete(whole_key))
 
     async def patch(
         self,
-        key: Text,
+        key: AnyKey,
         changes: Fields | None = None,
         *,
         ttl: Duration | None = None,
@@ -171,7 +172,7 @@ class AsyncTransactionScope(Generic[Decoded]):
         self._reads.write(record.key, Set(record.key, value, record.indexes, ttl=ttl, keep_ttl=keep_ttl))
         self._reads.before_commit[self._space._before_write] = None
 
-    async def increment(self, key: Text, by: int = 1, *, ttl: Duration | None = None) -> int:
+    async def increment(self, key: AnyKey, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Reads the number under `key`, and adds `by` at the commit like `AsyncClient.increment`. Returns the sum."""
         whole_key = self._space.key(key)
         Increment(whole_key, by, ttl=ttl)._fill(IncrementRequest())  # checks the arguments
@@ -183,13 +184,13 @@ class AsyncTransactionScope(Generic[Decoded]):
         self._reads.write(whole_key, Set(whole_key, b"%d" % number, record.indexes, keep_ttl=True))
         return number
 
-    async def _whole_record(self, key: Text) -> Record:
+    async def _whole_record(self, key: AnyKey) -> Record:
         (record,) = await self._whole_records([key])
         if record is None:
             raise KeyNotFound(Reason.KEY_NOT_FOUND, "there is no record under this key").with_key(self._space.key(key))
         return record
 
-    async def _whole_records(self, keys: Iterable[Text]) -> list[Record | None]:
+    async def _whole_records(self, keys: Iterable[AnyKey]) -> list[Record | None]:
         client, reads, whole_keys = self._space.client, self._reads, [self._space.key(key) for key in keys]
         if len(missing := reads.missing(whole_keys)) == 1:
             reads.add(missing[0], await client.get(missing[0], default=None, timeout=self._timeout))
@@ -200,8 +201,8 @@ class AsyncTransactionScope(Generic[Decoded]):
 
 
 async def run_transaction(
-    space: AsyncKeySpace[Decoded],
-    function: Callable[[AsyncTransactionScope[Decoded]], Awaitable[Result]],
+    space: AsyncKeySpace[Decoded, Key],
+    function: Callable[[AsyncTransactionScope[Decoded, Key]], Awaitable[Result]],
     timeout: Duration | None,
 ) -> Result:
     """See `AsyncClient.transaction`."""

@@ -50,7 +50,7 @@ from ..operations import (
     UpdateOptions,
     WatchOptions,
 )
-from ..results import Change, Match, QueryExplanation, Record, TransactionResult, ValueCount
+from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
 from .iterators import AsyncMatches, AsyncResults
 from .queries import AsyncQuery
 from .watch import AsyncWatch
@@ -95,6 +95,7 @@ class AsyncView(Generic[Decoded]):
         """Returns a view of the same records with another codec: "bytes", "text", "json", "msgpack", or a `Codec`."""
         return AsyncView(client=self.client, prefix=self.prefix, codec=codec_of(codec))
 
+    @overload
     def collection(
         self,
         model: type[Model],
@@ -103,7 +104,42 @@ class AsyncView(Generic[Decoded]):
         index_prefix: str = "",
         on_loss: "OnLoss" = "warn",
         shard_key: str | None = None,
-    ) -> "AsyncCollection[Model]":
+    ) -> "AsyncCollection[Model]": ...
+
+    @overload
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text = b"",
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: None = None,
+        key_type: type[Key],
+    ) -> "AsyncCollection[Model, Key]": ...
+
+    @overload
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text = b"",
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str,
+        key_type: type[Key],
+    ) -> "AsyncCollection[Model, bytes, Key]": ...
+
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text = b"",
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str | None = None,
+        key_type: type = bytes,
+    ) -> "AsyncCollection[Model, Any, Any]":
         """Like `AsyncClient.collection`, within the view. Views that share a model each need an `index_prefix`."""
         from .collection import AsyncCollection
 
@@ -114,6 +150,7 @@ class AsyncView(Generic[Decoded]):
             index_prefix=index_prefix,
             on_loss=on_loss,
             shard_key=shard_key,
+            key_type=key_type,
         )
 
     def key(self, key: Text) -> bytes:

@@ -14,7 +14,7 @@ from .._core.present_records import UNPLACED_COPIES_MAX, PresentRecords, has_rea
 from .._core.watch_stream import WatchMultiplexer, WatchState
 from .._core.wire import change_of
 from .._transport.channels import now_s
-from ..results import Change, Record, Value
+from ..results import Change, Key, Record, Value
 from .connections import AsyncConnections, AsyncSignal
 
 RETRY_PAUSE_S = 1.0
@@ -25,7 +25,7 @@ PresentPage: TypeAlias = list[Record] | None
 """None follows the last one."""
 
 
-class AsyncWatch(AsyncIterator[Change[Value]], Generic[Value]):
+class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
     """The changes of selected records, each once, and those of a key in order. It has one reader at a time.
 
     It ends on the node within a second after it is closed or dropped. Reading raises Compacted if it has fallen too far
@@ -48,7 +48,7 @@ class AsyncWatch(AsyncIterator[Change[Value]], Generic[Value]):
         self._run_stream = run_stream
         self._timeout_s = timeout_s
         self._outlasts_failures = outlasts_failures
-        self._convert: Callable[[Change], Change[Any] | None] = lambda change: change
+        self._convert: Callable[[Change], Change[Any, Any] | None] = lambda change: change
         self._present: PresentRecords | None = None
         self._read_present: Callable[[], Awaitable[PresentPage]] | None = None
         self._unread_present: deque[Record] = deque()
@@ -83,7 +83,7 @@ class AsyncWatch(AsyncIterator[Change[Value]], Generic[Value]):
         """Returns the records of these pages first. The client calls it after `_started`."""
         self._present, self._read_present = PresentRecords(self.token), read_present
 
-    def _converted(self, convert: Callable[[Change], Change[Any] | None]) -> "AsyncWatch[Any]":
+    def _converted(self, convert: Callable[[Change], Change[Any, Any] | None]) -> "AsyncWatch[Any, Any]":
         """From now on returns what `convert` makes of each change, unless that is None. Views use it."""
         self._convert = convert
         return self
@@ -99,14 +99,14 @@ class AsyncWatch(AsyncIterator[Change[Value]], Generic[Value]):
     async def __aexit__(self, *_: object) -> None:
         self.close()
 
-    async def poll(self, wait: Duration = 0) -> Change[Value] | None:
+    async def poll(self, wait: Duration = 0) -> Change[Value, Key] | None:
         """Returns the next change, or None if none arrives within `wait`. Never None before a present record.
 
         Raises Unavailable, Incomplete or Overloaded if the cluster does not answer in time. The watch stays usable.
         """
         return await self._read(now_s() + check_seconds("wait", wait), self._timeout_s)
 
-    async def __anext__(self) -> Change[Value]:
+    async def __anext__(self) -> Change[Value, Key]:
         while not self._state.is_closed:
             try:
                 if (change := await self._read(inf, inf if self._outlasts_failures else self._timeout_s)) is not None:
@@ -117,7 +117,7 @@ class AsyncWatch(AsyncIterator[Change[Value]], Generic[Value]):
                 await asyncio.sleep(RETRY_PAUSE_S)
         raise StopAsyncIteration
 
-    async def _read(self, deadline: float, timeout_s: float) -> Change[Value] | None:
+    async def _read(self, deadline: float, timeout_s: float) -> Change[Value, Key] | None:
         while found := await self._next_present() or await self._next_change(deadline, timeout_s):
             if (change := self._convert(found)) is not None:
                 return change

@@ -107,6 +107,7 @@ from ..operations import (
 )
 from ..results import (
     IndexSize,
+    Key,
     QueryExplanation,
     Record,
     Resolution,
@@ -1313,6 +1314,7 @@ class Client:
         """Returns a view that converts values: "bytes", "text", "json", "msgpack", or by a `Codec`."""
         return self.namespace(b"").with_codec(codec)
 
+    @overload
     def collection(
         self,
         model: type[Model],
@@ -1321,7 +1323,42 @@ class Client:
         index_prefix: str = "",
         on_loss: "OnLoss" = "warn",
         shard_key: str | None = None,
-    ) -> "Collection[Model]":
+    ) -> "Collection[Model]": ...
+
+    @overload
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text,
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: None = None,
+        key_type: type[Key],
+    ) -> "Collection[Model, Key]": ...
+
+    @overload
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text,
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str,
+        key_type: type[Key],
+    ) -> "Collection[Model, bytes, Key]": ...
+
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text,
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str | None = None,
+        key_type: type = bytes,
+    ) -> "Collection[Model, Any, Any]":
         """Returns the records under `prefix` as objects of a pydantic model, a dataclass or a msgspec struct.
 
         In the cluster, the names of the model's `__indexes__` begin with `index_prefix`. `on_loss` says what a write
@@ -1329,6 +1366,9 @@ class Client:
 
         `shard_key` names a field. The records with one value in it are stored in one partition: see `shard` of the
         collection. All programs that use the prefix must name the same field.
+
+        Keys may be numbers and UUIDs, which are stored as their texts. Results have keys of the `key_type`: int, UUID,
+        str or bytes.
         """
         from .collection import Collection
 
@@ -1340,6 +1380,7 @@ class Client:
             index_prefix=index_prefix,
             on_loss=on_loss,
             shard_key=shard_key,
+            key_type=key_type,
         )
 
     def mapping(self, prefix: Text = b"", codec: Codec[Any] | CodecName = "bytes") -> RecordMapping[Any]:

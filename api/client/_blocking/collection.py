@@ -8,7 +8,9 @@ from collections.abc import Set as AbstractSet
 from copy import copy, deepcopy
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Literal, Self, TypeVar, Unpack, cast, overload
+from typing import TYPE_CHECKING, Any, Generic, Literal, Unpack, cast, overload
+
+from typing_extensions import TypeVar
 
 from ..._internal.arguments import (
     Duration,
@@ -46,12 +48,15 @@ from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.model_checks import RecordProblem, SelectedEntries, has_several_entries
 from .._core.model_descriptors import descriptor_at
 from .._core.model_indexes import ModelIndex, ModelSelection
+from .._core.model_keys import bound_text, warn_of_text_order
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_operands import warn_of_entries
 from .._core.model_options import (
     ModelMatchOptions,
     ModelPatchOptions,
     ModelQueryOptions,
+    ModelRangeOptions,
+    ModelScanOptions,
     OnMismatch,
     check_on_mismatch,
     check_options,
@@ -66,6 +71,7 @@ from .._core.query_pages import criteria_of
 from .._core.value_codecs import Codec, Model, decoded_results
 from .._transport.channels import now_s
 from ..operations import (
+    AnyKey,
     Bounds,
     Delete,
     DeleteOptions,
@@ -82,10 +88,8 @@ from ..operations import (
     Patch,
     PatchMatchesOptions,
     PlannedOptions,
-    RangeOptions,
     ReadOptions,
     ResumableOptions,
-    ScanOptions,
     Set,
     SetOptions,
     StartsWith,
@@ -96,7 +100,7 @@ from ..operations import (
     check_operations,
     check_patch_ttl,
 )
-from ..results import Change, QueryExplanation, Record, ValueCount, WithPrevious
+from ..results import Change, Key, QueryExplanation, Record, ValueCount, WithPrevious
 from .collection_actions import ModelActions, snapshot_of
 from .collection_deletes import Deletion
 from .collection_indexes import CollectionIndexes, PlannedPages
@@ -131,12 +135,18 @@ if TYPE_CHECKING:
     from .transactions import TransactionScope
 
 Fallback = TypeVar("Fallback")
+KeyInShard = TypeVar("KeyInShard", default=Key, covariant=True)  # noqa: PLC0105 (programs see the name)
+"""With a shard key, the `key_type` is that of the keys within a shard."""
+
+BOUNDS = ("start", "end", "after")
 
 
-class Collection(Generic[Model]):
+class Collection(Generic[Model, Key, KeyInShard]):
     """The records under a `prefix` as objects of a `model`. Keys in arguments and results are without the prefix.
 
     The methods are those of `Client`. A name or a value that does not fit the model raises ModelMismatch.
+
+    A key may be an int or a UUID, which stands for its text. Results have keys of the `key_type`.
 
     With a `shard_key`, each key begins with the value of that field, as in "{ann}/1". See `shard` and `key_for`.
     """
@@ -150,6 +160,7 @@ class Collection(Generic[Model]):
         index_prefix: str,
         on_loss: OnLoss = "warn",
         shard_key: str | None = None,
+        key_type: type = bytes,
     ) -> None:
         if not is_model(model):
             raise wrong_type("model", "a pydantic model, a dataclass or a msgspec struct", model)
@@ -160,25 +171,25 @@ class Collection(Generic[Model]):
         self._namespace = client.namespace(prefix)
         self._writer = ModelWriter(model, on_loss)
         self.codec: Codec[Model] = Codec(self._writer.encode, partial(load_model, model))
-        self._keys = keys_of(model, prefix, shard_key)
+        self._keys = keys_of(model, prefix, shard_key, key_type)
         self._indexes = CollectionIndexes(client=client, keys=self._keys, index_prefix=index_prefix)
 
     def __repr__(self) -> str:
         return f"<Collection of {self.model.__name__} at {format_key(self.prefix)} in {self.client!r}>"
 
-    def shard(self, value: ShardValue) -> Self:
+    def shard(self, value: ShardValue) -> "Collection[Model, KeyInShard, KeyInShard]":
         """Returns the collection of the records whose shard key has `value`. Its keys are without that value.
 
         Its queries ask one partition, and its transactions are one command unless they change a unique value. It sends
         nothing, so call it for each use.
         """
-        shard = copy(self)
+        shard: Collection[Model, Any, Any] = copy(self)
         shard._keys = self._sharded_keys().of_shard(value)
         shard.prefix = shard._keys.prefix
         shard._namespace = self.client.namespace(shard.prefix)
         return shard
 
-    def key_for(self, value: ShardValue, key: Text) -> bytes:
+    def key_for(self, value: ShardValue, key: AnyKey) -> bytes:
         """Returns the key in the whole collection for `key` in `shard(value)`, as for a batch over several shards."""
         return self._sharded_keys().of_shard(value).whole(key).removeprefix(self.prefix)
 
@@ -269,14 +280,20 @@ class Collection(Generic[Model]):
             warn_program(f"{progress.failed} of the records were not migrated: {progress.problems[0].message}")
         return progress
 
-    def key(self, key: Text) -> bytes:
+    def key(self, key: AnyKey) -> bytes:
         """Returns `key` with the prefix of the collection, for methods that only the client has."""
         return self._keys.whole(key)
 
-    def decoded(self, record: Record[Any]) -> Record[Model]:
+    def key_of(self, whole_key: bytes) -> Key:
+        """The inverse of `key`, for the keys in errors, such as `DuplicateValue.other_key`."""
+        if not whole_key.startswith(self.prefix):
+            raise ModelMismatch(f"{format_key(whole_key)} is no key under {format_key(self.prefix)}")
+        return cast("Key", self._keys.own(whole_key))
+
+    def decoded(self, record: Record[Any]) -> Record[Model, Key]:
         """Returns a record that the client has read under `key(…)` as the collection would."""
         value = self._keys.loaded(record.key, record.value)
-        return replace(record, key=record.key.removeprefix(self.prefix), value=value)
+        return cast("Record[Model, Key]", replace(record, key=self._keys.own(record.key), value=value))
 
     def _encoded(self, whole_key: bytes, value: Model, stored: bytes | None) -> bytes:
         """Returns what a transaction writes for an object: its JSON, with the unknown fields of a `stored` value."""
@@ -289,21 +306,23 @@ class Collection(Generic[Model]):
         return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
 
     @overload
-    def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Model]: ...
+    def get(self, key: AnyKey, **options: Unpack[ReadOptions]) -> Record[Model, Key]: ...
 
     @overload
-    def get(self, key: Text, *, default: Fallback, **options: Unpack[ReadOptions]) -> Record[Model] | Fallback: ...
+    def get(
+        self, key: AnyKey, *, default: Fallback, **options: Unpack[ReadOptions]
+    ) -> Record[Model, Key] | Fallback: ...
 
-    def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
+    def get(self, key: AnyKey, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
         """Returns the record of `key` with its object. Without one, returns `default` or raises KeyNotFound."""
         found = self.client.get(self.key(key), default=default, **options)
         return default if found is default else self.decoded(found)
 
-    def exists(self, key: Text, **options: Unpack[ReadOptions]) -> bool:
+    def exists(self, key: AnyKey, **options: Unpack[ReadOptions]) -> bool:
         """Returns whether `key` has a record, also one that does not fit the model."""
         return self.client.exists(self.key(key), **options)
 
-    def get_many(self, keys: Iterable[Text], **options: Unpack[GetManyOptions]) -> list[Record[Model] | None]:
+    def get_many(self, keys: Iterable[AnyKey], **options: Unpack[GetManyOptions]) -> list[Record[Model, Key] | None]:
         """Returns the record of each key, or None, in the order of the keys."""
         records = self.client.get_many(map(self.key, check_keys(keys)), **options)
         return [None if each is None else self.decoded(each) for each in records]
@@ -311,7 +330,7 @@ class Collection(Generic[Model]):
     @overload
     def set(
         self,
-        key: Text,
+        key: AnyKey,
         value: Model,
         indexes: Indexes | None = None,
         *,
@@ -322,7 +341,7 @@ class Collection(Generic[Model]):
     @overload
     def set(
         self,
-        key: Text,
+        key: AnyKey,
         value: Model,
         indexes: Indexes | None = None,
         *,
@@ -330,7 +349,7 @@ class Collection(Generic[Model]):
         **options: Unpack[SetOptions],
     ) -> WithPrevious: ...
 
-    def set(self, key: Text, value: Model, indexes: Indexes | None = None, **options: Any) -> Any:
+    def set(self, key: AnyKey, value: Model, indexes: Indexes | None = None, **options: Any) -> Any:
         """Stores an object under `key`, and returns the new version. See `Client.set` for conditions and TTLs.
 
         Raises ModelMismatch if `get` would return another object. It replaces the whole record.
@@ -343,11 +362,11 @@ class Collection(Generic[Model]):
 
     def batch(
         self,
-        operations: Iterable[Get | Set[Model] | Delete | Touch],
+        operations: Iterable[Get[AnyKey] | Set[Model, AnyKey] | Delete[AnyKey] | Touch[AnyKey]],
         *,
         request_id: bytes | None = None,
         timeout: Duration | None = None,
-    ) -> list[Record[Model] | int | RingholdError]:
+    ) -> list[Record[Model, Key] | int | RingholdError]:
         """Executes operations like `Client.batch`, and returns a result or an error for each.
 
         If the object of a Set does not fit, it raises ModelMismatch and sends nothing. The result of a Get whose record
@@ -371,12 +390,12 @@ class Collection(Generic[Model]):
         return operation
 
     @overload
-    def update(self, key: Text, function: Callable[[Model], Model], **options: Unpack[UpdateOptions]) -> Model: ...
+    def update(self, key: AnyKey, function: Callable[[Model], Model], **options: Unpack[UpdateOptions]) -> Model: ...
 
     @overload
     def update(
         self,
-        key: Text,
+        key: AnyKey,
         function: Callable[[Model | Fallback], Model],
         *,
         default: Fallback,
@@ -385,7 +404,7 @@ class Collection(Generic[Model]):
 
     def update(
         self,
-        key: Text,
+        key: AnyKey,
         function: Callable[[Any], Model],
         *,
         default: Any = NoDefault.NO_DEFAULT,
@@ -417,7 +436,7 @@ class Collection(Generic[Model]):
     @overload
     def patch(
         self,
-        key: Text,
+        key: AnyKey,
         changes: Mapping[str, object] | None = None,
         *,
         return_record: Literal[False] = False,
@@ -427,16 +446,16 @@ class Collection(Generic[Model]):
     @overload
     def patch(
         self,
-        key: Text,
+        key: AnyKey,
         changes: Mapping[str, object] | None = None,
         *,
         return_record: Literal[True],
         **options: Unpack[ModelPatchOptions],
-    ) -> Record[Model]: ...
+    ) -> Record[Model, Key]: ...
 
     def patch(
         self,
-        key: Text,
+        key: AnyKey,
         changes: Mapping[str, object] | None = None,
         *,
         upsert: bool = False,
@@ -452,7 +471,7 @@ class Collection(Generic[Model]):
         remove_where: ElementFilters | None = None,
         minimum: Bounds | None = None,
         maximum: Bounds | None = None,
-    ) -> int | Record[Model]:
+    ) -> int | Record[Model, Key]:
         """Replaces the fields in `changes` and edits others, atomically. Nested fields have dotted names.
 
         The edits and `keep_ttl` are those of `Client.patch`, with at most one edit for each field. They take a
@@ -553,53 +572,60 @@ class Collection(Generic[Model]):
         )
         return replace(present, value=value, version=version, ttl_s=present.ttl_s if keep_ttl else ttl_s)
 
-    def touch(self, key: Text, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
+    def touch(self, key: AnyKey, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
         """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its version."""
         return self.client.touch(self.key(key), ttl, **options)
 
     @overload
     def delete(
-        self, key: Text, *, return_previous: Literal[False] = False, **options: Unpack[DeleteOptions]
+        self, key: AnyKey, *, return_previous: Literal[False] = False, **options: Unpack[DeleteOptions]
     ) -> int: ...
 
     @overload
     def delete(
-        self, key: Text, *, return_previous: Literal[True], **options: Unpack[DeleteOptions]
+        self, key: AnyKey, *, return_previous: Literal[True], **options: Unpack[DeleteOptions]
     ) -> WithPrevious: ...
 
-    def delete(self, key: Text, **options: Any) -> Any:
+    def delete(self, key: AnyKey, **options: Any) -> Any:
         """Removes `key`. Returns the version of the removal, or 0 if the key did not exist. See `set` for options."""
         return self.client.delete(self.key(key), **options)
 
     @overload
     def scan(
-        self, *, keys_only: Literal[False] = False, on_mismatch: OnMismatch = None, **options: Unpack[ScanOptions]
-    ) -> Results[Record[Model]]: ...
+        self, *, keys_only: Literal[False] = False, on_mismatch: OnMismatch = None, **options: Unpack[ModelScanOptions]
+    ) -> Results[Record[Model, Key]]: ...
 
     @overload
-    def scan(self, *, keys_only: Literal[True], **options: Unpack[ScanOptions]) -> Results[bytes]: ...
+    def scan(
+        self, *, keys_only: Literal[True], on_mismatch: OnMismatch = None, **options: Unpack[ModelScanOptions]
+    ) -> Results[Key]: ...
 
     def scan(
-        self, *, keys_only: bool = False, on_mismatch: OnMismatch = None, **options: Unpack[ScanOptions]
+        self, *, keys_only: bool = False, on_mismatch: OnMismatch = None, **given: Unpack[ModelScanOptions]
     ) -> Results[Any]:
-        """Returns the records in the order of their keys, like `Client.scan`. See `find` for `on_mismatch`."""
+        """Returns the records in the order of their keys, like `Client.scan`. See `find` for `on_mismatch`.
+
+        That is the order of their texts. So a bound can't be an int, and with int keys a call without a prefix or a
+        bound warns.
+        """
         check_on_mismatch(on_mismatch)
-        wanted = self._take_filter(options)
-        self._keys.check_bounds(options.get("after"))
+        options, wanted = self._range(given)
+        if self._keys.key_type.kind is int and all(options.get(each) is None for each in ("prefix", *BOUNDS)):
+            warn_of_text_order()
         self._namespace._select(options)
         needs_records = not check_bool("keys_only", keys_only) or not wanted.is_plain
         scan: Callable[..., Results[Any]] = partial(self.client.scan, keys_only=not needs_records, **options)
         records = tested(wanted, lambda: scan(**wanted.options()), lambda: scan(**wanted.earlier_options()))
         if not needs_records:
-            return records._converted(lambda key: key.removeprefix(self.prefix))
+            return records._converted(lambda key: self._fitting_key(key, on_mismatch))
         if keys_only:
-            return records._converted(lambda it: it.key.removeprefix(self.prefix) if wanted.matches(it) else None)
+            return records._converted(lambda it: self._fitting_key(it.key, on_mismatch) if wanted.matches(it) else None)
         return records._converted(lambda record: self._fitting(record, on_mismatch, wanted))
 
-    def count(self, **options: Unpack[RangeOptions]) -> int:
+    def count(self, **given: Unpack[ModelRangeOptions]) -> int:
         """Returns the number of records in the collection, or in a `prefix` or a range of its keys."""
-        check_options(options, RangeOptions.__optional_keys__)
-        wanted = self._take_filter(options)
+        check_options(given, ModelRangeOptions.__optional_keys__)
+        options, wanted = self._range(given)
         self._namespace._select(options)
         count = partial(self.client.count, **options)
         if wanted.sent is None:
@@ -607,14 +633,14 @@ class Collection(Generic[Model]):
         scan = partial(self.client.scan, **options)
         return count_tested(wanted, lambda text: count(filter=text), lambda: pages_of(scan(filter=wanted.sent)))
 
-    def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
+    def delete_range(self, *, dry_run: bool = False, **given: Unpack[ModelRangeOptions]) -> int:
         """Removes the records in a `prefix` or a range of keys, and returns their number. prefix="" is all.
 
         Unless the nodes can judge the `filter` alone, each record is loaded and tested. One that does not fit the
         model raises ModelMismatch if it matches as it is stored, but the model might read that differently.
         """
-        check_options(options, RangeOptions.__optional_keys__)
-        wanted = self._take_filter(options)
+        check_options(given, ModelRangeOptions.__optional_keys__)
+        options, wanted = self._range(given)
         wanted.check_for_changes()
         if wanted.sent is not None:
             options["filter"] = wanted.sent
@@ -633,20 +659,22 @@ class Collection(Generic[Model]):
             count += is_meant(record, record)
         return count
 
-    def _take_filter(self, options: RangeOptions) -> ModelFilter:
-        """Checks the bounds, and takes the filter out of the options."""
-        self._keys.check_bounds(options.get("prefix"), options.get("start"), options.get("end"))
-        return ModelFilter(model=self.model, given=options.pop("filter", None))
+    def _range(self, given: Mapping[str, Any]) -> tuple[Any, ModelFilter]:
+        """The options with checked texts as their bounds, and the filter, which it takes out of them."""
+        bounds = {name: bound_text(name, given[name]) for name in BOUNDS if given.get(name) is not None}
+        self._keys.check_bounds(given.get("prefix"), *bounds.values())
+        options = {**given, **bounds}
+        return options, ModelFilter(model=self.model, given=options.pop("filter", None))
 
     def watch(
         self,
-        key: Text | NoDefault = NoDefault.NO_DEFAULT,
+        key: AnyKey | NoDefault = NoDefault.NO_DEFAULT,
         *,
         prefix: Text | None = None,
         index: tuple[str, ModelSelection] | None = None,
         on_mismatch: OnMismatch = None,
         **options: Unpack[StreamOptions],
-    ) -> Watch[Model]:
+    ) -> Watch[Model, Key]:
         """Watches a `key`, a `prefix`, a value of an `index` of the model, or all records. See `Client.watch`.
 
         A change whose record or previous record does not fit raises ModelMismatch, and the watch can continue after it.
@@ -654,8 +682,8 @@ class Collection(Generic[Model]):
         """
         check_on_mismatch(on_mismatch)
         self._keys.check_bounds(prefix)
-        if isinstance(key, str | bytes):
-            self.key(key)  # refuses one that no record of the collection can have
+        if isinstance(key, AnyKey):
+            key = self.key(key).removeprefix(self.prefix)
         entry: Any = None
         if index is not None:
             if not isinstance(index, tuple) or len(index) != 2:
@@ -667,7 +695,7 @@ class Collection(Generic[Model]):
         watch = self._namespace.watch(key, prefix=prefix, index=entry, **options)
         return watch._converted(lambda change: self._fitting_change(change, on_mismatch))
 
-    def _fitting_change(self, change: Change[Any], on_mismatch: OnMismatch) -> Change[Model] | None:
+    def _fitting_change(self, change: Change[Any], on_mismatch: OnMismatch) -> Change[Model, Key] | None:
         if not change.key.startswith(self.prefix):
             return None
         loaded: dict[str, Any] = {}
@@ -676,11 +704,12 @@ class Collection(Generic[Model]):
                 loaded[name] = self._fitting(record, on_mismatch)
                 if loaded[name] is None:
                     return None
-        return replace(change, key=change.key.removeprefix(self.prefix), **loaded)
+        key: Any = self._fitting_key(change.key, on_mismatch)
+        return None if key is None else cast("Change[Model, Key]", replace(change, key=key, **loaded))
 
     def transaction(
         self,
-        function: Callable[["TransactionScope[Model]"], Result],
+        function: Callable[["TransactionScope[Model, Key]"], Result],
         *,
         timeout: Duration | None = None,
     ) -> Result:
@@ -696,7 +725,7 @@ class Collection(Generic[Model]):
         *,
         limit: int | None = None,
         **options: Unpack[ModelQueryOptions],
-    ) -> Results[Record[Model]]:
+    ) -> Results[Record[Model, Key]]:
         """Returns the records that the model's index `name` has for `value`, or all, in the order of the index.
 
         `value` is a value, `AnyOf`, `Between` or `StartsWith`; a tuple of these for leading fields; or a mapping from
@@ -736,7 +765,7 @@ class Collection(Generic[Model]):
         order_by: OrderBy | None = None,
         on_mismatch: OnMismatch = None,
         **options: Unpack[PlannedOptions],
-    ) -> Query[Record[Model]]:
+    ) -> Query[Record[Model, Key]]:
         """Returns the records whose objects match `filter`, like `Client.query`. See `find` for `on_mismatch`.
 
         `filter` and `order_by` have the names and the types of the model. A record that lacks a field matches by its
@@ -750,7 +779,7 @@ class Collection(Generic[Model]):
         criteria = selection.criteria()
         results = tested(wanted, lambda: query(**criteria), lambda: query(**selection.earlier_criteria()))
 
-        def in_order(record: Record) -> Record[Model] | None:
+        def in_order(record: Record) -> Record[Model, Key] | None:
             if (found := self._fitting(record, on_mismatch, wanted)) is not None:
                 selection.order.check_next(found.value, record.key)
             return found
@@ -1065,9 +1094,18 @@ class Collection(Generic[Model]):
         self._indexes.check_existence(indexes, options.get("timeout"))
         return query | wanted.options(), wanted
 
+    def _fitting_key(self, whole_key: bytes, on_mismatch: OnMismatch) -> Key | None:
+        try:
+            return self.key_of(whole_key)
+        except ModelMismatch as error:
+            if on_mismatch is None:
+                raise
+            on_mismatch(error)
+            return None
+
     def _fitting(
         self, record: Record, on_mismatch: OnMismatch, wanted: ModelFilter | None = None
-    ) -> Record[Model] | None:
+    ) -> Record[Model, Key] | None:
         try:
             found = self.decoded(record)
             return found if wanted is None or wanted.is_plain or wanted.holds_for(found.value, record.key) else None

@@ -51,7 +51,7 @@ from ..operations import (
     UpdateOptions,
     WatchOptions,
 )
-from ..results import Change, Match, QueryExplanation, Record, TransactionResult, ValueCount
+from ..results import Change, Key, Match, QueryExplanation, Record, TransactionResult, ValueCount
 from .iterators import Matches, Results
 from .queries import Query
 from .watch import Watch
@@ -96,6 +96,7 @@ class View(Generic[Decoded]):
         """Returns a view of the same records with another codec: "bytes", "text", "json", "msgpack", or a `Codec`."""
         return View(client=self.client, prefix=self.prefix, codec=codec_of(codec))
 
+    @overload
     def collection(
         self,
         model: type[Model],
@@ -104,7 +105,42 @@ class View(Generic[Decoded]):
         index_prefix: str = "",
         on_loss: "OnLoss" = "warn",
         shard_key: str | None = None,
-    ) -> "Collection[Model]":
+    ) -> "Collection[Model]": ...
+
+    @overload
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text = b"",
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: None = None,
+        key_type: type[Key],
+    ) -> "Collection[Model, Key]": ...
+
+    @overload
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text = b"",
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str,
+        key_type: type[Key],
+    ) -> "Collection[Model, bytes, Key]": ...
+
+    def collection(
+        self,
+        model: type[Model],
+        *,
+        prefix: Text = b"",
+        index_prefix: str = "",
+        on_loss: "OnLoss" = "warn",
+        shard_key: str | None = None,
+        key_type: type = bytes,
+    ) -> "Collection[Model, Any, Any]":
         """Like `Client.collection`, within the view. Views that share a model each need an `index_prefix`."""
         from .collection import Collection
 
@@ -115,6 +151,7 @@ class View(Generic[Decoded]):
             index_prefix=index_prefix,
             on_loss=on_loss,
             shard_key=shard_key,
+            key_type=key_type,
         )
 
     def key(self, key: Text) -> bytes:

@@ -90,6 +90,7 @@ class RecordChecker:
         """At most one for each index."""
         key = record.key.removeprefix(self._keys.prefix)
         try:
+            self._keys.own(record.key)
             value = self._keys.loaded(record.key, record.value)
         except ModelMismatch as error:
             return [RecordProblem(key, error.field, str(error))]

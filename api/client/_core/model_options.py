@@ -2,14 +2,31 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from typing import TypeAlias, TypedDict
+from uuid import UUID
 
 from ..._internal.arguments import Duration, Text, wrong_type
-from ..operations import Consistency, EditOptions, Filter
+from ..operations import Consistency, EditOptions, Filter, ScanPageOptions
 from .model_indexes import ModelSelection
 from .models import ModelMismatch, suggestion
 
 OnMismatch: TypeAlias = Callable[[ModelMismatch], object] | None
 """A function that gets the error of each record that does not fit the model. Such a record is then left out."""
+
+
+class ModelRangeOptions(TypedDict, total=False):
+    """The options of every method of a collection for a range of keys."""
+
+    prefix: Text | None
+    start: Text | UUID | None
+    end: Text | UUID | None
+    filter: Filter | None
+    timeout: Duration | None
+
+
+class ModelScanOptions(ModelRangeOptions, ScanPageOptions, total=False):
+    """The options of `Collection.scan` that do not determine the type of its result."""
+
+    after: Text | UUID | None
 
 
 class ModelMatchOptions(TypedDict, total=False):

@@ -20,7 +20,8 @@ from ..._internal.arguments import Text, check_str, to_bytes
 from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest, Reason, format_key
-from ..operations import AnyOf
+from ..operations import AnyKey, AnyOf
+from .model_keys import KeyType, key_bytes
 from .model_objects import values_at
 from .models import ModelMismatch, alternatives, has_serializer, is_model, load_model, path_choices
 
@@ -130,15 +131,20 @@ def text_of(value: Any) -> str:
 class CollectionKeys:
     """The keys of a collection without a shard key: any under its `prefix`. The methods raise ModelMismatch."""
 
-    def __init__(self, *, model: type, prefix: bytes) -> None:
+    def __init__(self, *, model: type, prefix: bytes, key_type: KeyType) -> None:
         self.model = model
+        self.key_type = key_type
         self.prefix = prefix
         self.indexed_prefix = prefix
         """That of the indexes of the model."""
 
-    def whole(self, key: Text) -> bytes:
+    def whole(self, key: AnyKey) -> bytes:
         """The key in the cluster for one that the program has given."""
-        return self.prefix + to_bytes("key", key)
+        return self.prefix + self.key_type.stored(key)
+
+    def own(self, whole_key: bytes) -> Any:
+        """The key that the program gets for one in the cluster."""
+        return self.key_type.loaded(whole_key.removeprefix(self.prefix), whole_key)
 
     def check_bounds(self, *bounds: Text | None) -> None:
         """Refuses a prefix, a start or an end that can't be meant for these keys."""
@@ -163,11 +169,13 @@ class CollectionKeys:
 class ShardedKeys(CollectionKeys):
     """The keys under the prefix `root` with a shard key: those of one `tag`, or else all, which begin with theirs."""
 
-    def __init__(self, *, model: type, root: bytes, shard_key: ShardKey, tag: bytes | None = None) -> None:
+    def __init__(
+        self, *, model: type, root: bytes, key_type: KeyType, shard_key: ShardKey, tag: bytes | None = None
+    ) -> None:
         if b"{" in root:
             message = f"the prefix {format_key(root)} has a brace, which would decide the partition, not the shard key"
             raise InvalidRequest(Reason.ARGUMENT_INVALID, message)
-        super().__init__(model=model, prefix=root if tag is None else root + tagged(tag, b""))
+        super().__init__(model=model, prefix=root if tag is None else root + tagged(tag, b""), key_type=key_type)
         self.indexed_prefix = root + b"{"
         self.root = root
         self.shard_key = shard_key
@@ -176,17 +184,27 @@ class ShardedKeys(CollectionKeys):
     def of_shard(self, value: ShardValue) -> "ShardedKeys":
         if self._tag is not None:
             raise self._error(f"{format_key(self.prefix)} is one shard already: call this on the whole collection")
-        return ShardedKeys(model=self.model, root=self.root, shard_key=self.shard_key, tag=self.shard_key.tag(value))
+        tag = self.shard_key.tag(value)
+        return ShardedKeys(model=self.model, root=self.root, key_type=self.key_type, shard_key=self.shard_key, tag=tag)
 
-    def whole(self, key: Text) -> bytes:
-        own = to_bytes("key", key)
+    def whole(self, key: AnyKey) -> bytes:
+        own = key_bytes(key)
+        within_shard = own
         if self._tag is None:
             if (start := TAGGED.match(own)) is None:
                 raise self._lacks_shard(own)
-            self._check_is_untagged(own[start.end() :])
-        else:
-            self._check_is_untagged(own)
+            within_shard = own[start.end() :]
+        self._check_is_untagged(within_shard)
+        self.key_type.stored(within_shard)
         return self.prefix + own
+
+    def own(self, whole_key: bytes) -> Any:
+        """In the whole collection it has its shard, and so is bytes: two shards may each have the key 1."""
+        if self._tag is not None:
+            return super().own(whole_key)
+        if start := TAGGED.match(whole_key, len(self.root)):
+            self.key_type.loaded(whole_key[start.end() :], whole_key)
+        return whole_key.removeprefix(self.prefix)
 
     def check_bounds(self, *bounds: Text | None) -> None:
         for bound in [to_bytes("a prefix or a bound", each) for each in bounds if each is not None]:
@@ -263,7 +281,7 @@ def tagged(tag: bytes, key: bytes) -> bytes:
     return b"{%b}/%b" % (tag, key)
 
 
-def keys_of(model: type, prefix: bytes, shard_key: str | None) -> CollectionKeys:
+def keys_of(model: type, prefix: bytes, shard_key: str | None, key_type: type = bytes) -> CollectionKeys:
     if shard_key is None:
-        return CollectionKeys(model=model, prefix=prefix)
-    return ShardedKeys(model=model, root=prefix, shard_key=ShardKey(model, shard_key))
+        return CollectionKeys(model=model, prefix=prefix, key_type=KeyType(key_type))
+    return ShardedKeys(model=model, root=prefix, key_type=KeyType(key_type), shard_key=ShardKey(model, shard_key))

@@ -14,7 +14,7 @@ import msgspec
 from ..._internal.arguments import check_str, to_bytes
 from ..._internal.documents.json_values import encode_json
 from ...errors import InvalidRequest, Reason, RingholdError
-from ..results import Record
+from ..results import Key, Record
 
 Decoded = TypeVar("Decoded")
 Model = TypeVar("Model")
@@ -71,10 +71,10 @@ def codec_of(codec: Codec[Any] | CodecName) -> Codec[Any]:
 
 
 def decoded_results(
-    results: Iterable[Record | int | RingholdError], decode: Callable[[Record], Record[Decoded]]
-) -> list[Record[Decoded] | int | RingholdError]:
+    results: Iterable[Record | int | RingholdError], decode: Callable[[Record], Record[Decoded, Key]]
+) -> list[Record[Decoded, Key] | int | RingholdError]:
     """The results of a batch. A record that can't be decoded gives an error in its place."""
-    decoded: list[Record[Decoded] | int | RingholdError] = []
+    decoded: list[Record[Decoded, Key] | int | RingholdError] = []
     for result in results:
         try:
             decoded.append(decode(result) if isinstance(result, Record) else result)

@@ -13,7 +13,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from ringhold import AnyOf, Between, InvalidRequest, ModelMismatch, StartsWith
-from ringhold.api.client._core.model_shards import ShardedKeys, ShardKey
+from ringhold.api.client._core.model_shards import ShardKey, keys_of
 from ringhold.ring.hashing import hashed_part
 
 ID = UUID("0b7e5c1a-0000-4000-8000-00000000abcd")
@@ -147,7 +147,7 @@ TEXTS = st.text("{}/%7BDa\0é", min_size=1, max_size=6)
 @example("a", "a}/", "}")
 def test_a_shard_has_the_keys_of_its_value_only(first, second, key):
     """The cluster hashes the tag and nothing else, and no shard is within another."""
-    keys = ShardedKeys(model=Owner, root=b"a}/", shard_key=ShardKey(Owner, "name"))
+    keys = keys_of(Owner, b"a}/", "name")
     whole = keys.of_shard(first).whole("k" + key)
     assert hashed_part(whole) == keys.shard_key.tag(first)
     assert whole.startswith(keys.of_shard(second).prefix) == (first == second)
@@ -157,4 +157,4 @@ def test_a_shard_has_the_keys_of_its_value_only(first, second, key):
 @pytest.mark.parametrize("prefix", [b"{eu}/orders/", b"orders{", b"{}"])
 def test_a_prefix_with_a_brace_is_refused(prefix):
     with pytest.raises(InvalidRequest, match="has a brace"):
-        ShardedKeys(model=Owner, root=prefix, shard_key=ShardKey(Owner, "name"))
+        keys_of(Owner, prefix, "name")

@@ -64,7 +64,7 @@ from dataclasses import dataclass
 
 from typing_extensions import assert_type
 
-from ringhold import AsyncClient, Client, Record
+from ringhold import AsyncClient, Change, Client, Collection, Delete, Get, Record, Set, TransactionScope
 
 
 @dataclass
@@ -77,6 +77,26 @@ async def users(blocking: Client, client: AsyncClient) -> None:
     assert_type(next(blocking.namespace("u/").collection(User).find("i")), Record[User])
     assert_type(await client.collection(User, prefix="u/").get("k", default=None), Record[User] | None)
     assert_type(await client.collection(User, prefix="u/").get("k"), Record[User])
+
+
+def typed_keys(client: Client) -> Collection[User]:
+    users = client.collection(User, prefix="u/", key_type=int)
+    assert_type(users.get(7), Record[User, int])
+    assert_type(next(users.watch(7)), Change[User, int])
+    assert_type(next(users.scan(keys_only=True)), int)
+    users.batch([Set(7, User("ann")), Get("7"), Delete(8)])
+    reads = [Get("a")]
+    reads.append(Get(b"b"))
+    client.batch(reads)
+
+    def key_of_seven(txn: TransactionScope[User, int]) -> int:
+        return txn.get(7).key
+
+    users.transaction(key_of_seven)
+    sharded = client.collection(User, prefix="s/", shard_key="name", key_type=int)
+    assert_type(sharded.shard("ann").get(7).key, int)
+    assert_type(sharded.get(sharded.key_for("ann", 7)).key, bytes)
+    return client.collection(User, prefix="s/", shard_key="name").shard("ann")
 """
 
 
