@@ -1,20 +1,24 @@
 """The WebSockets between nodes, on the HTTP port, with the interface of a gRPC stream of bytes."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager, suppress
-from typing import Any
+import types
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable, Mapping
+from contextlib import asynccontextmanager, closing, suppress
+from contextvars import ContextVar
+from typing import Any, cast
 
 import grpc
 from aiohttp import (
     ClientError,
+    ClientHandlerType,
+    ClientRequest,
+    ClientResponse,
     ClientSession,
     ClientTimeout,
     ClientWebSocketResponse,
     ClientWSTimeout,
     DummyCookieJar,
     TCPConnector,
-    WebSocketError,
     WSCloseCode,
     WSMsgType,
     web,
@@ -42,70 +46,72 @@ OPENING_BYTES_MAX = 2_048
 REASON_BYTES_MAX = 123
 """The space for a reason in a close frame (RFC 6455, section 5.5)."""
 
+OPENED_TRANSPORT: ContextVar[asyncio.Transport | None] = ContextVar("opened_transport")
+"""That of the last handshake which the current task has made."""
+
 
 class WebSocketFailed(ConnectionError):
     """The WebSocket can't be opened, or the peer has refused it."""
 
 
-class OpeningLimit:
-    """Stands between a connection and the parser of its WebSocket until the caller is authenticated.
+class OpeningLimit(asyncio.Protocol):
+    """Stands between a connection and aiohttp until the caller is authenticated, and ends it if that sends too much.
 
-    The parser keeps each message in memory until it is complete, and its own limit can't be changed later.
+    aiohttp keeps each message in memory until it is complete, and its own limit can't be changed later.
     """
 
-    def __init__(self, parser: Any, messages: Any) -> None:
-        self._parser = parser
-        self._messages = messages
+    def __init__(self, transport: asyncio.Transport) -> None:
+        self._transport = transport
+        self._protocol = cast("asyncio.Protocol", transport.get_protocol())
         self._bytes_left = OPENING_BYTES_MAX
+        transport.set_protocol(self)
 
-    def feed_data(self, received: bytes) -> tuple[bool, bytes]:
-        """Called by aiohttp with what has arrived. Returns whether the WebSocket is over, and what is left."""
-        self._bytes_left -= len(received)
+    def remove(self) -> None:
+        if not self._transport.is_closing():
+            self._transport.set_protocol(self._protocol)
+
+    def data_received(self, data: bytes) -> None:
+        self._bytes_left -= len(data)
         if self._bytes_left >= 0:
-            fed: tuple[bool, bytes] = self._parser.feed_data(received)
-            return fed
-        reason = f"a caller must authenticate itself within {OPENING_BYTES_MAX} bytes"
-        self._messages.set_exception(WebSocketError(WSCloseCode.MESSAGE_TOO_BIG, reason))
-        return True, b""
+            self._protocol.data_received(data)
+        else:
+            self._transport.abort()
 
-    def feed_eof(self) -> None:
-        self._parser.feed_eof()
+    def eof_received(self) -> bool | None:
+        return self._protocol.eof_received()
 
+    def pause_writing(self) -> None:
+        self._protocol.pause_writing()
 
-class AcceptedWebSocket(web.WebSocketResponse):
-    """A WebSocket on which a caller can send only OPENING_BYTES_MAX until `remove_opening_limit` is called.
+    def resume_writing(self) -> None:
+        self._protocol.resume_writing()
 
-    Only this class and `RaftWebSocket` use private attributes of aiohttp, which has no interface for what
-    they do. So setup.cfg allows only the minor version that is tested.
-    """
-
-    async def prepare(self, request: web.BaseRequest) -> Any:
-        was_prepared = self.prepared  # aiohttp prepares each response again when its handler has returned
-        writer = await super().prepare(request)
-        if not was_prepared:
-            self._connection: Any = request.protocol
-            # If aiohttp kept its parser elsewhere, the assignment would succeed and limit nothing.
-            assert self._connection._payload_parser is self._parser, "this aiohttp is not supported"  # noqa: SLF001
-            self._connection._payload_parser = OpeningLimit(self._parser, self._reader)  # noqa: SLF001
-        return writer
-
-    def remove_opening_limit(self) -> None:
-        if self._connection._payload_parser is not None:  # noqa: SLF001 - None after a disconnect
-            self._connection._payload_parser = self._parser  # noqa: SLF001
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._protocol.connection_lost(exc)
 
 
 class RaftWebSocket:
     """One end of a WebSocket, as an `AcceptedStream`."""
 
     def __init__(
-        self, *, socket: ClientWebSocketResponse | web.WebSocketResponse, peer: str, kind: str, has_tls: bool
+        self,
+        *,
+        socket: ClientWebSocketResponse | web.WebSocketResponse,
+        transport: asyncio.Transport,
+        peer: str,
+        kind: str,
+        has_tls: bool,
+        opening_limit: OpeningLimit | None = None,
     ) -> None:
         self.kind = kind
         """The `KIND_PARAMETER`; empty without one."""
         self._socket = socket
+        self._transport = transport
         self._peer = peer
-        self._writer: Any = socket._writer  # noqa: SLF001
         self._has_tls = has_tls
+        self._opening_limit = opening_limit
+        self._unfinished_write: asyncio.Task[None] | None = None
+        """What is left of a `write_now` that has had to wait."""
 
     def peer(self) -> str:
         return self._peer
@@ -115,21 +121,41 @@ class RaftWebSocket:
 
     def set_authenticated(self) -> None:
         """The peer that has opened this WebSocket knows the cluster secret, so it may send large messages."""
-        if isinstance(self._socket, AcceptedWebSocket):
-            self._socket.remove_opening_limit()
+        if self._opening_limit is not None:
+            self._opening_limit.remove()
 
     async def write(self, message: bytes, /) -> None:
+        if self._unfinished_write is not None:
+            await asyncio.wait([self._unfinished_write])
         await self._socket.send_bytes(message)
 
     @property
     def is_writable(self) -> bool:
         """Whether the WebSocket is open, and the system has taken all that was written before."""
-        transport = self._writer.transport
-        return not (self._socket.closed or transport.is_closing() or transport.get_write_buffer_size())
+        transport = self._transport
+        if self._socket.closed or transport.is_closing():
+            return False
+        return self._unfinished_write is None and not transport.get_write_buffer_size()
 
     def write_now(self, message: bytes, /) -> None:
-        """What `write` does before it waits for room, since no end asks for compression. Requires `is_writable`."""
-        self._writer._write_websocket_frame(message, WSMsgType.BINARY, 0)  # noqa: SLF001
+        """`write` for a caller that can't wait. Requires `is_writable`.
+
+        aiohttp writes only in a coroutine, which ends in its first step unless the message fills the buffer.
+        """
+        sending = self._socket.send_bytes(message)
+        try:
+            awaited = sending.send(None)
+        except StopIteration:
+            return
+        self._unfinished_write = asyncio.create_task(self._finish_write(continued(sending, awaited)))
+
+    async def _finish_write(self, rest: Awaitable[None]) -> None:
+        try:
+            await rest
+        except ConnectionError:  # the reader sees the end of the stream
+            self._transport.abort()
+        finally:
+            self._unfinished_write = None
 
     async def read(self) -> bytes | None:
         """The next message; None at the end. Raises WebSocketFailed if the peer has refused the stream."""
@@ -156,17 +182,28 @@ class RaftWebSocket:
                     await self._socket.close(code=code, message=reason)
         finally:
             if self._has_unsent_bytes:  # a transport that is merely closed keeps them, and its descriptor
-                self._writer.transport.abort()
-            if not self._writer.transport.is_closing():
-                self._writer.transport.close()
+                self._transport.abort()
+            if not self._transport.is_closing():
+                self._transport.close()
+            if self._unfinished_write is not None:
+                self._unfinished_write.cancel()
             await self._socket.close()  # it can't write any more, and only ends the pings
 
     @property
     def _has_unsent_bytes(self) -> bool:
-        transport = self._writer.transport
+        transport = self._transport
         if self._has_tls and transport.is_closing():  # it may not be asked any more, and asyncio limits its shutdown
             return False
         return bool(transport.get_write_buffer_size())
+
+
+@types.coroutine
+def continued(coroutine: Coroutine[Any, Any, None], awaited: Any) -> Generator[Any, None, None]:
+    """Goes on with a coroutine whose first step has yielded `awaited`."""
+    with closing(coroutine), suppress(StopIteration):
+        while True:
+            yield awaited
+            awaited = coroutine.send(None)
 
 
 def frame_bytes_max_for(message_bytes_max: int) -> int:
@@ -177,7 +214,16 @@ def frame_bytes_max_for(message_bytes_max: int) -> int:
 def make_client_session() -> ClientSession:
     """The client for `connect`. Needs a running event loop. The caller must close it."""
     connector = TCPConnector(limit=0, use_dns_cache=False)  # a peer that is connected again may have a new address
-    return ClientSession(connector=connector, cookie_jar=DummyCookieJar(), timeout=ClientTimeout())
+    return ClientSession(
+        connector=connector, cookie_jar=DummyCookieJar(), timeout=ClientTimeout(), middlewares=[note_transport]
+    )
+
+
+async def note_transport(request: ClientRequest, send: ClientHandlerType) -> ClientResponse:
+    """A client's WebSocket does not show its transport, but the response to its handshake does."""
+    response = await send(request)
+    OPENED_TRANSPORT.set(response.connection and response.connection.transport)
+    return response
 
 
 @asynccontextmanager
@@ -205,7 +251,9 @@ async def connect(
             )
     except (ClientError, TimeoutError) as error:
         raise WebSocketFailed(str(error) or f"no answer within {timeout_s:.1f} s") from error
-    stream = RaftWebSocket(socket=socket, peer=address, kind=kind, has_tls=tls is not None)
+    transport = OPENED_TRANSPORT.get()
+    assert transport is not None, "aiohttp makes no WebSocket without one"
+    stream = RaftWebSocket(socket=socket, transport=transport, peer=address, kind=kind, has_tls=tls is not None)
     try:
         yield stream
     finally:
@@ -218,12 +266,19 @@ def raft_route(
     """The route of the HTTP server. `serve` is called with each WebSocket, which is closed when it returns."""
 
     async def handle(request: web.Request) -> web.StreamResponse:
-        socket = AcceptedWebSocket(
+        if (transport := request.transport) is None:
+            raise ConnectionResetError("the caller has gone")
+        socket = web.WebSocketResponse(
             heartbeat=PING_S, autoclose=False, timeout=CLOSE_S_MAX, max_msg_size=frame_bytes_max, compress=False
         )
         await socket.prepare(request)
         stream = RaftWebSocket(
-            socket=socket, peer=request.remote or "", kind=request.query.get(KIND_PARAMETER, ""), has_tls=request.secure
+            socket=socket,
+            transport=transport,
+            peer=request.remote or "",
+            kind=request.query.get(KIND_PARAMETER, ""),
+            has_tls=request.secure,
+            opening_limit=None if transport.is_closing() else OpeningLimit(transport),
         )
         try:
             await serve(stream)

@@ -103,7 +103,8 @@ async def test_a_stranger_can_not_make_a_node_buffer_a_message() -> None:
         assert (await socket.receive()).type is WSMsgType.BINARY
         header = b"\x82\xff" + (1_000_000).to_bytes(8, "big") + bytes(4)
         socket._writer.transport.write(header + bytes(OPENING_BYTES_MAX))
-        assert (await socket.receive()).data == WSCloseCode.MESSAGE_TOO_BIG
+        await socket.receive()
+        assert socket.close_code == WSCloseCode.ABNORMAL_CLOSURE
 
 
 async def test_a_recorded_hello_can_not_be_repeated() -> None:

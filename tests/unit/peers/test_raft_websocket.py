@@ -19,7 +19,7 @@ async def test_a_peer_that_reads_nothing_does_not_keep_the_connection(monkeypatc
     is_deaf, closed, sockets = asyncio.Event(), asyncio.Event(), []
 
     async def use(stream, side):
-        transport = stream._writer.transport
+        transport = stream._transport
         if side != closer:
             transport.pause_reading()
             is_deaf.set()
@@ -27,8 +27,8 @@ async def test_a_peer_that_reads_nothing_does_not_keep_the_connection(monkeypatc
             return
         await is_deaf.wait()
         sockets.append(transport.get_extra_info("socket"))
-        while transport.get_write_buffer_size() < 8_000_000:
-            stream.write_now(bytes(1_000_000))
+        stream.write_now(bytes(32_000_000))
+        assert transport.get_write_buffer_size()
         if was_write_cancelled:
             with suppress(TimeoutError):
                 await asyncio.wait_for(stream.write(b"more"), 0.01)
@@ -44,3 +44,31 @@ async def test_a_peer_that_reads_nothing_does_not_keep_the_connection(monkeypatc
         await asyncio.sleep(0)
         assert [each.fileno() for each in sockets] == [-1]
         closed.set()
+
+
+async def test_a_write_that_fills_the_buffer_stays_before_later_ones():
+    """`write_now` can't wait for room, so its rest goes on in the background, and the stream is writable after it."""
+    messages, received, is_done = [b"small", bytes(32_000_000), b"last"], [], asyncio.Event()
+
+    async def serve(stream):
+        stream.set_authenticated()
+        await stream.write(b"ready")
+        received.extend([await stream.read() for _ in messages])
+        is_done.set()
+        await stream.read()
+
+    async with (
+        asyncio.timeout(30),
+        RawTestServer(raft_route(serve).handler) as server,
+        make_client_session() as client,
+        connect(client, f"127.0.0.1:{server.port}", timeout_factor=10) as stream,
+    ):
+        await stream.read()
+        stream.write_now(messages[0])
+        assert stream.is_writable
+        stream.write_now(messages[1])
+        assert not stream.is_writable
+        await stream.write(messages[2])
+        await is_done.wait()
+        assert stream.is_writable
+    assert received == messages

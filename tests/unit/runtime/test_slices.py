@@ -32,6 +32,7 @@ MAY_FINISH = {
     "node/statemachine/filtered_queries.py: test": "passes the work on",
     "node/statemachine/queries.py: projected": "passes the work on",
     "node/runtime/eager_task.py: ": "runs coroutines",
+    "node/peers/raft_websocket.py: ": "runs a coroutine of aiohttp",
     "node/upgrade/": "runs while the node is stopped",
 }
 
