@@ -1,21 +1,17 @@
 """A task whose first step runs at once, so that a request which never waits costs no iteration of the event loop.
 
-asyncio has such tasks only from Python 3.12 on. This one uses what the page
-"Extending asyncio" of Python's manual offers, so `asyncio.timeout` and `TaskGroup` work in it.
+asyncio has such tasks from Python 3.12 on. That for Python 3.11, whose asyncio no longer changes, uses what the page
+"Extending asyncio" of its manual offers, so `asyncio.timeout` and `TaskGroup` work in it.
 """
 
 import asyncio
-from asyncio import _enter_task, _leave_task
+import sys
 from collections.abc import Coroutine
 from typing import Any, cast
 
 
-class EagerTask:
-    """Runs `work` from the first call of `step` on, which must not come from another task.
-
-    Nobody awaits it: its owner must keep it until it is `done`. An exception of `work` is raised by `step`, and so
-    reaches the exception handler of the loop.
-    """
+class OwnEagerTask:
+    """The `EagerTask` of Python 3.11."""
 
     __slots__ = ("_awaited", "_cancellations", "_loop", "_must_cancel", "_work")
 
@@ -33,7 +29,7 @@ class EagerTask:
         if self._must_cancel and self._awaited is not None and not self._awaited.cancelled():
             self._awaited.exception()  # the cancellation takes its place, so asyncio must not log it as never retrieved
         self._awaited = None
-        _enter_task(loop, task)
+        asyncio._enter_task(loop, task)  # noqa: SLF001
         try:
             if self._must_cancel:
                 self._must_cancel = False
@@ -44,7 +40,7 @@ class EagerTask:
             self._work = None
             return False
         finally:
-            _leave_task(loop, task)
+            asyncio._leave_task(loop, task)  # noqa: SLF001
         if awaited is None:  # asyncio.sleep(0)
             loop.call_soon(self.step)
             return True
@@ -77,3 +73,41 @@ class EagerTask:
 
     def get_name(self) -> str:
         return "request"
+
+
+def raise_failure(task: asyncio.Task[None]) -> None:
+    if not task.cancelled():
+        task.result()
+
+
+if sys.version_info < (3, 12):
+    EagerTask = OwnEagerTask
+else:
+
+    class EagerTask:
+        """Runs `work` from the call of `step` on, which must not come from another task.
+
+        Nobody awaits it: its owner must keep it until it is `done`. An exception of `work` is raised by `step` or by a
+        callback, and so reaches the exception handler of the loop.
+        """
+
+        __slots__ = ("_loop", "_task", "_work")
+
+        def __init__(self, loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, None]) -> None:
+            self._loop = loop
+            self._work = work
+
+        def step(self) -> bool:
+            """Run until `work` waits or ends. Returns whether it waits."""
+            task = self._task = asyncio.Task(self._work, loop=self._loop, name="request", eager_start=True)
+            if task.done():
+                raise_failure(task)
+                return False
+            task.add_done_callback(raise_failure)
+            return True
+
+        def done(self) -> bool:
+            return self._task.done()
+
+        def cancel(self) -> bool:
+            return self._task.cancel()

@@ -56,8 +56,8 @@ class NodeEventLoop(asyncio.SelectorEventLoop):
 
     @property
     def has_ready_callbacks(self) -> bool:
-        """Besides the one that is running."""
-        return bool(self._ready)  # type: ignore[attr-defined]
+        """Besides the one that is running. If asyncio no longer tells, long reads give way for one iteration."""
+        return bool(getattr(self, "_ready", False))
 
     def add_poll(self, poll: Poll) -> None:
         self._polling_selector.polls.append(poll)

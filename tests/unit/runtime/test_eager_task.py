@@ -17,14 +17,15 @@ async def started(work) -> tuple[EagerTask, bool]:
 
 
 async def test_work_that_never_waits_ends_in_the_first_step() -> None:
-    """It is the current task meanwhile."""
+    """It has a current task of its own meanwhile."""
     seen = []
 
     async def work() -> None:
         seen.append(asyncio.current_task())
 
     task, waits = await started(work())
-    assert (seen, waits, task.done(), task.cancel()) == ([task], False, True, False)
+    assert (waits, task.done(), task.cancel()) == (False, True, False)
+    assert [each.get_name() for each in seen] == ["request"]
 
 
 async def test_timeouts_and_groups_work_in_it() -> None:
