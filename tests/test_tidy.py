@@ -461,7 +461,6 @@ def test_imported_distributions_are_required() -> None:
 INTERNALS = {
     "api/cli/program.py": "typer",
     "integrations/celery/backend.py": "celery",
-    "node/peers/raft_websocket.py": "aiohttp",
     "node/process/startup.py": "protobuf",
     "node/server/http_connections.py": "aiohttp",
     "node/storage/rocksdb/views.py": "rocksdict",
@@ -470,7 +469,7 @@ INTERNALS = {
 """Files that rely on private or undocumented parts of a dependency."""
 SELF_TESTED = {"node/server/grpc/completion_queue.py", "node/server/grpc/queue_self_test.py"}
 EXTENDS_ASYNCIO = {"node/runtime/eager_task.py"}
-"""Python documents these names, though they begin with an underscore."""
+"""It does so only on Python 3.11."""
 USES_OWN_INTERNALS = {
     "api/_internal/aggregates/results.py",
     "api/_internal/deprecated.py",

@@ -1,17 +1,29 @@
 """The methods by which Celery stores results, groups and chords. Celery's own serializers convert the values."""
 
 import logging
+import operator
 import re
+import time
 from collections.abc import Callable, Iterable
 from secrets import token_hex
-from typing import Any, TypeVar, cast
+from typing import Any, TypeVar
 
 from celery import maybe_signature, states
 from celery.backends.base import KeyValueStoreBackend
 from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigured
 from celery.result import GroupResult, allow_join_result
+from celery.utils.time import get_exponential_backoff_interval
 
-from ...api.client import Client, ClusterMismatch, Incomplete, InDoubt, InvalidRequest, Overloaded, Unavailable
+from ...api.client import (
+    Client,
+    ClusterMismatch,
+    Incomplete,
+    InDoubt,
+    InvalidRequest,
+    Overloaded,
+    RingholdError,
+    Unavailable,
+)
 from ..process_clients import ConnectedBackend, process_connection, ttl_of
 from .chords import ChordRecords, ChordState
 from .chunks import CONTENT_BYTES_MAX, ChunksMissing, LargeRecord
@@ -24,6 +36,12 @@ SHORT_TEXT_MAX = 2_000
 """The characters that remain of an error's message, and of its traceback, if its record is above that limit."""
 SHORT_RECORD_BYTES = 64 * 1024
 """The lowest limit. It has room for both texts, also if JSON needs 12 bytes for each character."""
+
+HOOKS = {
+    "_set_with_state": "result_failure_expires has no effect",
+    "_store_result": "a task whose error is too large to be stored stays PENDING",
+}
+"""The private methods that Celery's backends override, and what is lost if a version of Celery lacks one."""
 
 logger = logging.getLogger(__name__)
 
@@ -38,6 +56,9 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
         super().__init__(app, url=url or "ringhold://", **options)
+        for hook, loss in HOOKS.items():
+            if not hasattr(KeyValueStoreBackend, hook):
+                logger.warning("This version of Celery lacks %s, so %s: upgrade Ringhold", hook, loss)
         transport_options = app.conf.result_backend_transport_options
         self._bytes_max = transport_options.get("result_bytes_max", RESULT_BYTES_MAX)
         if not isinstance(self._bytes_max, int) or not SHORT_RECORD_BYTES <= self._bytes_max <= CONTENT_BYTES_MAX:
@@ -115,8 +136,14 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
                 raise
             logger.warning("The state %s of task %r is stored without its details: %s", state, task_id, error)
         short_traceback = traceback[-SHORT_TEXT_MAX:] if traceback else None
-        meta = self._get_result_meta(self._shortened(result, state), state, short_traceback, None)
-        meta.update(task_id=task_id, children=[])
+        meta = {
+            "task_id": task_id,
+            "status": state,
+            "result": self._shortened(result, state),
+            "traceback": short_traceback,
+            "children": [],
+            "date_done": self.app.now().isoformat() if state in states.READY_STATES else None,
+        }
         self._set_with_state(self.get_key_for_task(task_id), self.encode(meta), state)
         return result
 
@@ -169,7 +196,18 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
 
     def _with_retries(self, operation: Callable[[Client], Result]) -> Result:
         """Applies `result_backend_always_retry` where Celery does not."""
-        return cast("Result", self._ensure_retryable(self.connection.run, operation))
+        retries = 0
+        while True:
+            try:
+                return self.connection.run(operation)
+            except RingholdError as error:
+                if not (self.always_retry and self.exception_safe_to_retry(error) and retries < self.max_retries):
+                    raise
+                logger.warning("A call of the result backend is repeated: %s", error)
+                self.on_backend_retryable_error(error)
+            retries += 1
+            pauses_ms = self.base_sleep_between_retries_ms, retries, self.max_sleep_between_retries_ms
+            time.sleep(get_exponential_backoff_interval(*pauses_ms, full_jitter=True) / 1000)
 
     def _on_chord(self, group_id: str, step: Callable[[ChordRecords], None]) -> None:
         ttl = ttl_for(self.chord_expires)
@@ -209,7 +247,8 @@ class RingholdBackend(ConnectedBackend[Client], KeyValueStoreBackend):  # type: 
         results = None
         try:
             results = self._header_results(request.group, chord, progress)
-            self.app.amqp._retry_publish(body.delay, results)  # noqa: SLF001 (only so the broker's retries have pauses)
+            # Celery's private wrapper only puts pauses between the broker's retries.
+            getattr(self.app.amqp, "_retry_publish", operator.call)(body.delay, results)
         except Exception as error:
             is_retried = self.always_retry and self.exception_safe_to_retry(error)
             if results is None and (is_retried or isinstance(error, ClusterMismatch)):
