@@ -14,7 +14,7 @@ import pytest
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 UNPACKED = REPOSITORY / "build" / "releases"
-PRODUCT = ["__init__.py", "__main__.py", "api", "gossip", "node", "ring", "py.typed"]
+PRODUCT = ["__init__.py", "__main__.py", "api", "gossip", "integrations", "node", "ring", "testing", "py.typed"]
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,9 @@ class Release:
         has_commit = ["git", "-C", str(REPOSITORY), "cat-file", "-e", f"{self.commit}^{{commit}}"]
         if shutil.which("git") is None or subprocess.run(has_commit, capture_output=True, check=False).returncode:
             pytest.skip(f"the git history with the release {self.commit} is absent")
-        archive = subprocess.check_output(["git", "-C", str(REPOSITORY), "archive", self.commit, *PRODUCT])
+        git = ["git", "-C", str(REPOSITORY)]
+        present = subprocess.check_output([*git, "ls-tree", "--name-only", self.commit, *PRODUCT], text=True).split()
+        archive = subprocess.check_output([*git, "archive", self.commit, *present])
         UNPACKED.mkdir(parents=True, exist_ok=True)
         # Tests run side by side, and none may see half of a release.
         with tempfile.TemporaryDirectory(dir=UNPACKED) as scratch, tarfile.open(fileobj=BytesIO(archive)) as files:

@@ -5,6 +5,8 @@ import inspect
 import re
 import warnings
 from enum import Enum
+from importlib import import_module
+from pathlib import Path
 
 import ringhold
 import ringhold.api.client
@@ -14,14 +16,38 @@ KINDS = ("module", "class", "call", "reason")
 PROTOCOLS = "enter exit aenter aexit iter next aiter anext len contains getitem setitem delitem".split()  # noqa: SIM905
 OWN_ATTRIBUTE = re.compile(r"self\.([a-z]\w*)(?:: [^=]+)? = ")
 
+LIBRARIES = {
+    "api.backup": None,
+    "api.bulk": None,
+    "testing": None,
+    "testing.pytest_plugin": ("ringhold_client", "ringhold_cluster", "ringhold_session_cluster"),
+    "integrations.celery": None,
+    "integrations.django.cache": ("RingholdCache",),
+    "integrations.django.sessions": ("SessionStore",),
+    "integrations.key_value": None,
+    "integrations.langgraph": None,
+    "integrations.limits": None,
+}
+"""The further modules that the manual describes, with their names unless they have `__all__`."""
+
+
+def libraries():
+    """Those that the imported version has, with their names."""
+    for name, names in LIBRARIES.items():
+        path = Path(ringhold.__file__).parent.joinpath(*name.split("."))
+        if path.is_dir() or path.with_suffix(".py").exists():
+            module = import_module(f"ringhold.{name}")
+            yield module, names or module.__all__
+
 
 def python_surface(release):
     """Aliases are in no list of names, so each name that `release` has is tried."""
     surface = {}
     with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-        for module in (ringhold, ringhold.api.client, errors, limits):
+        core = [(module, public_names(module)) for module in (ringhold, ringhold.api.client, errors, limits)]
+        for module, offered in (*core, *libraries()):
             subject = f"module {module.__name__}"
-            names = {*public_names(module), *release.get(subject, ())}
+            names = {*offered, *release.get(subject, ())}
             surface[subject] = {name for name in names if hasattr(module, name)}
             for name in surface[subject]:
                 member = getattr(module, name)
@@ -64,7 +90,9 @@ def class_surface(name, kind):
         members |= set(OWN_ATTRIBUTE.findall("".join(sources)))
     if issubclass(kind, Exception):
         members |= {f"is:{base}" for base in base_names(kind) - {name}}
-    if dataclasses.is_dataclass(kind) or issubclass(kind, Exception) or name.endswith("Client"):
+    is_of_library = not kind.__module__.startswith(("ringhold.api.client", "ringhold.api._internal"))
+    has_constructor = is_of_library and any("__init__" in vars(base) for base in own)
+    if dataclasses.is_dataclass(kind) or issubclass(kind, Exception) or name.endswith("Client") or has_constructor:
         surface[f"call {name}"] = parameter_words(kind.__init__, skipped=1)  # programs create no other objects
     return surface | {f"class {name}": members}
 
@@ -95,5 +123,6 @@ def parameter_words(function, skipped):
         for name in (parameter.name, *(old for old, new in old_keywords.items() if new == parameter.name)):
             words.add(f"{position}:{name}" if is_positional else name)
             if parameter.default is not parameter.empty:
-                words.add(f"{name}={parameter.default!r}".replace(" ", ""))
+                default = repr(parameter.default).replace(" ", "")
+                words.add(f"{name}={'<object>' if 'at0x' in default else default}")
     return {word for word in words if not any(other.startswith(f"{word}=") for other in words)}

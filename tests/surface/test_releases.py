@@ -52,6 +52,8 @@ NONE_SELECTED_ALL = r"call \w+\.((find|count_matches): value|watch: key)=None"
 """These can still be left out. A None that was passed selected the records of all users."""
 
 EXCUSED = {
+    # Only `plan_restore` makes one, from private classes.
+    "305be814": (r"call RestorePlan: !\w+",),
     "8549a2d": (NONE_SELECTED_ALL,),
     "21e0793": (
         NONE_SELECTED_ALL,
@@ -184,6 +186,19 @@ def test_a_lost_python_name_is_found(monkeypatch):
         "module ringhold.api.errors: in_doubt",
         "reason TIMED_OUT: Unavailable",
     }
+
+
+def test_a_lost_name_of_a_library_is_found(monkeypatch):
+    """A function for backups, an argument of the cluster for tests, and a class of an integration."""
+    monkeypatch.delattr("ringhold.api.backup.create_backup")
+    monkeypatch.setattr("ringhold.testing.LocalCluster.__init__", lambda self: None)
+    monkeypatch.delattr("ringhold.integrations.langgraph.RingholdSaver")
+    found = python_breaks("28b76f57")
+    assert found >= {
+        "module ringhold.api.backup: create_backup",
+        "module ringhold.integrations.langgraph: RingholdSaver",
+    }
+    assert any(each.startswith("call LocalCluster: ") for each in found)
 
 
 def test_a_longer_tuple_is_found(monkeypatch):
