@@ -8,13 +8,19 @@ SHELL := bash
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
 .DELETE_ON_ERROR:
+# `make test VERBOSE=1` prints the commands too.
+ifndef VERBOSE
+.SILENT:
+endif
 
 # Modules are compiled at their first import. Many images set this variable, and then each process would compile them.
 unexport PYTHONDONTWRITEBYTECODE
 
 PYTHON ?= python3
 SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/report.py)
+FIRST_SEED ?= 0
 CI_SEEDS := 20
+EVERY ?= 1
 CUTS ?= 2000
 ROUNDS ?= 200
 RUNS ?= 5
@@ -57,6 +63,8 @@ EXTRAS_demo := demo
 EXTRAS_scale := rocksdb
 EXTRAS_bench := rocksdb,parquet
 GROUPS_checks := --group lint --group test --group openapi
+EXTRAS_dev := $(EXTRAS_checks)
+GROUPS_dev := $(GROUPS_checks)
 EXTRAS_other-python := $(EXTRAS_checks)
 GROUPS_other-python := --group lint --group test
 GROUPS_scale := --group plots
@@ -81,7 +89,9 @@ GROUPS_release := --group release
 constraint = $(if $(filter newest,$(1)),,--constraint $(if $(filter lowest,$(1)),build/lowest.txt,constraints.txt))
 
 CHECKS := .venv/checks/bin
-PYTEST := RINGHOLD_TEST_INSTALLED=1 $(CHECKS)/pytest --confcutdir=tests
+# pytest in an environment, against its wheel.
+pytest_in = RINGHOLD_TEST_INSTALLED=1 .venv/$(1)/bin/pytest --confcutdir=tests --every=$(EVERY)
+PYTEST = $(call pytest_in,checks)
 # Whole files side by side, those that take longest (tests/cluster) first.
 SIDE_BY_SIDE := --numprocesses=$(WORKERS) --dist=loadfile --no-loadscope-reorder
 # Without one of these, pytest runs only the tests that have no marker.
@@ -96,7 +106,7 @@ reinstall = $(call build_wheel,$(1)) && \
 
 # The groups of `make help`, each a title and patterns of names. A target stands in the first group that it matches.
 HELP_GROUPS := \
-	Start here: demo test test-long lint types docs image clean; \
+	Start here: demo test dev test-long lint types docs image clean; \
 	Install programs: .*-tools; \
 	More tests: test-.* layers coverage mutants; \
 	Faults and random input: sim sim-.* fuzz chaos power durability upgrade-crashes; \
@@ -128,8 +138,15 @@ help:
 installed: .venv/checks/ready
 	$(call reinstall,checks)
 
+# Pyright does not follow the import hook of an editable install, so it finds the package by the link.
+.PHONY: dev
+dev: .venv/dev/ready ## An environment in .venv/dev that runs this clone's source, for single tests and your editor.
+	.venv/dev/bin/python -m pip install -q --no-deps --no-build-isolation --editable .
+	mkdir -p .venv/source
+	ln -sfn ../.. .venv/source/ringhold
+	echo "Try: .venv/dev/bin/pytest tests/unit/ring"
+
 # An environment that this run has made has the current wheel already.
-.SILENT: demo .venv/demo/ready
 .PHONY: demo
 demo: .venv/demo/ready ## Three nodes on this machine with a real data set; Ctrl-C stops them.
 	$(if $(filter demo,$(NEW_ENVIRONMENTS)),,$(call reinstall,demo))
@@ -177,7 +194,29 @@ ALL_STAGES := test-tools test test-long test-exhaustive \
 	chart-test languages-test console-test backup-test mongodb-test integrations-test monitoring-test \
 	kubernetes-test image-test test-other-python test-lowest test-newest \
 	test-properties sim sim-links sim-crashes sim-transactions \
-	upgrade-crashes power durability chaos openapi-check fuzz
+	upgrade-crashes power durability chaos openapi-check fuzz drill
+
+# The doses of `make release`. What CI runs, and each stage that is not listed, runs whole.
+ifeq ($(DOSE),small)
+test-exhaustive kubernetes-test: EVERY = 5
+backup-test integrations-test test-properties: EVERY = 3
+test-other-python test-lowest test-newest: EVERY = 10
+sim: SEEDS = 10
+sim: FIRST_SEED = $(CI_SEEDS)
+sim-links: SIM = --seeds 1
+sim-crashes: SIM = --every 101
+sim-transactions: SIM = --every 11
+upgrade-crashes: EVERY = 2
+power: CUTS = 200
+durability: ROUNDS = 3
+chaos: CHAOS = --seconds 5
+openapi-check: OPENAPI_SECONDS = 60
+fuzz: FUZZ = --seconds 3
+drill: RECORDS = 50000
+drill: DRILL = --writes 100 --stop-s 20
+else ifneq ($(filter-out full,$(DOSE)),)
+$(error DOSE is small or full, not $(DOSE))
+endif
 
 .PHONY: test-all
 test-all: ## Every test, in stages, with a summary: hours, on Debian as root (make test-all STAGES="chart-test sim").
@@ -186,13 +225,13 @@ test-all: ## Every test, in stages, with a summary: hours, on Debian as root (ma
 .PHONY: test-other-python
 test-other-python: .venv/other-python/ready ## The tests of make test with a second version of Python (OTHER_PYTHON=python3.13).
 	$(call reinstall,other-python)
-	RINGHOLD_TEST_INSTALLED=1 .venv/other-python/bin/pytest --confcutdir=tests $(SIDE_BY_SIDE) tests
+	$(call pytest_in,other-python) $(SIDE_BY_SIDE) tests
 
 .venv/other-python/ready: ENVIRONMENT_PYTHON = $(or $(OTHER_PYTHON),$(error No second version of Python 3.11 or newer \
 	is on the PATH or known to pyenv. Name one: make OTHER_PYTHON=...))
 
 test_versions = $(call reinstall,$(1)) && \
-	RINGHOLD_TEST_INSTALLED=1 .venv/$(1)/bin/pytest --confcutdir=tests $(SIDE_BY_SIDE) $(TIERS_OF_CI) tests/unit tests/property
+	$(call pytest_in,$(1)) $(SIDE_BY_SIDE) $(TIERS_OF_CI) tests/unit tests/property
 
 .PHONY: test-lowest
 test-lowest: .venv/lowest/ready ## Unit and property tests with the oldest dependencies that setup.cfg allows.
@@ -237,7 +276,7 @@ mutants: .venv/mutants/ready ## Small changes to raft/ and statemachine/ that no
 .PHONY: fuzz
 fuzz: .venv/fuzz/ready ## Look for input that no decoder handles, a minute each (make fuzz FUZZ="--seconds 600 --target topologies").
 	$(call reinstall,fuzz)
-	cd tests && ../.venv/fuzz/bin/python -m fuzz $(FUZZ)
+	cd tests && ../.venv/fuzz/bin/python -m fuzz $(if $(DOSE),--only-findings) $(FUZZ)
 
 .PHONY: scenarios
 scenarios: installed ## Renew the expected output of the Raft scenarios; git diff then shows what has changed.
@@ -253,7 +292,7 @@ release-fixtures: installed ## Let the earlier releases write the data folders i
 
 .PHONY: sim
 sim: installed ## The simulator over the first SEEDS seeds (make sim SEEDS=300).
-	$(PYTEST) --seeds=$(SEEDS) tests/simulation/test_seeds.py
+	$(PYTEST) --first-seed=$(FIRST_SEED) --seeds=$(SEEDS) tests/simulation/test_seeds.py
 
 .PHONY: sim-bugs
 sim-bugs: installed ## Plant each known bug; print the first seed of the simulator that detects it.
@@ -304,7 +343,7 @@ mongodb-tools: ## Install MongoDB below .venv/ (needs micromamba).
 .PHONY: mongodb-test
 mongodb-test: .venv/mongodb-client/ready mongodb-tools ## 10,000 generated filters, orders, sums and list changes, compared with MongoDB.
 	$(call reinstall,mongodb-client)
-	$(WITH_BENCH_TOOLS) RINGHOLD_TEST_INSTALLED=1 .venv/mongodb-client/bin/pytest --confcutdir=tests --timeout=900 \
+	$(WITH_BENCH_TOOLS) $(call pytest_in,mongodb-client) --timeout=900 \
 		tests/mongodb/checks.py
 
 .PHONY: bench-tools
@@ -410,7 +449,10 @@ chart-test: installed kubernetes-tools ## Render the Helm chart and compose.yaml
 	$(WITH_KUBERNETES_TOOLS) env $(PYTEST) tests/chart/check_rendering.py
 
 .PHONY: release
-release: release-check test-all dist dist-test ## Check this commit, build its files into dist/ and run them. Publishes nothing.
+release: export DOSE ?= small
+release: release-check ## Run every stage in a small dose (or DOSE=full), build dist/ and run it; goes on where it failed.
+	CI=true $(INTERPRETER) scripts/stages.py --remember "$$(git rev-parse HEAD) $(DOSE)" $(ALL_STAGES)
+	$(MAKE) --no-print-directory dist dist-test
 
 .PHONY: release-check
 release-check: ## Fail if changes are uncommitted, or if the changelog has no date for this version.
@@ -424,7 +466,7 @@ dist: .venv/release/ready kubernetes-tools ## Wheels, sdist, chart, image, SBOMs
 .PHONY: dist-test
 dist-test: .venv/release/ready kubernetes-tools ## Install each file of dist/ outside of the clone, and run three nodes and a query.
 	$(call reinstall,release)
-	$(WITH_KUBERNETES_TOOLS) RINGHOLD_TEST_INSTALLED=1 .venv/release/bin/pytest --confcutdir=tests --timeout=900 \
+	$(WITH_KUBERNETES_TOOLS) $(call pytest_in,release) --timeout=900 \
 		tests/artefacts/checks.py
 
 .PHONY: languages-test
@@ -451,7 +493,7 @@ console-tools: ## Install what make console-test needs (Debian): chromium, npm.
 console-test: .venv/browser/ready console-tools ## Use the console of three nodes in Chromium, and check it with axe-core.
 	$(call reinstall,browser)
 	npm install --silent --no-save --ignore-scripts --prefix .venv/axe axe-core@$(AXE_VERSION)
-	RINGHOLD_TEST_INSTALLED=1 .venv/browser/bin/pytest --confcutdir=tests tests/console/checks.py
+	$(call pytest_in,browser) tests/console/checks.py
 
 .PHONY: console-pictures
 console-pictures: .venv/browser/ready console-tools ## Pictures of all pages of the console in build/console, and that of the README.
@@ -466,7 +508,7 @@ integrations-tools: ## Install what make integrations-test needs (Debian): redis
 .PHONY: integrations-test
 integrations-test: .venv/integrations/ready integrations-tools ## The integrations under their frameworks' own tests (INTEGRATIONS=tests/integrations/check_django.py).
 	$(call reinstall,integrations)
-	RINGHOLD_TEST_INSTALLED=1 .venv/integrations/bin/pytest --confcutdir=tests --timeout=900 $(INTEGRATIONS)
+	$(call pytest_in,integrations) --timeout=900 $(INTEGRATIONS)
 
 .PHONY: test-tools
 test-tools: power-tools ## Install the programs without which tests are skipped (Debian, Ubuntu).

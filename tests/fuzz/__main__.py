@@ -31,7 +31,7 @@ class Outcome:
 
 
 def fuzz(target: str, seconds: int, work: Path) -> Outcome:
-    """Run one target, and keep its new inputs in the corpus."""
+    """Run one target, and keep its findings in the corpus. Its other new inputs are left in `work`."""
     inputs, findings, corpus = work / "inputs", work / "findings", CORPUS / target
     for folder in (inputs, findings, corpus):
         folder.mkdir(parents=True, exist_ok=True)
@@ -50,7 +50,6 @@ def fuzz(target: str, seconds: int, work: Path) -> Outcome:
     found = add_findings(target, findings)
     if process.exitcode and not found:
         raise SystemExit(f"the target {target} did not run:\n{output}")
-    keep_useful(target, inputs)
     executions = re.findall(r"^(?:stat::number_of_executed_units: |#)(\d+)", output, re.MULTILINE)
     coverage = re.findall(r"\bcov: (\d+)", output)
     return Outcome(int(executions[-1]), int(coverage[-1]) if coverage else 0, found)
@@ -60,6 +59,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="fuzz", description=__doc__)
     parser.add_argument("--seconds", type=int, default=60, help="time for each target (default: %(default)s)")
     parser.add_argument("--target", action="append", choices=TARGETS, help="only this one; repeatable")
+    parser.add_argument("--only-findings", action="store_true", help="add no other input to the corpus")
     arguments = parser.parse_args()
     row = "{:<20} {:>12} {:>9} {:>7} {:>9}".format
     print(row("target", "executions", "branches", "corpus", "findings"), flush=True)
@@ -67,6 +67,8 @@ def main() -> int:
     for target in arguments.target or TARGETS:
         with tempfile.TemporaryDirectory() as work:
             outcome = fuzz(target, arguments.seconds, Path(work))
+            if not arguments.only_findings:
+                keep_useful(target, Path(work, "inputs"))
         size = len(list((CORPUS / target).iterdir()))
         print(row(target, outcome.executions, outcome.coverage, size, len(outcome.findings)), flush=True)
         reports += [f"\n{target}: {description}" for description in outcome.findings]

@@ -1,4 +1,4 @@
-"""The two targets that a newcomer runs first."""
+"""The targets that a newcomer runs first, and the doses of a release."""
 
 import os
 import re
@@ -35,3 +35,13 @@ def test_demo_builds_the_wheel_once(tmp_path: Path) -> None:
     again = make(tmp_path, "--dry-run", "demo")
     assert again.count("pip wheel") == 1
     assert "-m venv" not in again
+
+
+def test_a_release_has_every_stage_and_hands_its_dose_on(tmp_path: Path) -> None:
+    """The command line wins over a dose."""
+    for name in ("Makefile", "setup.cfg", "pyproject.toml", "constraints.txt"):
+        shutil.copy2(ROOT / name, tmp_path)
+    stages = make(tmp_path, "--dry-run", "test-all").partition("stages.py")[2].strip()
+    assert f'HEAD) small" {stages}\n' in make(tmp_path, "--dry-run", "release", "STAGES=test")
+    for variables, cuts in {"": 2000, "DOSE=full": 2000, "DOSE=small": 200, "DOSE=small CUTS=7": 7}.items():
+        assert f"--cuts {cuts}\n" in make(tmp_path, "--dry-run", "power", *variables.split())

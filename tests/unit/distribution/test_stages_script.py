@@ -6,6 +6,8 @@ import sys
 from fnmatch import fnmatch
 from pathlib import Path
 
+from support import doses
+
 ROOT = Path(__file__).resolve().parents[3]
 
 
@@ -31,7 +33,25 @@ def test_a_failed_stage_fails_the_run_but_does_not_end_it(tmp_path: Path) -> Non
 
 def test_a_run_passes_only_with_a_stage(tmp_path: Path) -> None:
     assert run_stages(tmp_path, "good") == (0, {"good": "passed", "all": "1 of 1 passed"})
-    assert run_stages(tmp_path) == (1, {})
+    assert run_stages(tmp_path) == (2, {})
+
+
+def test_a_run_goes_on_only_under_the_same_name(tmp_path: Path) -> None:
+    """The name of a release is its commit and its dose."""
+    run_stages(tmp_path, "--remember", "one", "good", "bad")
+    (tmp_path / "build/stages/good.log").unlink()
+    code, verdicts = run_stages(tmp_path, "--remember", "one", "good", "bad")
+    assert (code, verdicts["good"], verdicts["all"]) == (1, "passed before", "1 of 2 passed")
+    assert not (tmp_path / "build/stages/good.log").exists()
+    assert run_stages(tmp_path, "--remember", "two", "good")[1]["good"] == "passed"
+    assert run_stages(tmp_path, "good")[1]["good"] == "passed"
+
+
+def test_a_dose_has_each_file_and_respects_markers(pytester) -> None:
+    numbered = "import pytest\n@pytest.mark.parametrize('n', range(5))\ndef test_n(n): pass\n"
+    pytester.makepyfile(test_many=numbered, test_one="def test_one(): pass")
+    ran = pytester.inline_run("--every=2", "-k", "not 0", "--disable-plugin-autoload", plugins=[doses])
+    assert [each.nodeid.partition("::")[2] for each in ran.listoutcomes()[0]] == ["test_n[1]", "test_n[3]", "test_one"]
 
 
 def test_files_that_pytest_does_not_collect_are_in_a_stage() -> None:

@@ -1,0 +1,20 @@
+"""The option `--every` of pytest, by which `make release` runs a part of a long stage."""
+
+from collections import Counter
+
+import pytest
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--every", type=int, default=1, metavar="N", help="of each file, the first test and every N-th")
+
+
+@pytest.hookimpl(trylast=True)  # after markers have chosen their tests
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    every, seen = config.getoption("--every"), Counter()
+    chosen, others = [], []
+    for item in items:
+        (others if seen[item.path] % every else chosen).append(item)
+        seen[item.path] += 1
+    config.hook.pytest_deselected(items=others)
+    items[:] = chosen
