@@ -146,7 +146,8 @@ class QueryExplanation:
     waited `gather_ms` for the `nodes`, and built the page in `merge_ms`. For a user who may not read all keys, `nodes`
     is empty, and `examined` and the times are 0.
 
-    `index` is the one that `query` has chosen, and empty if it scans. `advice` may say how it could read less.
+    `index` is the one that `query` has chosen, and empty if it scans. If the branches of an `$or` have their own,
+    `indexes` has all of them. `advice` may say how it could read less, and why it uses no index.
     """
 
     fields: tuple[str, ...]
@@ -160,6 +161,7 @@ class QueryExplanation:
     route: str = "ALL_PARTITIONS"
     index: str = ""
     advice: str = ""
+    indexes: tuple[str, ...] = ()
 
 
 class RequestOutcome(Enum):

@@ -38,7 +38,8 @@ def is_as_assumed(outline: Outline, spec: QuerySpec) -> bool:
     declared = outline.declared
     if not spec.source.declared.keys() <= declared.keys():
         return False
-    for name in (spec.source.index, *map(_index_of, spec.test.where)):
+    read = [each.index for each in spec.source.united] or [spec.source.index]
+    for name in (*read, *map(_index_of, spec.test.where)):
         if name in declared and outline.ready_ids.get(name, -1) != spec.source.declared.get(name):
             return False
         # Once the replaced index is gone, a gateway that takes the name for an explicit one would find nothing.

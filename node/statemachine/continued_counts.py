@@ -24,7 +24,17 @@ from ...api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ...api.limits import KIB, MIB
 from ..storage.checksums import Damaged
 from ..storage.engine import EngineView
-from ..storage.keyspace import END, PREFIX_BYTES, Bounds, Kind, bounds_after, keys_with_prefix, prefix, row_ranges
+from ..storage.keyspace import (
+    END,
+    PREFIX_BYTES,
+    Bounds,
+    Kind,
+    bounds_after,
+    escape,
+    keys_with_prefix,
+    prefix,
+    row_ranges,
+)
 from .contract import load_state
 from .encoding import ROW_HEAD_BYTES
 from .filtered_queries import Examination
@@ -50,6 +60,7 @@ from .queries import (
     verified_row,
 )
 from .query_spec import WHOLE_PAIR, CountProgress, QuerySpec, selected_entries
+from .united_indexes import united_pairs
 
 BY_INDEX = b"i"
 BY_SORTING = b"o"
@@ -76,9 +87,11 @@ def count_index(view: EngineView, groups: Sequence[int], spec: QuerySpec, times:
     """`count_in_slices` with a mark where it stops, and from the progress of the query if it has one."""
     progress = spec.result.progress
     matching: Matching = partial(matching_entries, view, spec, times)
+    is_by_key = progress is not None and not progress.mark.startswith(BY_INDEX)
     if spec.test.filter is not None:
-        matching = Examination(view=view, spec=spec, times=times).matching_keys
-    if progress is not None and not progress.mark.startswith(BY_INDEX):
+        tested = spec.with_test(once=False) if is_by_key else spec  # a key comes once, with whichever of its entries
+        matching = Examination(view=view, spec=tested, times=times).matching_keys
+    if progress is not None and is_by_key:
         return (yield from CountByKey(view=view, group=groups[0], spec=spec, matching=matching).page(progress))
     if progress is not None and have_same_records(progress.mark, _mark_of(view, groups[0])):
         spec = spec.with_source(bounds=bounds_after(spec.source.bounds, progress.last, descending=False))
@@ -161,9 +174,9 @@ class CountByKey:
         return b""
 
     def _add_rows(self, bounds: Bounds) -> Sliced[bytes]:
-        group = self._group
+        group, source = self._group, self._spec.source
         edges, add = selected_entries(self._spec), self._add
-        if self._spec.source.all_indexes:
+        if source.all_indexes:
             edges, add = (b"",), self._add_sizes
         index_prefix = prefix(Kind.INDEX, group)
         ((start, end),) = row_ranges([group], bounds)
@@ -177,7 +190,11 @@ class CountByKey:
                 except Damaged as error:
                     raise RowsDamaged(group, str(error)) from error
                 key = stored_key[PREFIX_BYTES:]
-                some[key] = sorted({index_prefix + each + key for each in entries if bisect_right(edges, each) % 2})
+                if source.united:
+                    selected = [escape(source.index.encode()) + each for each in united_pairs(entries, source)]
+                else:
+                    selected = [each for each in entries if bisect_right(edges, each) % 2]
+                some[key] = sorted({index_prefix + each + key for each in selected})
             self._read_bytes += (size := sum([len(stored) for _, stored in rows]))
             yield size
             if last := (yield from add(some)):

@@ -4,7 +4,8 @@ A filter may reject nearly all records, and testing one costs far more than read
 in the order of the page, and no further than the page needs. See docs/internals/pages.md.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from operator import gt, itemgetter, lt
 from typing import TypeAlias
 
@@ -13,7 +14,7 @@ from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, trun
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, bounds_after, escape, row_key
 from .encoding import value_in_row
-from .merged_ranges import first_merged_pairs
+from .merged_ranges import MergedRanges
 from .queries import (
     HELD_BYTES_MAX,
     LOOKUP_WORK,
@@ -122,6 +123,7 @@ class Examination:
         read_at_once = self._filter.reader.read_at_once
         test_flat = self._filter.test_flat
         scanned_tag = b"" if spec.source.index else spec.test.hash_tag  # an index query has skipped the other keys
+        tests_entries = spec.test.where or spec.test.once
         matches: list[Match] = []
         tested = len(candidates)
         for position in positions:
@@ -147,7 +149,7 @@ class Examination:
                     except StopIteration as end:
                         is_match = end.value
                 # The entries come last: the condition for `once` is slower than a filter, and nearly always holds.
-                if is_match and (not spec.test.where or self._has_entries(pair, group, row)):
+                if is_match and (not tests_entries or self._has_entries(pair, group, row)):
                     matches.append((pair, row if spec.result.with_records else b""))
             if work >= self._yield_at:
                 yield self._take_work(work)
@@ -237,7 +239,9 @@ def _index_matches(
     The keys that the query skips are never tested, so nothing in the answer depends on their values.
     """
     entries = spec.with_test(filter=None, where=(), once=False)
-    next_pairs = first_merged_pairs if spec.source.merged_fields else first_pairs
+    next_pairs: Callable[[QuerySpec], Sliced[tuple[list[GroupPair], int, bytes]]] = partial(first_pairs, view, groups)
+    if spec.source.is_merged:
+        next_pairs = MergedRanges(view=view, groups=groups, spec=spec).next_pairs
     found: list[Match] = []
     size = skipped = 0
     while True:
@@ -245,7 +249,7 @@ def _index_matches(
         entries = entries.with_limits(
             matches_max=limit, examined_max=spec.limits.examined_max - examination.examined - skipped
         )
-        pairs, keys_read, until = yield from next_pairs(view, groups, entries)
+        pairs, keys_read, until = yield from next_pairs(entries)
         is_last = not until and len(pairs) <= limit
         examination.work += keys_read * KEY_WORK
         if spec.test.key_prefixes or spec.test.hash_tag:

@@ -67,6 +67,9 @@ SURVEYS_LEVEL = 4
 BUILD_USERS_LEVEL = 4
 """The catalog says who has started a build."""
 
+UNIONS_LEVEL = 4
+"""Leaders read the indexes of the branches of an `$or` together, more ranges than RANGES_MAX, and long filters."""
+
 _LATER_ZONE = re.compile(rb'"\$zone"\s*+:\s*+"(?!UTC")[A-Z<][^",]*+"')
 """A name, or a rule without changes."""
 
@@ -115,6 +118,12 @@ def check_zones_enabled(asked: Filter | Aggregation | IndexDefinition, feature_l
     """Raises Unsupported (FEATURE_NOT_ENABLED) while some node may be unable to read the transitions of a zone."""
     if feature_level < NAMED_ZONES_LEVEL and asked.has_named_zone:
         raise not_enabled(NAMED_ZONES_LEVEL, feature_level)
+
+
+def check_length_enabled(wanted: Filter, feature_level: int) -> None:
+    """Raises Unsupported (FEATURE_NOT_ENABLED) while some node may refuse the filter for its size."""
+    if feature_level < UNIONS_LEVEL and wanted.is_long:
+        raise not_enabled(UNIONS_LEVEL, feature_level)
 
 
 def not_enabled(needed: int, feature_level: int) -> RingholdError:

@@ -1,53 +1,157 @@
 """Reads several ranges of a compound index as one, in the order of the fields after those in which they differ.
 
 The pairs of such a query lack these leading fields, in its bounds and in its answer. So gateways merge and page them
-like any others. See docs/internals/pages.md.
+like any others. The ranges may also be those of united indexes. See docs/internals/pages.md.
 """
 
+from bisect import insort
 from collections.abc import Sequence
+from itertools import compress, count
+from operator import itemgetter
+from typing import NamedTuple
 
-from ...api._internal.slicing import Sliced
+from ...api._internal.slicing import Sliced, per_slice
 from ..storage.engine import EngineView
-from ..storage.keyspace import Bounds, leading_fields
-from .queries import GroupPair, first_pairs, range_work
+from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, bounds_after, escape, leading_fields, prefix
+from .queries import PAIR_WORK, SEEK_WORK, GroupPair, selected_by_key
 from .query_spec import QuerySpec
+from .united_indexes import BranchOrder
+
+HEADS_MAX = 1_024
+"""The pairs that a query keeps (P12). More than a page has, because beyond them it must seek in all ranges again."""
+
+CHUNK_MAX = 32
+"""A range that keeps coming first is read in chunks that double up to this size."""
+
+SEEKS_PER_PAGE_MAX = 50_000
+"""After so many, a page ends early rather than seek in all ranges again."""
+
+_pair_of = itemgetter(0)
 
 
-def first_merged_pairs(
-    view: EngineView, groups: Sequence[int], spec: QuerySpec
-) -> Sliced[tuple[list[GroupPair], int, bytes]]:
-    """`first_pairs` for a query with `merged_fields`. Each range is read only as far as it may still contribute."""
-    found: list[GroupPair] = []
-    examined = 0
-    until = b""
-    wanted = spec.source.bounds
-    examined_max = max(1, spec.limits.examined_max // len(spec.source.ranges))
-    for whole in spec.source.ranges:
-        leading = leading_fields(whole.start, spec.source.merged_fields)
-        end = min(whole.end, leading + wanted.end) if wanted.end else whole.end
-        bounds = Bounds(max(whole.start, leading + wanted.start), end)
-        if bounds.start >= bounds.end:
-            continue
-        part = spec.with_source(bounds=bounds, ranges=()).with_limits(examined_max=examined_max)
-        pairs, read, stopped_at = yield from first_pairs(view, groups, part)
-        examined += read
-        # A record that has several of the leading values has the same pair in their ranges.
-        merged = dict([*found, *((pair[len(leading) :], group) for pair, group in pairs)])
-        if stopped_at:
-            until = stopped_at[len(leading) :]
-            wanted = _up_to(wanted, until, spec)
-        found = sorted((each for each in merged.items() if _is_within(each[0], wanted)), reverse=spec.source.descending)
-        if len(found) > spec.limits.matches_max:
-            del found[spec.limits.matches_max + 1 :]
-            until = b""
-            wanted = _up_to(wanted, found[-1][0], spec)
-        yield range_work(groups, read + len(found))
-    return found, examined, until
+class Strand(NamedTuple):
+    """One range. Its entries begin with `before`, and the rests are within `rests`. Their `order` gives the pairs."""
+
+    before: bytes
+    rests: Bounds
+    order: BranchOrder | None
 
 
-def _up_to(bounds: Bounds, last: bytes, spec: QuerySpec) -> Bounds:
-    return Bounds(last, bounds.end) if spec.source.descending else Bounds(bounds.start, last + b"\x00")
+class Head(NamedTuple):
+    """A pair that was read. Unless `chunk` is 0, its strand must be read on from there, by so many."""
+
+    pair: bytes
+    group: int
+    strand: Strand
+    chunk: int
 
 
-def _is_within(pair: bytes, bounds: Bounds) -> bool:
-    return bounds.start <= pair and (not bounds.end or pair < bounds.end)
+class MergedRanges:
+    """The pairs of one page. It seeks once in each range of each group, and reads on only in those that come first."""
+
+    def __init__(self, *, view: EngineView, groups: Sequence[int], spec: QuerySpec) -> None:
+        self._view = view
+        self._groups = groups
+        self._source = spec.source
+        self._prefixes = {group: prefix(Kind.INDEX, group) for group in groups}
+        self._first_chunk = min(CHUNK_MAX, 1 + 2 * spec.limits.matches_max // (len(groups) * len(spec.source.ranges)))
+        self._heads: list[Head] = []
+        """In ascending order. With their strands they have all pairs up to the horizon."""
+        self._horizon = b""
+        """Empty if no head was dropped."""
+        self._wanted = spec.source.bounds
+        self._has_begun = False
+        self._last = b""
+        self._seeks = 0
+
+    def next_pairs(self, spec: QuerySpec) -> Sliced[tuple[list[GroupPair], int, bytes]]:
+        """As `first_pairs`, by the test and the limits of `spec`. Each call goes on behind the pairs of the last."""
+        if not self._has_begun:
+            self._has_begun = True
+            yield from self._seek_all()
+        descending = self._source.descending
+        found: list[GroupPair] = []
+        skipped = 0
+        while len(found) <= spec.limits.matches_max and (self._heads or self._horizon):
+            if not self._heads:
+                if self._seeks >= SEEKS_PER_PAGE_MAX:
+                    return found, len(found) + skipped, self._horizon
+                self._wanted = bounds_after(self._source.bounds, self._horizon, descending=descending)
+                self._horizon = b""
+                yield from self._seek_all()
+                continue
+            pair, group, strand, chunk = self._heads.pop(-1 if descending else 0)
+            if chunk:
+                yield self._read([strand], [group], bounds_after(self._wanted, pair, descending=descending), chunk)
+            if pair == self._last:  # a record that has several of the leading values has the same pair in their ranges
+                continue
+            self._last = pair
+            if selected_by_key([pair], 0, spec):
+                found.append((pair, group))
+            elif (skipped := skipped + 1) >= spec.limits.examined_max:
+                return found, len(found) + skipped, pair
+        return found, len(found) + skipped, b""
+
+    def _seek_all(self) -> Sliced[None]:
+        ranges = self._source.ranges
+        seeks = per_slice(SEEK_WORK)
+        for first_group in range(0, len(self._groups), seeks):
+            groups = self._groups[first_group : first_group + seeks]
+            step = seeks // len(groups)
+            for first in range(0, len(ranges), step):
+                strands = [self._strand_of(each) for each in ranges[first : first + step] if each.start < each.end]
+                yield self._read(strands, groups, self._wanted, self._first_chunk)
+
+    def _strand_of(self, bounds: Bounds) -> Strand:
+        source = self._source
+        start, end = bounds
+        if source.united:
+            order = BranchOrder(source.united[start[0] - 1], start[:1], source.order_fields)
+            start, end = start[1:], end[1:]
+            index, leading = order.branch.index, order.leading(start)
+        else:
+            order, index, leading = None, source.index, leading_fields(start, source.merged_fields)
+        # A range that has all rests ends behind its leading fields. No rest begins with two such bytes.
+        last = end[len(leading) :] if end.startswith(leading) else b"\xff\xff"
+        return Strand(escape(index.encode()) + leading, Bounds(start[len(leading) :], last), order)
+
+    def _read(self, strands: Sequence[Strand], groups: Sequence[int], wanted: Bounds, chunk: int) -> int:
+        """Adds the first `wanted` pairs of each strand in each group to the heads. Returns the work."""
+        begins = [self._prefixes[group] for group in groups]
+        within = [(strand, bounds) for strand in strands if (bounds := _entries_within(strand, wanted))]
+        ranges = [(begin + start, begin + end) for _, (start, end) in within for begin in begins]
+        scans = self._view.scan_keys(ranges, limit=chunk, reverse=self._source.descending)
+        self._seeks += len(ranges)
+        read = 0
+        for place in compress(count(), scans):
+            strand, group, keys = within[place // len(groups)][0], groups[place % len(groups)], scans[place]
+            for number, key in enumerate(keys, 1):
+                rest = key[PREFIX_BYTES + len(strand.before) :]
+                pair = rest if strand.order is None else strand.order.pair_of(rest)
+                next_chunk = min(2 * chunk, CHUNK_MAX) if number == chunk else 0
+                insort(self._heads, Head(pair, group, strand, next_chunk), key=_pair_of)
+            read += len(keys)
+        if len(self._heads) > HEADS_MAX:
+            self._drop_last_heads()
+        return (len(ranges) + len(strands)) * SEEK_WORK + read * 4 * PAIR_WORK
+
+    def _drop_last_heads(self) -> None:
+        if self._source.descending:
+            del self._heads[:-HEADS_MAX]
+            self._horizon = self._heads[0].pair
+            self._wanted = Bounds(self._horizon, self._wanted.end)
+        else:
+            del self._heads[HEADS_MAX:]
+            self._horizon = self._heads[-1].pair
+            self._wanted = Bounds(self._wanted.start, self._horizon + b"\x00")
+
+
+def _entries_within(strand: Strand, wanted: Bounds) -> Bounds | None:
+    """The index entries of a strand whose pairs are wanted. None if there can be none."""
+    start, end = wanted
+    if strand.order is not None:
+        start = strand.order.rest_at(start)
+        end = end and strand.order.rest_at(end)
+    start = max(start, strand.rests.start)
+    end = min(end, strand.rests.end) if end else strand.rests.end
+    return Bounds(strand.before + start, strand.before + end) if start < end else None

@@ -18,6 +18,7 @@ from typing import NamedTuple, TypeAlias
 from msgspec.structs import replace
 
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
+from ...api._internal.keys import prefix_end
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ...ring.hashing import hashed_part
@@ -27,6 +28,7 @@ from ..storage.keyspace import (
     END,
     PREFIX_BYTES,
     Bounds,
+    index_prefix,
     leading_fields,
     row_key,
     split_component,
@@ -35,7 +37,8 @@ from ..storage.keyspace import (
 from .encoding import ROW_HEAD_BYTES, split_indexes
 from .expiry import ReadTime
 from .projection import chosen_by, project_row
-from .query_spec import Edges, QuerySpec
+from .query_spec import Edges, QuerySpec, Source
+from .united_indexes import united_pairs
 
 CHUNK_SPARE = 3
 """Rows read from each group beyond its share of the page. Fewer cause more additional scans, more are often unused."""
@@ -83,6 +86,12 @@ EXPIRED_PER_PAGE_MAX = 2_000
 FILTERS_MAX = 8
 RANGES_MAX = 256
 """The combinations of values in a query and its conditions. Each one of the query costs a seek in each group."""
+
+LISTED_RANGES_MAX = 2_500
+"""The same for a planned query whose values no shorter list can stand for, as those of a feed."""
+
+COUNTED_SEEKS_MAX = 16_384
+"""A page of a count begins no further group after so many seeks."""
 
 INDEX_NAMES_PER_PAGE_MAX = 1_000
 """A count of all indexes, or by value, ends after the slice in which it has met this many names or values."""
@@ -162,7 +171,7 @@ def query_in_slices(
     """
     assert spec.limits.matches_max > 0, "a query for nothing"
     assert spec.test.filter is None, "the filter would be ignored"
-    assert not spec.source.merged_fields, "only a query with a filter merges ranges"
+    assert not spec.source.is_merged, "only a query with a filter merges ranges"
     if (
         len(groups) == 1
         and spec.result.with_records
@@ -293,7 +302,7 @@ def count_in_slices(
 ) -> Sliced[NodeCounts]:
     """Count the pairs of one group after the other.
 
-    Ends when `matches_max` pairs were examined, or too many bytes tested. The groups after that one have no count.
+    Ends when `matches_max` pairs were examined, or after too many seeks or tested bytes. Later groups have no count.
     """
     assert spec.limits.matches_max > 0, "a count of nothing"
     assert matching or spec.test.filter is None, "the filter would be ignored"
@@ -305,13 +314,13 @@ def count_in_slices(
         4 if spec.result.counted_fields or spec.source.all_indexes or spec.test.hash_tag else 1
     )
     chunk_max = 2 * per_slice(LOOKUP_WORK) if spec.test.where else per_slice(PAIR_WORK)
-    stored_ranges = [part.source.stored_ranges(groups) for part in spec.parts()]
-    for place, group in enumerate(groups):
+    parts = spec.source.ranges_in_order() if spec.source.ranges else [spec.source.bounds]
+    for group in groups[: -(-COUNTED_SEEKS_MAX // max(1, len(parts)))]:
         counted = 0
         indexes: list[IndexCount] = []
         values: Counter[bytes] = Counter()
-        for ranges in stored_ranges:
-            rest = ranges[place]
+        for whole in (yield from _occupied_ranges(view, group, spec.source, parts)):
+            rest = whole
             while True:
                 chunk = min(left, chunk_max)
                 (keys,) = view.scan_keys([rest], limit=chunk, reverse=spec.source.descending)
@@ -338,6 +347,21 @@ def count_in_slices(
         counts.append(GroupCount(group, counted, indexes=indexes or (), values=tuple(values.items())))
         names_left -= len(indexes) + len(values)
     return NodeCounts(counts, spec.limits.matches_max - left)
+
+
+def _occupied_ranges(view: EngineView, group: int, source: Source, parts: Sequence[Bounds]) -> Sliced[list[KeyRange]]:
+    """The stored ranges of the parts in a group. Of many most are empty, which is found faster for all together."""
+    count = per_slice(SEEK_WORK)
+    if len(parts) < count:
+        return [each for bounds in parts for each in replace(source, bounds=bounds).stored_ranges([group])]
+    begin = index_prefix(group, source.index)
+    occupied: list[KeyRange] = []
+    for first in range(0, len(parts), count):
+        some = parts[first : first + count]
+        ranges = [(begin + start, begin + end if end else prefix_end(begin)) for start, end in some]
+        occupied += compress(ranges, view.scan_keys(ranges, limit=1))
+        yield len(ranges) * SEEK_WORK
+    return occupied
 
 
 def entry_sizes(group: int, keys: Sequence[bytes]) -> list[IndexCount]:
@@ -575,6 +599,9 @@ def meets(group: int, row: bytes, where: Sequence[Edges]) -> bool:
 
 def is_first_entry(key: bytes, row: bytes, spec: QuerySpec) -> bool:
     """Whether a stored index key is that of the first selected entry of its row."""
+    if spec.source.united:
+        pairs = united_pairs(split_indexes(row[ROW_HEAD_BYTES:]), spec.source)
+        return bool(pairs) and key.startswith((max if spec.test.once_last else min)(pairs), spec.source.pair_offset())
     entries = [entry for entry in split_indexes(row[ROW_HEAD_BYTES:]) if bisect_right(spec.test.where[-1], entry) % 2]
     if spec.source.merged_fields:
         name = key[PREFIX_BYTES : spec.source.pair_offset()]

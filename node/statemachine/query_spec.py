@@ -19,6 +19,7 @@ from ..storage.engine import KeyRange
 from ..storage.keyspace import (
     AFTER_END,
     END,
+    NOTHING,
     PREFIX_BYTES,
     Bounds,
     Kind,
@@ -37,6 +38,18 @@ Edges: TypeAlias = Sequence[bytes]
 """The starts and ends of ranges, in ascending order. `Bounds` are those of one range."""
 
 
+class Branch(Struct, frozen=True):
+    """The part of an index that serves one branch of an `$or`. An order begins after its `merged_fields`."""
+
+    index: str
+    ranges: Sequence[Bounds]
+    is_compound: bool = False
+    merged_fields: int = 0
+    narrow_ranges: Sequence[Bounds] | None = None
+    """If known, those for a record whose entries all have one value in the field at `narrowed_place`."""
+    narrowed_place: int = 0
+
+
 class Source(Struct, frozen=True):
     """The pairs that are read (storage/keyspace.py), and their order. Those of NO_INDEX are the keys of records."""
 
@@ -53,6 +66,21 @@ class Source(Struct, frozen=True):
     """The ids that the gateway has assumed for declared indexes."""
     outdated_from: int = 0
     """A group whose catalog has this version, or a later one, sends that instead of an answer."""
+    united: Sequence[Branch] = ()
+    """If there are any, `index` and `ranges` stand for these together (united_indexes.py)."""
+    order_fields: int = 0
+    """Unless 0, the `united` indexes are merged in the order of so many fields."""
+
+    @property
+    def is_merged(self) -> bool:
+        return bool(self.merged_fields or self.order_fields)
+
+    def by_index(self) -> list["Source"]:
+        """Sources of stored indexes that together have the entries of this one, for united ones from its beginning."""
+        if not self.united:
+            return [self]
+        whole = replace(self, bounds=Bounds(b"", b""), united=(), order_fields=0)
+        return [replace(whole, index=each.index, ranges=each.ranges or [NOTHING]) for each in self.united]
 
     def stored_ranges(self, groups: Sequence[int]) -> list[KeyRange]:
         """The range of stored keys in each group."""
@@ -90,7 +118,10 @@ class RecordTest(Struct, frozen=True):
     where: Sequence[Edges] = ()
     """The record has an index entry within each item (`keyspace.entry_range`)."""
     once: bool = False
-    """A record matches only with its first entry in the last item of `where`, or with `once_last` its last."""
+    """A record matches only with its first entry in the last item of `where`, or with `once_last` its last.
+
+    For united indexes, that is the first of its `united_pairs`.
+    """
     once_last: bool = False
     filter: Filter | None = None
     """On the value of the record (filtered_queries.py)."""

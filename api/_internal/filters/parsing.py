@@ -30,11 +30,14 @@ from .conditions import Compare, Condition, ElementMatch, Exists, Not, OneOf, Or
 from .documents import FieldReader
 from .evaluation import FlatTest, Test, compiled, compiled_flat, undecided
 
-FILTER_BYTES_MAX = 64 * KIB
+FILTER_BYTES_MAX = 128 * KIB
 CONDITIONS_MAX = 200
 """The operators of a filter, of which each value of `$all` is one."""
-OPERANDS_MAX = 2_000
-"""The values of a filter, also those within arrays and objects."""
+OPERANDS_MAX = 2_500
+"""The values of a filter, also those within arrays and objects. So many UUIDs fit into FILTER_BYTES_MAX."""
+SHORT_FILTER_BYTES_MAX = 64 * KIB
+SHORT_OPERANDS_MAX = 2_000
+"""The limits of version 0.3.0."""
 NAMED_ZONES_MAX = 8
 """The different names of zones in a filter. Each may have to be read from a file."""
 
@@ -63,6 +66,8 @@ class Filter:
     reader: FieldReader = field(compare=False, repr=False)
     transitions_bytes: int = field(compare=False, repr=False)
     """How much of `text` is the transitions of zones with a name."""
+    is_long: bool = field(compare=False, repr=False)
+    """Whether it is beyond the limits of version 0.3.0."""
 
     @cached_property
     def test(self) -> Test:
@@ -146,7 +151,8 @@ def _parse(text: str) -> Filter:
         raise _too_large()
     first_names = frozenset([path[:1] for path in paths_of(root)])
     reader = _shared_reader(first_names) if len(canonical) <= 2 * KIB else FieldReader(first_names)
-    return Filter(canonical.decode(), root, reader, parser.transitions_bytes)
+    is_long = len(canonical) > SHORT_FILTER_BYTES_MAX or parser.operands > SHORT_OPERANDS_MAX
+    return Filter(canonical.decode(), root, reader, parser.transitions_bytes, is_long)
 
 
 # Making a decoder takes longer than all the rest, and filters that differ only in their values can share one.
@@ -211,7 +217,7 @@ class ConditionParser:
 
     def __init__(self) -> None:
         self._conditions = 0
-        self._operands = 0
+        self.operands = 0
         self._named_zones: set[str] = set()
         self.transitions_bytes = 0
 
@@ -286,8 +292,8 @@ class ConditionParser:
         return ElementMatch(path, self.of_filter(written))
 
     def operand(self, written: Any) -> Operand:
-        self._operands += 1
-        if self._operands > OPERANDS_MAX:
+        self.operands += 1
+        if self.operands > OPERANDS_MAX:
             raise invalid_filter(f"a filter has at most {OPERANDS_MAX} values")
         if isinstance(written, list):
             return Operand(tuple(map(self._inner_operand, written)))

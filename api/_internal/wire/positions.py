@@ -8,27 +8,41 @@ from typing import Annotated, TypeAlias, TypeVar
 
 import msgspec
 
+from ...proto.ringhold.v1.kv_pb2 import PageShare
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from . import page_token
 from .merge import Page
 
 Position = TypeVar("Position")
 Natural: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
+Choice: TypeAlias = Natural | Annotated[tuple[Natural, ...], msgspec.Meta(min_length=1, max_length=128)]
+"""Identifies the index of a Query, or that of each branch of an `$or`. It is 0 for a scan."""
 
 POSITION_BYTES_MAX = 1024 * 1024
 """Room for an aggregate's longest key from each of 250 nodes. A larger position is not decoded (P8)."""
 
 
 class Cursor(msgspec.Struct, array_like=True, frozen=True):
-    """The position of a Query. `choice` identifies its index, and is 0 for a scan.
+    """The position of a Query.
 
     `edge` is the index position at which the next page begins, and empty at the beginning of the query. For a count,
     it holds the count's page token.
     """
 
-    choice: Natural | None = None
+    choice: Choice | None = None
     edge: bytes = b""
     is_backward: bool = False
+
+
+def choice_in(share: PageShare) -> Choice:
+    return tuple(share.branch_choices[:]) or share.choice
+
+
+def set_choice(share: PageShare, choice: Choice) -> None:
+    if isinstance(choice, tuple):
+        share.branch_choices.extend(choice)
+    else:
+        share.choice = choice
 
 
 def criteria_checksum(

@@ -247,8 +247,9 @@ def value_counts_view(counts: Sequence["ValueCount"]) -> OutputView:
 
 def query_explanation_view(explained: "QueryExplanation", *, is_chosen: bool = False) -> OutputView:
     """`is_chosen` says that the cluster has chosen the index, or a scan."""
-    rows = [("index", printable(explained.index.encode()) or "none, a scan")] if is_chosen else []
-    if explained.index or not is_chosen:
+    names = ", ".join(printable(each.encode()) for each in explained.indexes or [explained.index])
+    rows = [("index", names or "none, a scan")] if is_chosen else []
+    if (explained.index or not is_chosen) and len(explained.indexes) < 2:
         rows.append(("fields", ", ".join(explained.fields) or "not declared"))
     rows += [
         ("route", explained.route.lower().replace("_", " ")),

@@ -106,6 +106,7 @@ class ModelFilter:
         self._test = whole.test
         self._readings = whole.test, whole.as_shown or whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
+        self._unwidened = whole.as_written
         self.written = whole.sent
         self.doubts = whole.doubts
         if not self._is_within_limits(whole.sent):
@@ -210,11 +211,12 @@ class ModelFilter:
         self.doubts = None
 
     def _is_within_limits(self, written: Written) -> bool:
+        """Below feature level 4 the limits are lower, and what the client adds must not exceed them."""
         try:
-            text_of(all_of([written, self._further]))
+            is_long = parse_filter(text_of(all_of([written, self._further]))).is_long
         except InvalidRequest:
             return False
-        return True
+        return not is_long or written == self._unwidened or self._as_written.is_long
 
     def holds_for(self, value: Any, key: bytes) -> bool:
         """For the object of the record with this whole key."""

@@ -15,7 +15,7 @@ from ..._internal.wire import page_token
 from ..._internal.wire.joined_pages import Member, joined_request, member_of
 from ..._internal.wire.joining import Party, Shape, observe
 from ..._internal.wire.merge import VALUE_END, InvalidAnswer, Match, NodeMatches, matches_in, merge_page
-from ..._internal.wire.positions import Cursor, edge_after, is_descending, token_of
+from ..._internal.wire.positions import Cursor, choice_in, edge_after, is_descending, token_of
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import TRANSIENT_ERRORS, ClusterMismatch, InDoubt, Reason, RingholdError
 from ...proto.ringhold.v1 import kv_pb2
@@ -258,7 +258,8 @@ def _merge_planned(
 ) -> MergedPage | None:
     """Each leader has planned for itself, so they may have chosen different indexes while one is built."""
     first = shares[0].share
-    if len({each.share.choice for each in shares}) > 1:
+    choice, *others = {choice_in(each.share) for each in shares}
+    if others:
         return None
     response.first_page_token = shares[0].first_page_token
     matches: Sequence[Match] = ()
@@ -272,10 +273,10 @@ def _merge_planned(
         except InvalidAnswer:
             return None
         matches, edge = page.matches, edge_after(page, descending=descending)
-        if not first.choice:  # the edge of a scan is a key
+        if not choice:  # the edge of a scan is a key
             edge = edge.removeprefix(VALUE_END)
     if edge:
-        response.next_page_token = token_of(Cursor(first.choice, edge), first.query_checksum)
+        response.next_page_token = token_of(Cursor(choice, edge), first.query_checksum)
     return response, matches
 
 

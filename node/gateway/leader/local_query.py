@@ -31,6 +31,7 @@ from ...statemachine.filtered_queries import filtered_count, filtered_query
 from ...statemachine.queries import GroupCount, NodeCounts, ReadTimes, RowsDamaged, count_in_slices, query_in_slices
 from ...statemachine.query_spec import QuerySpec
 from ...statemachine.records import RecordStateMachine
+from ...statemachine.united_indexes import read_as_one
 from ...storage.checksums import Damaged
 from ...storage.engine import EngineView, ViewClosed
 from .kept_views import KeptViews
@@ -333,7 +334,7 @@ class LocalQueries:
                     spec, pause = replace(spec, announce=page.announce), page.pause
                 if self._replica_set.engine.is_one_tree and self._groups.seek_warming.needs_keys():
                     await self._warm_seeks(groups, spec, until)
-                steps = steps_of(view, groups, spec, viewed.times, until)
+                steps = steps_of(read_as_one(view, spec.source), groups, spec, viewed.times, until)
                 result: Any = await with_pauses(steps, pause=pause, large_turns=self._large_turns, until=until)
                 if spec.result.aggregate is not None:
                     part, counts, examined = result
@@ -354,7 +355,9 @@ class LocalQueries:
 
     async def _warm_seeks(self, groups: Sequence[int], spec: QuerySpec, until: float) -> None:
         """Warm the place at which the query begins in each group."""
-        ranges = [each for first in spec.parts()[:1] for each in first.source.stored_ranges(groups)]
+        source = spec.source.by_index()[0]
+        firsts = source.ranges_in_order()[:1] if source.ranges else [source.bounds]
+        ranges = [each for first in firsts for each in replace(source, bounds=first).stored_ranges(groups)]
         if cold_keys := self._groups.seek_warming.cold_keys(
             [end if spec.source.descending else start for start, end in ranges]
         ):

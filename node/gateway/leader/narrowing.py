@@ -17,6 +17,7 @@ from ...statemachine.array_fields import field_number
 from ...statemachine.catalog import Outline
 from ...statemachine.queries import RANGES_MAX
 from ...statemachine.query_spec import QuerySpec, Source
+from ...statemachine.united_indexes import united_ranges
 from ...storage.keyspace import AFTER_END, END, ESCAPED_NULL, NOTHING, Bounds, escape, escaped_fields, leading_fields
 from ..queries.field_bounds import ANY_VALUE, Scope, Values
 from ..queries.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_values_at
@@ -35,6 +36,8 @@ def narrowed(
 ) -> Sliced[QuerySpec]:
     """`array_fields` are those of all groups, each of which has the query's index as the `outline` has it."""
     source = spec.source
+    if outline is not None and source.united:
+        return _with_narrow_branches(spec, outline, array_fields)
     if outline is None or (position := outline.declared.get(source.index)) is None:
         return spec
     definition = outline.definitions[position]
@@ -44,7 +47,7 @@ def narrowed(
     if spec.test.filter is None or definition.rules == FIRST_RULES or not places:
         return spec
     ranges = source.ranges or [source.bounds]
-    fixed = min([_fixed_fields(each, len(definition.fields)) for each in ranges])
+    fixed = yield from _fixed_in_all(ranges, len(definition.fields))
     if not source.merged_fields <= fixed <= places[-1]:
         return spec
     root = Scope().within(spec.test.filter.root)
@@ -52,15 +55,28 @@ def narrowed(
     for place in places:
         if place >= fixed and (values := (yield from sole_values_at(definition, place, root))) is not None:
             allowed[place] = values
-    if fixed in allowed and len(ranges) * allowed[fixed].count <= RANGES_MAX:
-        cut = _cut(ranges, definition, fixed, allowed.pop(fixed))
-        yield VALUE_WORK_BYTES * len(cut)
-        spec = _with_ranges(spec, cut)
+    if fixed in allowed and len(ranges) * allowed[fixed].count <= max(RANGES_MAX, len(ranges)):
+        spec = _with_ranges(spec, (yield from _cut(ranges, definition, fixed, allowed.pop(fixed))))
     if len(definition.fields) > 1 and (tests := _field_tests(allowed, source)):
         spec = spec.with_test(
             entries=partial(_may_match, _needle(allowed), tests, COMPOUND if source.merged_fields else b"")
         )
     return spec
+
+
+def _with_narrow_branches(
+    spec: QuerySpec, outline: Outline, array_fields: Collection[frozenset[int] | None]
+) -> QuerySpec:
+    """The gateway has made the narrow ranges, because they also decide at which of its entries a record matches."""
+    ranges = []
+    for branch in spec.source.united:
+        position = outline.declared.get(branch.index)
+        if position is None or branch.narrow_ranges is None:
+            ranges.append(branch.ranges)
+            continue
+        places = _single_places(outline.definitions[position], outline.ids[position], array_fields)
+        ranges.append(branch.narrow_ranges if branch.narrowed_place in places else branch.ranges)
+    return spec.with_source(ranges=united_ranges(ranges))
 
 
 def _single_places(
@@ -74,6 +90,14 @@ def _single_places(
         if known:
             places = [place for place in places if field_number(index_id, place) not in known]
     return places
+
+
+def _fixed_in_all(ranges: Sequence[Bounds], fields: int) -> Sliced[int]:
+    fixed = fields
+    for each in ranges:
+        fixed = min(fixed, _fixed_fields(each, fields))
+        yield VALUE_WORK_BYTES
+    return fixed
 
 
 def _fixed_fields(bounds: Bounds, fields: int) -> int:
@@ -93,7 +117,7 @@ def _fixed_fields(bounds: Bounds, fields: int) -> int:
     return fields
 
 
-def _cut(ranges: Sequence[Bounds], definition: IndexDefinition, place: int, values: Values) -> list[Bounds]:
+def _cut(ranges: Sequence[Bounds], definition: IndexDefinition, place: int, values: Values) -> Sliced[list[Bounds]]:
     """The parts of the ranges that have these values at `place`. In each range, the fields before it are fixed."""
     as_first_field = bounds_of_field(values, is_compound=len(definition.fields) > 1)
     cut = []
@@ -103,6 +127,7 @@ def _cut(ranges: Sequence[Bounds], definition: IndexDefinition, place: int, valu
             leading = leading_fields(start, place)
             parts = [Bounds(leading + low[len(COMPOUND) :], leading + high[len(COMPOUND) :]) for low, high in parts]
         cut += [Bounds(max(start, low), min(end or high, high)) for low, high in parts]
+        yield VALUE_WORK_BYTES * len(parts)
     return [each for each in cut if each.start < each.end]
 
 

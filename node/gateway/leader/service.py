@@ -48,8 +48,9 @@ from ...statemachine.operations import (
 )
 from ...statemachine.patches import check_requested, decode_edited, decode_filtered, decode_relation
 from ...statemachine.projection import PATHS_MAX
-from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
+from ...statemachine.queries import FILTERS_MAX, LISTED_RANGES_MAX
 from ...statemachine.query_spec import AggregateSpec, CountProgress, Output, PageLimits, QuerySpec, RecordTest, Source
+from ...statemachine.united_indexes import united_ranges
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
 from ..routing.commit_timer import time_out
@@ -58,6 +59,7 @@ from ..routing.journeys import MICROS_PER_S, micros, slowest_stages
 from ..routing.router import call_when_done, read_waiting, warm_records
 from .local_history import LocalHistory
 from .local_query import LocalQueries
+from .sent_branches import bounds_in, branches_of
 
 MATCHES_MAX = 100_000
 BYTES_MAX = 64 * MIB
@@ -242,13 +244,13 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         raise RingholdError("UNKNOWN_REQUEST", "the query has an invalid limit")
     if len(set(groups := request.groups[:])) < len(groups):
         raise RingholdError("UNKNOWN_REQUEST", "the query names a group twice")
-    if not request.once <= len(request.where) <= FILTERS_MAX + 1 or (
+    if not (request.once and not request.united) <= len(request.where) <= FILTERS_MAX + 1 or (
         request.all_indexes and (request.index or request.filter or not request.count_only)
     ):
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid conditions")
     if request.key_prefixes and not request.index:
         raise RingholdError("UNKNOWN_REQUEST", "only the entries of an index are selected by prefixes of keys")
-    if len(request.ranges) > RANGES_MAX or request.counted_fields > FIELDS_MAX:
+    if len(request.ranges) > LISTED_RANGES_MAX or request.counted_fields > FIELDS_MAX:
         raise RingholdError("UNKNOWN_REQUEST", "the query has too many ranges or fields")
     if not request.index and (request.ranges or (request.hash_tag and not request.filter) or request.counted_fields):
         raise RingholdError("UNKNOWN_REQUEST", "a scan has no ranges, hash tag or fields")
@@ -258,12 +260,15 @@ def query_spec(request: QueryRequest) -> QuerySpec:
         raise RingholdError("UNKNOWN_REQUEST", "the query can't merge these ranges")
     if len(request.fields) > PATHS_MAX or any(len(path) > PATH_BYTES_MAX for path in request.fields):
         raise RingholdError("UNKNOWN_REQUEST", "the query has invalid paths")
+    united = branches_of(request) if request.united or request.order_fields else ()
     return QuerySpec(
         source=Source(
             index=request.index,
             bounds=Bounds(request.start, request.end),
             descending=request.descending,
-            ranges=[Bounds(each.start, each.end) for each in request.ranges],
+            ranges=united_ranges(each.ranges for each in united) if united else bounds_in(request.ranges),
+            united=united,
+            order_fields=request.order_fields,
             declared=dict(request.declared),
             merged_fields=request.merged_fields,
             outdated_from=request.outdated_from,

@@ -30,6 +30,7 @@ from ...statemachine.queries import GroupCount, IndexCount
 from ...statemachine.query_spec import QuerySpec
 from ..gathering import Gathering, GatheringRoom
 from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms
+from ..leader.sent_branches import add_ranges
 from ..records import incomplete_error, is_stale
 from ..routing.failures import UNANSWERED
 from ..routing.lost_groups import LostReplicas, no_healthy_replica
@@ -219,7 +220,7 @@ class PageQuestion(Question):
         ):
             query.fields.extend(spec.result.fields)
             query.once = spec.test.once
-            query.ranges.extend([EntryRange(start=start, end=end) for start, end in spec.source.ranges])
+            add_ranges(query, spec.source)
             query.declared.update(spec.source.declared)
             query.hash_tag, query.counted_fields = spec.test.hash_tag, spec.result.counted_fields
         if spec.test.filter is not None:

@@ -3,7 +3,11 @@
 from ....api._internal.indexes.time_zones import abbreviated
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
+from ...runtime.slices import with_pauses
 from .coverage import GatheredPage
+from .criteria_plans import QueryPlan
+from .field_bounds import Scope
+from .index_advice import advice_on
 from .selected import Selection
 
 
@@ -14,6 +18,16 @@ def explained(selection: Selection) -> kv_pb2.QueryExplanation:
     explanation.fields.extend([abbreviated(str(each)) for each in plan.definition.fields] if plan.definition else ())
     explanation.route = explanation.ROUTE_ONE_PARTITION if selection.has_tag else explanation.ROUTE_ALL_PARTITIONS
     return explanation
+
+
+async def explain_choice(explanation: kv_pb2.QueryExplanation, planned: QueryPlan, *, is_narrowed: bool) -> None:
+    """The indexes of a query with criteria, and how it could read less."""
+    explanation.indexes.extend(planned.plan.declared)
+    explanation.index = next(iter(planned.plan.declared), "")
+    advice = [await with_pauses(planned.why_no_index())] if planned.why_no_index else []
+    if planned.access is not None and not is_narrowed:
+        advice.append(advice_on(planned.access, Scope().within(planned.filter.root)))
+    explanation.advice = abbreviated(". ".join(filter(None, advice)))
 
 
 def explain_gathering(

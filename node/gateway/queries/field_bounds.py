@@ -24,7 +24,7 @@ from ....api._internal.keys import prefix_end
 from ....api._internal.values.comparisons import Operand, Operator
 from ....api._internal.values.paths import Path, position_of
 from ....api.errors import InvalidRequest
-from ...statemachine.queries import RANGES_MAX
+from ...statemachine.queries import LISTED_RANGES_MAX
 
 Span: TypeAlias = tuple[bytes, bytes]
 """The encoded values with start <= value < end."""
@@ -88,7 +88,8 @@ class Scope:
     """Conditions that all hold for the record, or for one element of the array at the path `base`.
 
     `absent` and `present` are the whole paths that `$exists` speaks of, here or in a scope around this one.
-    `reads_positions` says that the index does so, which helps only outside of `$elemMatch`.
+    `reads_positions` says that the index does so, which helps only outside of `$elemMatch`. More than `ranges_max`
+    values bound nothing.
     """
 
     parts: Sequence[Condition] = ()
@@ -96,6 +97,7 @@ class Scope:
     absent: frozenset[Path] = frozenset()
     present: frozenset[Path] = frozenset()
     reads_positions: bool = False
+    ranges_max: int = LISTED_RANGES_MAX
 
     def within(self, condition: Condition, path: Path = ()) -> "Scope":
         """The scope of a condition in this one, which concerns an element of the array at `path` if that is given."""
@@ -104,7 +106,8 @@ class Scope:
         negated = [each.part for each in parts if isinstance(each, Not)]
         absent = {base + each.path for each in negated if isinstance(each, Exists)}
         present = {base + each.path for each in parts if isinstance(each, Exists)}
-        return Scope(parts, base, self.absent | absent, self.present | present, self.reads_positions and not base)
+        reads_positions = self.reads_positions and not base
+        return Scope(parts, base, self.absent | absent, self.present | present, reads_positions, self.ranges_max)
 
     def has_no_elements(self, path: Path) -> bool:
         return (*path, "0") in self.absent
@@ -138,7 +141,7 @@ def sole_values_of(field: IndexField, scope: Scope, *, is_first: bool) -> Values
     """
     found = _of_each_condition(field, scope, partial(sole_values_of, is_first=is_first))
     found = [each for each in found if not (is_first and each.has_null)]
-    return reduce(_intersection, found) if found else None
+    return reduce(intersection, found) if found else None
 
 
 def _of_each_condition(
@@ -150,13 +153,13 @@ def _of_each_condition(
     for part in scope.parts:
         values = None
         if isinstance(part, Or):
-            values = _of_any([of_inner(field, scope.within(each)) for each in part.parts])
+            values = _of_any([of_inner(field, scope.within(each)) for each in part.parts], scope)
         elif isinstance(part, ElementMatch):
             values = of_inner(field, scope.within(part.condition, part.path))
         elif isinstance(part, Compare | OneOf | Prefix) and _reads(field, path := scope.base + part.path, scope):
             values = values_of_comparison(field, part, scope)
             if values is not None and scope.is_single(path):
-                values = _intersection(values, of_single_value.get(path, values))
+                values = intersection(values, of_single_value.get(path, values))
                 of_single_value[path] = values
         if values is not None:
             found.append(values)
@@ -229,7 +232,7 @@ def values_of_comparison(
         is_null_stored &= _reads(field, condition.path, replace(scope, reads_positions=False))
     if not is_null_stored and any(each.value is None for each in operands):
         return None
-    return _of_any([_of_operand(field, operator, each) for each in operands])
+    return _of_any([_of_operand(field, operator, each) for each in operands], scope)
 
 
 def _with_prefix(field: IndexField, operand: Operand) -> Values | None:
@@ -324,14 +327,14 @@ def _between(start: bytes, end: bytes) -> Values:
     return Values(((start, end),)) if start < end else NO_VALUE
 
 
-def _of_any(alternatives: Sequence[Values | None]) -> Values | None:
+def _of_any(alternatives: Sequence[Values | None], scope: Scope) -> Values | None:
     if len(alternatives) == 1:
         return alternatives[0]
     known = [each for each in alternatives if each is not None]
     if len(known) < len(alternatives):
         return None
     union = _union(known)
-    return union if union.count <= RANGES_MAX else Values(ANY_VALUE.spans, union.has_null)
+    return union if union.count <= scope.ranges_max else Values(ANY_VALUE.spans, union.has_null)
 
 
 def _union(alternatives: Sequence[Values]) -> Values:
@@ -348,7 +351,7 @@ def _joined(spans: Iterable[Span]) -> tuple[Span, ...]:
     return tuple(joined)
 
 
-def _intersection(one: Values, other: Values) -> Values:
+def intersection(one: Values, other: Values) -> Values:
     spans: list[Span] = []
     left = list(one.spans)
     right = list(other.spans)

@@ -16,15 +16,13 @@ from ....api._internal.indexes.index_values import EXPONENT_MAX
 from ....api._internal.slicing import Sliced
 from ....api._internal.values.comparisons import Operand, kind_of
 from ....api.limits import KIB
-from .field_bounds import Scope, values_of_comparison
-from .index_choice import VALUE_WORK_BYTES, Access, Order, access_to, own_path, sole_values_at
+from .field_bounds import WHOLE_RECORD, Scope, values_of_comparison
+from .index_choice import VALUE_WORK_BYTES, Access, Order, Ranking, access_to, best_first, own_path, ranked_within
+from .index_unions import ServedBranch, UnionSearch, parts_of
 
 FILTER_SHAPES_MAX = 512
 SHAPED_FILTER_BYTES_MAX = 2 * KIB
 """A program has few shapes of filters. With more, the oldest is forgotten. Larger filters are planned each time."""
-
-Ranking = list[tuple[int, Access]]
-"""Indexes that serve, the best first, each with its position among the candidates."""
 
 
 class ShapePlan(NamedTuple):
@@ -45,21 +43,43 @@ class FilterShapes:
 
     def __init__(self) -> None:
         self._plans: dict[Hashable, ShapePlan] = {}
+        self._without_union: set[Hashable] = set()
+
+    def union(
+        self, candidates: Sequence[IndexDefinition], wanted: Filter, order: Order, rival: Access | None
+    ) -> Sliced[list[ServedBranch]]:
+        """As `UnionSearch.best`. It remembers where the rival has won: a model has an `$or` for each default."""
+        search = UnionSearch(candidates=candidates, wanted=wanted, order=order)
+        if rival is None or len(wanted.text) > SHAPED_FILTER_BYTES_MAX or any(each.filter for each in candidates):
+            return (yield from search.best(rival))
+        key = tuple([each.stored_name for each in candidates]), shape_of(wanted.root), order, rival.strength
+        if key in self._without_union:
+            return []
+        if not (union := (yield from search.best(rival))):
+            if len(self._without_union) >= FILTER_SHAPES_MAX:
+                self._without_union.clear()
+            self._without_union.add(key)
+        return union
 
     def ranking(
-        self, ids: Hashable, candidates: Sequence[IndexDefinition], wanted: Filter, order: Order
+        self,
+        ids: Hashable,
+        candidates: Sequence[IndexDefinition],
+        wanted: Filter,
+        order: Order,
+        outer: Scope = WHOLE_RECORD,
     ) -> Sliced[Ranking]:
         """As `ranked`, but it may leave out indexes that can't be the best. `ids` stands for the candidates."""
         if len(wanted.text) > SHAPED_FILTER_BYTES_MAX:
-            return (yield from ranked(candidates, wanted, order))
-        key = ids, shape_of(wanted.root), order
-        if (plan := self._plans.get(key)) is not None and (access := (yield from _bound(plan, wanted, order))):
+            return (yield from ranked(candidates, wanted, order, outer))
+        key = ids, shape_of(wanted.root), order, outer.ranges_max
+        if (plan := self._plans.get(key)) is not None and (access := (yield from _bound(plan, wanted, order, outer))):
             if not plan.rivals:
                 return [(plan.position, access)]
-            root = Scope().within(wanted.root)
-            rivals = yield from _serving(candidates, plan.rivals, root, order)
-            return (yield from _best_first([(plan.position, access), *rivals], root))
-        found = yield from ranked(candidates, wanted, order)
+            root = outer.within(wanted.root)
+            rivals = yield from ranked_within(candidates, plan.rivals, root, order)
+            return (yield from best_first([(plan.position, access), *rivals], root))
+        found = yield from ranked(candidates, wanted, order, outer)
         if len({access.fields_of(order) for _, access in found}) == 1:  # else the call scans or fails
             if len(self._plans) >= FILTER_SHAPES_MAX:
                 del self._plans[next(iter(self._plans))]
@@ -67,33 +87,10 @@ class FilterShapes:
         return found
 
 
-def ranked(candidates: Sequence[IndexDefinition], wanted: Filter, order: Order) -> Sliced[Ranking]:
-    root = Scope().within(wanted.root)
-    return (yield from _best_first((yield from _serving(candidates, range(len(candidates)), root, order)), root))
-
-
-def _serving(
-    candidates: Sequence[IndexDefinition], positions: Sequence[int], root: Scope, order: Order
+def ranked(
+    candidates: Sequence[IndexDefinition], wanted: Filter, order: Order, outer: Scope = WHOLE_RECORD
 ) -> Sliced[Ranking]:
-    found = []
-    for position in positions:
-        access = yield from access_to(candidates[position], root, order)
-        if access is not None:
-            found.append((position, access))
-    return found
-
-
-def _best_first(found: Ranking, root: Scope) -> Sliced[Ranking]:
-    """A range counts with the bounds that leaders use where the field has no arrays."""
-    if len(found) < 2:
-        return found
-    ranks = {}
-    for position, access in found:
-        *leading, last = access.selected
-        sole = None if last.are_points else (yield from sole_values_at(access.definition, len(leading), root))
-        counted = last if sole is None or sole.are_points else sole
-        ranks[position] = access._replace(selected=(*leading, counted)).rank()
-    return sorted(found, key=lambda each: ranks[each[0]])
+    return ranked_within(candidates, range(len(candidates)), outer.within(wanted.root), order)
 
 
 def shape_of(condition: Condition) -> Hashable:
@@ -127,10 +124,6 @@ def _kind(operand: Operand) -> Hashable:
     return kind_of(operand) if is_usual else operand
 
 
-def _parts_of(wanted: Filter) -> Sequence[Condition]:
-    return wanted.root.parts if isinstance(wanted.root, And) else (wanted.root,)
-
-
 def _plan_of(position: int, best: Access, candidates: Sequence[IndexDefinition], wanted: Filter) -> ShapePlan:
     names = {path[0] for path in paths_of(wanted.root)}
     rivals = [at for at, each in enumerate(candidates) if at != position and _depends_on_values(each, names)]
@@ -148,7 +141,7 @@ def _sources_of(access: Access, wanted: Filter) -> list[int]:
     definition = access.definition
     if definition.filter is not None or definition.has_positions or any(it.has_substitutes for it in definition.fields):
         return []
-    parts = _parts_of(wanted)
+    parts = parts_of(wanted.root)
     # Of a negation the planner reads only which paths are absent, and that belongs to the shape.
     names = [set() if isinstance(part, Not) else {path[0] for path in paths_of(part)} for part in parts]
     sources = []
@@ -166,13 +159,13 @@ def _sources_of(access: Access, wanted: Filter) -> list[int]:
     return sources
 
 
-def _bound(plan: ShapePlan, wanted: Filter, order: Order) -> Sliced[Access | None]:
+def _bound(plan: ShapePlan, wanted: Filter, order: Order, outer: Scope) -> Sliced[Access | None]:
     """The best index of a plan with the operands of another filter. None unless it serves these as well."""
     best = plan.best
     if not plan.sources:
-        access = yield from access_to(best.definition, Scope().within(wanted.root), order)
+        access = yield from access_to(best.definition, outer.within(wanted.root), order)
         return access if access is not None and access.rank() == plan.rank else None
-    parts = _parts_of(wanted)
+    parts = parts_of(wanted.root)
     selected = []
     for field, number, before in zip(best.definition.fields, plan.sources, best.selected, strict=False):
         part = parts[number]

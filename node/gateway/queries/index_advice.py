@@ -5,17 +5,22 @@ import re
 import shlex
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
-from ....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, OneOf, Or, Prefix
+from ....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, OneOf, Or, Prefix, paths_of
+from ....api._internal.filters.parsing import Filter
 from ....api._internal.indexes.conversions import Conversion
-from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, POSITION_RULES, IndexDefinition
+from ....api._internal.indexes.index_definitions import FIELDS_MAX, FIRST_RULES, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField, PathStep
 from ....api._internal.indexes.time_zones import abbreviated
 from ....api._internal.slicing import Sliced
-from ....api._internal.values.paths import VALUES_LEVEL, Path, escaped_name, path_text
+from ....api._internal.values.paths import Path, escaped_name, path_text
 from ....api.errors import InvalidRequest, Reason, format_key
+from ...statemachine.levels import UNIONS_LEVEL
 from .field_bounds import ANY_VALUE, Scope, Values, values_of
-from .index_choice import Access, Order, access_to, has_own_filter, own_path
+from .index_choice import CONDITION_WORK_BYTES, Access, Order, has_own_filter, own_path
+from .index_obstacles import gap_before_order, named, obstacle_of
+from .index_unions import UnionSearch, has_branches
 
 SUGGESTED_FROM_MAX = 16
 """So many fields of a filter are considered for an index."""
@@ -36,55 +41,123 @@ OPERANDS = {
 }
 
 
-def needs_index(
-    root: Scope, order: Order, prefix: bytes, definitions: Sequence[IndexDefinition]
-) -> Sliced[InvalidRequest]:
-    """The error for a query that none of the `definitions` serves. They are those that its user may know."""
+class Unserved(NamedTuple):
+    """A query that none of the `definitions` serves. They are those that its user may know."""
+
+    filter: Filter
+    order: Order
+    prefix: bytes
+    outer: Scope
+    definitions: Sequence[IndexDefinition]
+    has_unions: bool
+
+
+class Advice(NamedTuple):
+    """Sentences, and the fields of an index that would help."""
+
+    reasons: list[str]
+    fields: Sequence[IndexField] = ()
+
+    def creation(self, prefix: bytes) -> list[str]:
+        """It comes last, so that no full stop is copied with it."""
+        return [f"To create an index: {_command(self.fields, prefix)}"] if self.fields else []
+
+
+def needs_index(query: Unserved) -> Sliced[InvalidRequest]:
+    order, prefix = query.order, query.prefix
     if order.fields:
         problem = f"no index gives the order by {', '.join(map(str, order.fields))} for this filter"
     else:
         problem = f"no index serves the filter, so the query would read all records under {format_key(prefix)}"
-    root = replace(root, reads_positions=True)  # as a new index does
-    remedies = []
-    for definition in definitions:
-        if remedy := (yield from _remedy(definition, root, order, prefix)):
-            remedies.append(remedy)
-            break
+    advice = yield from _advice_for(query)
+    scanning = [] if order.fields else ["To read them all, give allow_scan"]
     details = {}
+    if advice.fields:
+        details["fields"] = abbreviated(json.dumps(list(map(str, advice.fields)), ensure_ascii=False))
+    message = ". ".join([problem, *advice.reasons, *scanning, *advice.creation(prefix)])
+    return InvalidRequest(Reason.INDEX_NEEDED, abbreviated(message), details)
+
+
+def why_scanned(query: Unserved) -> Sliced[str]:
+    advice = yield from _advice_for(query)
+    return ". ".join(["no index serves the filter", *advice.reasons, *advice.creation(query.prefix)])
+
+
+def _advice_for(query: Unserved) -> Sliced[Advice]:
+    """One index for the whole filter is better than one for each branch, so the branches come second."""
+    whole = yield from _advice_within(query.outer.within(query.filter.root), query)
+    if not has_branches(query.filter):
+        return whole
+    usable = [each for each in query.definitions if query.prefix.startswith(each.prefix) and each.rules > FIRST_RULES]
+    search = UnionSearch(candidates=usable, wanted=query.filter, order=query.order)
+    if (yield from search.best(None)) and not query.has_unions:
+        return Advice([f"The branches of $or can use different indexes from feature level {UNIONS_LEVEL} on"])
+    if search.obstacle:
+        return Advice([search.obstacle], whole.fields)
+    if search.unserved is None:
+        return whole
+    branch = yield from _advice_within(query.outer.within(search.unserved), query)
+    if not search.has_served and (whole.fields or whole.reasons) and not _has_own_fields(branch, whole, query.order):
+        return whole
+    paths = ", ".join(sorted(map(path_text, paths_of(search.unserved)))[:SUGGESTED_FROM_MAX]) or "no field"
+    return Advice(
+        [f"Each branch of $or needs an index, and the one on {paths} has none", *branch.reasons], branch.fields
+    )
+
+
+def _has_own_fields(branch: Advice, whole: Advice, order: Order) -> bool:
+    """Whether only the branches give values by which an index could find the records in their order."""
+    return bool(order.fields) and len(branch.fields) > len(whole.fields) == len(order.fields)
+
+
+def _advice_within(root: Scope, query: Unserved) -> Sliced[Advice]:
+    order, prefix, definitions = query.order, query.prefix, query.definitions
+    root = replace(root, reads_positions=True)  # as a new index does
     fields = yield from _suggested_fields(root, order)
     paths = list(map(own_path, fields))
     is_declared = any(list(map(own_path, each.fields))[: len(paths)] == paths for each in definitions)
-    is_suggested = fields and not (remedies and is_declared)
-    if is_suggested and not remedies and not _has_entry(fields[0], root):
-        remedies.append(_without_value(fields[0]))
-    if not remedies and (remedy := _missing_conversion(fields, root, order, prefix, definitions)):
-        remedies.append(remedy)
-    if not order.fields:
-        remedies.append("To read them all, give allow_scan")
-    if is_suggested:  # it comes last, so that no full stop is copied with it
-        details["fields"] = abbreviated(json.dumps(list(map(str, fields)), ensure_ascii=False))
-        remedies.append(f"To create an index: {_command(fields, prefix)}")
-    return InvalidRequest(Reason.INDEX_NEEDED, abbreviated(". ".join([problem, *remedies])), details)
-
-
-def _remedy(definition: IndexDefinition, root: Scope, order: Order, prefix: bytes) -> Sliced[str]:
-    """What stands between a query and an index that nearly serves it. Empty for any other index."""
-    name = format_key(definition.name.encode())
-    is_covering = prefix.startswith(definition.prefix)
-    if not is_covering and not definition.prefix.startswith(prefix):
-        return ""
-    rules = POSITION_RULES if definition.has_positions else definition.rules
-    if (yield from access_to(replace(definition, filter=None, rules=rules), root, order)) is None:
+    for definition in definitions:
+        if obstacle := (yield from obstacle_of(definition, root, order, prefix)):
+            return Advice([obstacle], () if is_declared else fields)
+    for definition in definitions:
         is_in_order = order.fields and order.place_in(definition) == 0 and has_own_filter(definition, root)
-        return f"Index {name} is in that order. {_without_value(definition.fields[0])}" if is_in_order else ""
-    if not is_covering:
-        return f"Index {name} has only the keys under {format_key(definition.prefix)}: give that prefix"
-    if definition.rules == FIRST_RULES:
-        return f"Index {name} has the rules of version 0.2.0, which skip some records: run `ringhold index rebuild`"
-    if definition.rules < rules and has_own_filter(definition, root):
-        return f"Index {name} reads no position in an array: at feature level {VALUES_LEVEL}, rebuild it"
-    if definition.filter is not None:
-        return f"Index {name} is partial: it serves if the filter contains {definition.filter.text}"
+        if is_in_order and not _has_entry(definition.fields[0], root):
+            reason = f"{named(definition)} is in that order. {_without_value(definition.fields[0])}"
+            return Advice([reason], () if is_declared else fields)
+    if fields and not _has_entry(fields[0], root):
+        reasons = [_without_value(fields[0])]
+    else:
+        reasons = [_missing_conversion(fields, root, order, prefix, definitions)]
+    for definition in definitions:
+        if prefix.startswith(definition.prefix) and (reason := (yield from _mismatch(definition, root, order))):
+            reasons = [reason, *reasons] if order.fields and not is_declared else [reasons[0] or reason]
+            break
+    return Advice(list(filter(None, reasons)), fields)
+
+
+def _mismatch(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[str]:
+    """Why an index does not serve although it has a field of the query. Empty if it has none."""
+    name, first = named(definition), definition.fields[0]
+    compared = {own_path(field): field for part in root.parts for field in _compared_fields(part, ())}
+    compared |= {own_path(field): field for field in order.fields if field.conversion}
+    yield CONDITION_WORK_BYTES * len(compared)
+    for field in definition.fields:
+        wanted = compared.get(own_path(field))
+        is_needed = field is first or own_path(field) in map(own_path, order.fields)
+        if is_needed and wanted and wanted.conversion not in (None, field.conversion):
+            has = f"as {field.conversion}" if field.conversion else "as it is stored"
+            return f"{name} has {field.path} {has}, and the query reads it as {wanted.conversion}"
+    if order.fields:
+        return (yield from gap_before_order(definition, root, order))
+    if own_path(first) in {root.base + path for part in root.parts for path in paths_of(part)}:
+        if any(isinstance(part, Or) and own_path(first) in paths_of(part) for part in root.parts):
+            return ""
+        return (
+            f"{name} begins with {first.path}, and needs a value, a list, a range or a prefix for it. It can't find "
+            "null, arrays or objects, and serves no other operator, such as $ne or $exists"
+        )
+    if any(own_path(field) in compared for field in definition.fields[1:]):
+        return f"{name} begins with {first.path}, on which the filter has no condition"
     return ""
 
 
@@ -99,7 +172,7 @@ def _missing_conversion(
         for wanted, field in zip(needed, definition.fields, strict=False):
             if wanted.conversion or not field.conversion:
                 continue
-            has = f"Index {format_key(definition.name.encode())} has {field.path}:{field.conversion}"
+            has = f"{named(definition)} has {field.path}:{field.conversion}"
             if own_path(field) in map(own_path, order.fields):
                 if field.conversion is Conversion.CASELESS:
                     return f"{has}: write that in the order"

@@ -3,18 +3,18 @@
 The rule is stated in docs/guide/filters.md. It uses no statistics, so each gateway makes the same choice.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import product, takewhile
+from itertools import islice, product, takewhile
 from math import prod
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 from ....api._internal.filters.conditions import And, Condition, ElementMatch, Or
 from ....api._internal.indexes.conversions import Conversion
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, POSITION_RULES, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.indexes.time_zones import are_alike
-from ....api._internal.slicing import Sliced
+from ....api._internal.slicing import Sliced, per_slice
 from ....api._internal.values.paths import Path
 from ....api.errors import InvalidRequest
 from ...statemachine.queries import RANGES_MAX
@@ -32,6 +32,11 @@ IMPLIED_CONVERSIONS = (None, Conversion.DATETIME, Conversion.DATE, Conversion.UU
 CONDITION_WORK_BYTES = 256
 VALUE_WORK_BYTES = 512
 """Work is counted in bytes that are parsed. To look at a condition, and to encode a value, count as so many."""
+
+RANGES_PER_STEP = per_slice(VALUE_WORK_BYTES)
+
+Strength: TypeAlias = tuple[int, int, int]
+"""How closely an index selects: by a unique value, by equalities, and by the ends of a range. Lower is better."""
 
 
 class Order(NamedTuple):
@@ -121,25 +126,41 @@ class Access(NamedTuple):
         """How the index reads the fields of the order."""
         return self.definition.fields[self.order_place :][: len(order.fields)]
 
-    def rank(self) -> tuple[int, int, int, int, int, int, str]:
-        """The best is the lowest."""
+    @property
+    def range_count(self) -> int:
+        return prod(each.count for each in self.selected)
+
+    @property
+    def strength(self) -> Strength:
         definition = self.definition
         is_unique = definition.unique and self.equalities == len(definition.fields)
         last = self.selected[-1]
         ends = 0 if last.are_points else last.has_start + last.has_end + (last != ANY_VALUE)
-        ranges = prod(each.count for each in self.selected)
-        is_partial = definition.filter is not None
-        return -is_unique, -self.equalities, -ends, -is_partial, ranges, len(definition.fields), definition.name
+        return -is_unique, -self.equalities, -ends
 
-    def ranges(self) -> list[Bounds]:
+    def rank(self) -> tuple[Strength, int, int, int, str]:
+        """The best is the lowest."""
+        definition = self.definition
+        is_partial = definition.filter is not None
+        return self.strength, -is_partial, self.range_count, len(definition.fields), definition.name
+
+    def ranges(self) -> Iterator[Bounds]:
         """The selected pairs, in ascending order."""
         *leading, last = self.selected
-        if not leading:
-            return bounds_of_field(last, is_compound=len(self.definition.fields) > 1)
+        if len(self.definition.fields) == 1 or not (leading or last.are_points):
+            return iter(bounds_of_field(last, is_compound=len(self.definition.fields) > 1))
         if last.are_points:
-            return [compound_bounds(values, None, None) for values in product(*(e.points for e in self.selected))]
+            return (compound_bounds(values, None, None) for values in product(*(e.points for e in self.selected)))
         combinations = product(*(each.points for each in leading))
-        return [compound_bounds(values, *span) for values in combinations for span in last.spans]
+        return (compound_bounds(values, *span) for values in combinations for span in last.spans)
+
+    def ranges_in_slices(self) -> Sliced[list[Bounds]]:
+        unread = self.ranges()
+        ranges = list(islice(unread, RANGES_PER_STEP))
+        while some := list(islice(unread, RANGES_PER_STEP)):
+            ranges += some
+            yield VALUE_WORK_BYTES * len(some)
+        return ranges
 
 
 def bounds_of_field(values: Values, *, is_compound: bool) -> list[Bounds]:
@@ -196,6 +217,35 @@ def access_to(definition: IndexDefinition, root: Scope, order: Order) -> Sliced[
     return min(found, key=Access.rank, default=None)
 
 
+Ranking = list[tuple[int, Access]]
+"""Indexes that serve, the best first, each with its position among the candidates."""
+
+
+def ranked_within(
+    candidates: Sequence[IndexDefinition], positions: Sequence[int], root: Scope, order: Order
+) -> Sliced[Ranking]:
+    """Those of the candidates at the `positions` that serve."""
+    found = []
+    for position in positions:
+        access = yield from access_to(candidates[position], root, order)
+        if access is not None:
+            found.append((position, access))
+    return (yield from best_first(found, root))
+
+
+def best_first(found: Ranking, root: Scope) -> Sliced[Ranking]:
+    """A range counts with the bounds that leaders use where the field has no arrays."""
+    if len(found) < 2:
+        return found
+    ranks = {}
+    for position, access in found:
+        *leading, last = access.selected
+        sole = None if last.are_points else (yield from sole_values_at(access.definition, len(leading), root))
+        counted = last if sole is None or sole.are_points else sole
+        ranks[position] = access._replace(selected=(*leading, counted)).rank()
+    return sorted(found, key=lambda each: ranks[each[0]])
+
+
 def has_own_filter(definition: IndexDefinition, root: Scope) -> bool:
     """Whether the filter of a query has each condition of a partial index, so that it matches no record outside."""
     return definition.filter is None or _follows_from(set(root.parts), definition.filter.root)
@@ -221,7 +271,10 @@ def _selected(definition: IndexDefinition, root: Scope, element: Scope, order: O
             break
         if values.has_null and not (place and values.are_points):  # without a first value a record has no entry
             break
-        if prod(each.count for each in selected) * values.count > RANGES_MAX:
+        # Many combinations of two lists cost more seeks than they save entries, so only an order gets them.
+        before = prod(each.count for each in selected)
+        may_be_many = 1 in (before, values.count) or place < (order.place_in(definition) or 0)
+        if before * values.count > (root.ranges_max if may_be_many else RANGES_MAX):
             break
         selected.append(values)
         if not values.are_points:

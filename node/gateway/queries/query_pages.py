@@ -16,7 +16,15 @@ from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.values.paths import path_text
 from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import Match
-from ....api._internal.wire.positions import Cursor, criteria_checksum, edge_after, position_in, token_of
+from ....api._internal.wire.positions import (
+    Choice,
+    Cursor,
+    criteria_checksum,
+    edge_after,
+    position_in,
+    set_choice,
+    token_of,
+)
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
@@ -28,8 +36,7 @@ from ..records import fill_record, is_stale
 from .counts import counts_pages
 from .coverage import Reading
 from .criteria_plans import Preferences, QueryPlan
-from .field_bounds import Scope
-from .index_advice import advice_on
+from .explanations import explain_choice
 from .index_choice import NO_ORDER, Order, own_path, parse_order
 from .joins import may_be_joined
 from .key_walk import is_walk
@@ -130,19 +137,17 @@ class QueryPages:
         fill = self._count if request.count_only else self._records
         found = await fill(call, selection, planned.choice, response)
         if request.shares:
-            response.share.choice = planned.choice
+            set_choice(response.share, planned.choice)
         if request.stored_format:
             response.first_page_token = token_of(Cursor(planned.choice), call.checksum)
         if may_be_joined(selection, call.asking):
             response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
-        if request.explain and access is not None:
-            response.explanation.index = access.definition.name
-            if not found.is_narrowed:
-                response.explanation.advice = advice_on(access, Scope().within(planned.filter.root))
+        if request.explain:
+            await explain_choice(response.explanation, planned, is_narrowed=found.is_narrowed)
         return response
 
     async def _count(
-        self, call: QueryCall, selection: Selection, choice: int, response: queries_pb2.QueryResponse
+        self, call: QueryCall, selection: Selection, choice: Choice, response: queries_pb2.QueryResponse
     ) -> Found:
         edge, asking = call.cursor.edge, call.asking
         checksum = plan_checksum(selection.plan, "count")
@@ -160,7 +165,7 @@ class QueryPages:
         return found
 
     async def _records(
-        self, call: QueryCall, selection: Selection, choice: int, response: queries_pb2.QueryResponse
+        self, call: QueryCall, selection: Selection, choice: Choice, response: queries_pb2.QueryResponse
     ) -> Found:
         cursor, plan = call.cursor, selection.plan
         spec = self._spec_of(call, plan)

@@ -37,6 +37,7 @@ class PlanJson(ExplanationJson, kw_only=True):
     """How a page was found. `index` is null for a scan. `advice` may say how the query could read less."""
 
     index: str | None
+    indexes: Annotated[list[str], Meta(description="All that were read. The branches of an $or may have their own.")]
     advice: str
 
 
@@ -106,6 +107,7 @@ async def query(call: RestCall, given: PlannedParameters) -> QueryPageJson:
 def plan_json(page: queries_pb2.QueryResponse) -> PlanJson:
     common = explanation_json(page.explanation)
     fields = {name: getattr(common, name) for name in ExplanationJson.__struct_fields__}
+    fields["indexes"] = page.explanation.indexes[:]
     return PlanJson(index=page.explanation.index or None, advice=page.explanation.advice, **fields)
 
 

@@ -6,6 +6,7 @@ from itertools import chain
 
 from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
+from ringhold.api._internal.indexes.index_values import join_fields
 from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire import page_token
 from ringhold.api._internal.wire.joined_pages import joined_request, member_of
@@ -14,10 +15,12 @@ from ringhold.api.errors import InvalidRequest
 from ringhold.api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ringhold.node.gateway.queries.counts import Begun
 from ringhold.node.gateway.queries.field_bounds import Scope
-from ringhold.node.gateway.queries.index_advice import advice_on, needs_index
+from ringhold.node.gateway.queries.index_advice import Unserved, advice_on, needs_index
 from ringhold.node.gateway.queries.index_choice import access_to, parse_order
 from ringhold.node.gateway.queries.walk_positions import SweepPosition, WalkPosition
-from ringhold.node.storage.keyspace import leading_fields
+from ringhold.node.statemachine.query_spec import Branch
+from ringhold.node.statemachine.united_indexes import BranchOrder
+from ringhold.node.storage.keyspace import leading_fields, make_pair
 
 
 def check_joined(text: str) -> None:
@@ -29,21 +32,34 @@ def check_joined(text: str) -> None:
             assert parse_filter(joined_request([member], 100).criteria.filter).matches(record.encode())
 
 
+def check_position(position: bytes) -> None:
+    """Whatever a token holds, it divides the entries of a branch where it divides their pairs."""
+    for is_compound, rest in (
+        (False, make_pair(b"a\0", b"k")),
+        (True, make_pair(join_fields([b"a\0", None]), b"k")[1:]),
+    ):
+        order = BranchOrder(Branch("i", [], is_compound), b"\x02", 1)
+        assert (rest >= order.rest_at(position)) == (order.pair_of(rest) >= position)
+
+
 def check(data: bytes) -> None:
     """What is valid has ascending ranges, or an error that says what to create."""
     for kind in (Cursor, WalkPosition, SweepPosition, Begun):
         with suppress(InvalidRequest):
             position_in(page_token.encode(data, bytes(8)), bytes(8), kind)
     assert data.startswith(leading_fields(data, 2))
+    check_position(data)
     wanted, order_line, *fields = (data.decode(errors="replace") + "\n").split("\n")
     check_joined(wanted)
     try:
-        root = Scope().within(parse_filter(wanted).root)
+        parsed = parse_filter(wanted)
         order = parse_order(order_line.split())
         definition = IndexDefinition.parse("i", b"", filter(None, fields))
     except InvalidRequest:
         return
-    assert finished(needs_index(root, order, data, [definition])).reason == "INDEX_NEEDED"
+    root = Scope().within(parsed.root)
+    unserved = Unserved(parsed, order, data, Scope(), [definition], has_unions=True)
+    assert finished(needs_index(unserved)).reason == "INDEX_NEEDED"
     if (access := finished(access_to(definition, root, order))) is not None:
         edges = list(chain.from_iterable(access.ranges()))
         assert edges == sorted(edges)

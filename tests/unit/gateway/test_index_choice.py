@@ -37,7 +37,7 @@ def missed_record(seed, seen):
         found = finished(access_to(definition, Scope().within(wanted.root), parse_order(order)))
         if found is None:
             continue
-        ranges = found.ranges()
+        ranges = list(found.ranges())
         edges = [edge for each in ranges for edge in each]
         assert edges == sorted(edges), "leaders search the edges by bisection"
         for value in filter(wanted.matches, records):
@@ -102,6 +102,8 @@ def test_the_cases_notice_a_rule_that_is_left_out(monkeypatch, owner, name, wron
         ("o.x o.y", {"o.x": 1, "o.y": 2, "o.0": NO_ARRAY}, [], 2, 2),
         ("o.x o.y", {"o": {"$elemMatch": {"x": 1, "y": 2}}}, [], 2, 2),
         ("a b", {"a": {"$in": list(range(20))}, "b": {"$in": list(range(20))}}, [], 1, 1),
+        ("a b c", {"a": {"$in": list(range(50))}, "b": {"$in": list(range(50))}}, ["c"], 2, 2),
+        ("a b c", {"a": 1, "b": {"$in": list(range(2_000))}, "c": {"$gt": 1}}, [], 2, 3),
     ],
 )
 def test_an_index_serves(fields, wanted, order, equalities, selected):
@@ -132,7 +134,7 @@ def test_an_index_serves(fields, wanted, order, equalities, selected):
         ("a b", {"b": 1}, []),
         ("a b", {"a": {"$gt": 1}}, ["b"]),
         ("a", {"a": 1}, ["a:number"]),
-        ("a", {"a": {"$in": list(range(257))}}, []),
+        ("a b c", {"a": {"$in": list(range(51))}, "b": {"$in": list(range(50))}}, ["c"]),
     ],
 )
 def test_an_index_does_not_serve(fields, wanted, order):
@@ -157,7 +159,7 @@ def test_two_bounds_are_used_only_for_one_value(wanted, order, ends):
 def test_an_operand_that_is_longer_than_any_entry_keeps_its_meaning():
     longest = make_pair(b"a" * 1_024, b"k")
     for operator, is_found in {"$eq": False, "$lt": True, "$lte": True, "$gt": False, "$gte": False}.items():
-        ranges = access("a", {"a": {operator: "a" * 2_000}}).ranges()
+        ranges = list(access("a", {"a": {operator: "a" * 2_000}}).ranges())
         assert any(start <= longest < end for start, end in ranges) == is_found
 
 

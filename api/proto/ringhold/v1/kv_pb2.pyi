@@ -529,7 +529,7 @@ class IndexClaims(_message.Message):
     def __init__(self, name: _Optional[str] = ..., fields: _Optional[int] = ..., paths: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueryExplanation(_message.Message):
-    __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms", "route", "index", "advice")
+    __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms", "route", "index", "indexes", "advice")
     class Route(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         ROUTE_UNSPECIFIED: _ClassVar[QueryExplanation.Route]
@@ -561,6 +561,7 @@ class QueryExplanation(_message.Message):
     MERGE_MS_FIELD_NUMBER: _ClassVar[int]
     ROUTE_FIELD_NUMBER: _ClassVar[int]
     INDEX_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
     ADVICE_FIELD_NUMBER: _ClassVar[int]
     fields: _containers.RepeatedScalarFieldContainer[str]
     ranges: int
@@ -570,8 +571,9 @@ class QueryExplanation(_message.Message):
     merge_ms: float
     route: QueryExplanation.Route
     index: str
+    indexes: _containers.RepeatedScalarFieldContainer[str]
     advice: str
-    def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ..., route: _Optional[_Union[QueryExplanation.Route, str]] = ..., index: _Optional[str] = ..., advice: _Optional[str] = ...) -> None: ...
+    def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ..., route: _Optional[_Union[QueryExplanation.Route, str]] = ..., index: _Optional[str] = ..., indexes: _Optional[_Iterable[str]] = ..., advice: _Optional[str] = ...) -> None: ...
 
 class DeleteMatchesRequest(_message.Message):
     __slots__ = ("query", "key_prefix", "page_token", "dry_run", "whole_index", "walk")
@@ -961,7 +963,7 @@ class StoredMatches(_message.Message):
     def __init__(self, format: _Optional[int] = ..., pairs: _Optional[_Iterable[bytes]] = ..., rows: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class PageShare(_message.Message):
-    __slots__ = ("partitions", "query_checksum", "has_more", "read_until", "page_bytes_max", "counts", "choice", "count_checksum")
+    __slots__ = ("partitions", "query_checksum", "has_more", "read_until", "page_bytes_max", "counts", "choice", "branch_choices", "count_checksum")
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     QUERY_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     HAS_MORE_FIELD_NUMBER: _ClassVar[int]
@@ -969,6 +971,7 @@ class PageShare(_message.Message):
     PAGE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     CHOICE_FIELD_NUMBER: _ClassVar[int]
+    BRANCH_CHOICES_FIELD_NUMBER: _ClassVar[int]
     COUNT_CHECKSUM_FIELD_NUMBER: _ClassVar[int]
     partitions: _containers.RepeatedScalarFieldContainer[int]
     query_checksum: bytes
@@ -977,5 +980,6 @@ class PageShare(_message.Message):
     page_bytes_max: int
     counts: _containers.RepeatedScalarFieldContainer[int]
     choice: int
+    branch_choices: _containers.RepeatedScalarFieldContainer[int]
     count_checksum: bytes
-    def __init__(self, partitions: _Optional[_Iterable[int]] = ..., query_checksum: _Optional[bytes] = ..., has_more: bool = ..., read_until: _Optional[bytes] = ..., page_bytes_max: _Optional[int] = ..., counts: _Optional[_Iterable[int]] = ..., choice: _Optional[int] = ..., count_checksum: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, partitions: _Optional[_Iterable[int]] = ..., query_checksum: _Optional[bytes] = ..., has_more: bool = ..., read_until: _Optional[bytes] = ..., page_bytes_max: _Optional[int] = ..., counts: _Optional[_Iterable[int]] = ..., choice: _Optional[int] = ..., branch_choices: _Optional[_Iterable[int]] = ..., count_checksum: _Optional[bytes] = ...) -> None: ...

@@ -452,7 +452,7 @@ class ProposeReply(_message.Message):
     def __init__(self, outcomes: _Optional[_Iterable[bytes]] = ..., terms: _Optional[_Iterable[int]] = ..., log_times_ms: _Optional[_Iterable[int]] = ..., failures: _Optional[_Mapping[int, Failure]] = ..., changed_bytes: _Optional[_Mapping[int, int]] = ...) -> None: ...
 
 class QueryRequest(_message.Message):
-    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes", "ranges", "hash_tag", "declared", "counted_fields", "fields", "once", "filter", "once_last", "merged_fields", "outdated_from", "aggregate", "count_mark", "count_last", "count_prefix")
+    __slots__ = ("groups", "index", "start", "end", "descending", "limit", "with_records", "bytes_max", "stale", "count_only", "where", "examined_max", "all_indexes", "key_prefixes", "ranges", "hash_tag", "declared", "counted_fields", "fields", "once", "filter", "once_last", "merged_fields", "united", "order_fields", "outdated_from", "aggregate", "count_mark", "count_last", "count_prefix")
     class DeclaredEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -483,6 +483,8 @@ class QueryRequest(_message.Message):
     FILTER_FIELD_NUMBER: _ClassVar[int]
     ONCE_LAST_FIELD_NUMBER: _ClassVar[int]
     MERGED_FIELDS_FIELD_NUMBER: _ClassVar[int]
+    UNITED_FIELD_NUMBER: _ClassVar[int]
+    ORDER_FIELDS_FIELD_NUMBER: _ClassVar[int]
     OUTDATED_FROM_FIELD_NUMBER: _ClassVar[int]
     AGGREGATE_FIELD_NUMBER: _ClassVar[int]
     COUNT_MARK_FIELD_NUMBER: _ClassVar[int]
@@ -511,12 +513,14 @@ class QueryRequest(_message.Message):
     filter: str
     once_last: bool
     merged_fields: int
+    united: _containers.RepeatedCompositeFieldContainer[UnitedIndex]
+    order_fields: int
     outdated_from: int
     aggregate: AggregateQuery
     count_mark: bytes
     count_last: bytes
     count_prefix: bytes
-    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., hash_tag: _Optional[bytes] = ..., declared: _Optional[_Mapping[str, int]] = ..., counted_fields: _Optional[int] = ..., fields: _Optional[_Iterable[str]] = ..., once: bool = ..., filter: _Optional[str] = ..., once_last: bool = ..., merged_fields: _Optional[int] = ..., outdated_from: _Optional[int] = ..., aggregate: _Optional[_Union[AggregateQuery, _Mapping]] = ..., count_mark: _Optional[bytes] = ..., count_last: _Optional[bytes] = ..., count_prefix: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, groups: _Optional[_Iterable[int]] = ..., index: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ..., descending: bool = ..., limit: _Optional[int] = ..., with_records: bool = ..., bytes_max: _Optional[int] = ..., stale: bool = ..., count_only: bool = ..., where: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., examined_max: _Optional[int] = ..., all_indexes: bool = ..., key_prefixes: _Optional[_Iterable[bytes]] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., hash_tag: _Optional[bytes] = ..., declared: _Optional[_Mapping[str, int]] = ..., counted_fields: _Optional[int] = ..., fields: _Optional[_Iterable[str]] = ..., once: bool = ..., filter: _Optional[str] = ..., once_last: bool = ..., merged_fields: _Optional[int] = ..., united: _Optional[_Iterable[_Union[UnitedIndex, _Mapping]]] = ..., order_fields: _Optional[int] = ..., outdated_from: _Optional[int] = ..., aggregate: _Optional[_Union[AggregateQuery, _Mapping]] = ..., count_mark: _Optional[bytes] = ..., count_last: _Optional[bytes] = ..., count_prefix: _Optional[bytes] = ...) -> None: ...
 
 class AggregateQuery(_message.Message):
     __slots__ = ("aggregation", "prefix", "hash_tag", "after")
@@ -536,6 +540,22 @@ class AggregateQuery(_message.Message):
     hash_tag: bytes
     after: _containers.ScalarMap[int, bytes]
     def __init__(self, aggregation: _Optional[bytes] = ..., prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., after: _Optional[_Mapping[int, bytes]] = ...) -> None: ...
+
+class UnitedIndex(_message.Message):
+    __slots__ = ("index", "ranges", "is_compound", "merged_fields", "narrowed_place", "narrow_ranges")
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    IS_COMPOUND_FIELD_NUMBER: _ClassVar[int]
+    MERGED_FIELDS_FIELD_NUMBER: _ClassVar[int]
+    NARROWED_PLACE_FIELD_NUMBER: _ClassVar[int]
+    NARROW_RANGES_FIELD_NUMBER: _ClassVar[int]
+    index: str
+    ranges: _containers.RepeatedCompositeFieldContainer[EntryRange]
+    is_compound: bool
+    merged_fields: int
+    narrowed_place: int
+    narrow_ranges: _containers.RepeatedCompositeFieldContainer[EntryRange]
+    def __init__(self, index: _Optional[str] = ..., ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ..., is_compound: bool = ..., merged_fields: _Optional[int] = ..., narrowed_place: _Optional[int] = ..., narrow_ranges: _Optional[_Iterable[_Union[EntryRange, _Mapping]]] = ...) -> None: ...
 
 class EntryRange(_message.Message):
     __slots__ = ("start", "end", "alternatives")
