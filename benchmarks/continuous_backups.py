@@ -111,7 +111,7 @@ def with_range(ratios: list[float]) -> str:
 
 def follow_rows(rounds: int) -> list[list[str]]:
     """Raises BenchmarkFailed."""
-    alone, with_follower = [], []
+    alone, with_archiver = [], []
     with tempfile.TemporaryDirectory(prefix="run-", dir=RESULTS) as name, ExitStack() as stack:
         place = str(Path(name, "backups"))
         source = running_cluster(stack, Path(name, "source"), ENGINE)
@@ -120,18 +120,18 @@ def follow_rows(rounds: int) -> list[list[str]]:
             if number % 2 == 0:
                 alone.append(asyncio.run(saturated(source)))
             with followed(source, place):
-                with_follower.append(asyncio.run(saturated(source)))
+                with_archiver.append(asyncio.run(saturated(source)))
             if number % 2 == 1:
                 alone.append(asyncio.run(saturated(source)))
-            print(f"rate and p99 without and with a follower: {alone[-1]}, {with_follower[-1]}", flush=True)
+            print(f"rate and p99 without and with an archiver: {alone[-1]}, {with_archiver[-1]}", flush=True)
         half_rate = median(rate for rate, _ in alone) / 2
         target = running_cluster(stack, Path(name, "target"), ENGINE)
         with followed(source, place), as_standby(target, place) as lag_s:
             lags = asyncio.run(lags_under_load(source, half_rate, lag_s))
-    pairs = list(zip(with_follower, alone, strict=True))
+    pairs = list(zip(with_archiver, alone, strict=True))
     middle = len(lags) // 2
     return [
-        ["rate of Sets with a follower ÷ without", with_range([one[0] / other[0] for one, other in pairs])],
+        ["rate of Sets with an archiver ÷ without", with_range([one[0] / other[0] for one, other in pairs])],
         ["their p99 with ÷ without", with_range([one[1] / other[1] for one, other in pairs])],
         [
             f"highest lag of a standby at half that rate ({half_rate:,.0f} per s), in the first / second 30 s",

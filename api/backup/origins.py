@@ -66,7 +66,7 @@ def may_have_made(destination: BackupDestination, manifest: BackupManifest, begu
 
 
 def has_replaced(manifest: BackupManifest, cluster_id: str, base: str) -> bool:
-    """Whether another cluster has made a backup after `base`. A follower may store a few more points, in vain."""
+    """Whether another cluster has made a backup after `base`. An archiver may store a few more points, in vain."""
     return manifest.origin is not None and manifest.origin.cluster_id != cluster_id and manifest.id > base
 
 

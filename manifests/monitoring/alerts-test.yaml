@@ -283,7 +283,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="RingholdBackupOverdue"}', value: 1}
 
-  - name: a follower pauses while the leader changes, another is stopped for good, and a third keeps up
+  - name: an archiver pauses while the leader changes, another is stopped for good, and a third keeps up
     interval: 1m
     input_series:
       - {series: 'ringhold_last_point_timestamp_seconds{job="db", instance="a"}', values: 1x4 0x4}

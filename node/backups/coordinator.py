@@ -134,7 +134,7 @@ class InstantCoordinator:
 
         for instant in reversed(instants):
             commands = [BackupCommand(instant=instant, end=True)]
-            if wanted.begins_journal:  # nobody else knows its id, and it would keep a follower out
+            if wanted.begins_journal:  # nobody else knows its id, and it would keep an archiver out
                 commands.append(BackupCommand(instant=instant, end_journal=True))
             await asyncio.gather(*map(log, commands))
 

@@ -380,17 +380,17 @@ def kill(process):
     process.wait()
 
 
-def test_points_of_killed_followers_are_restored_and_pruned(minio, bucket, clusters, start, run, succeed, monkeypatch):
+def test_points_of_killed_archivers_are_restored_and_pruned(minio, bucket, clusters, start, run, succeed, monkeypatch):
     """No kill leaves a gap. Pruning takes the points before the backup that stays, and a cut file is named."""
     (old, source), (new, target) = clusters
     states = {}
 
     def change_and_follow():
         source.delete(f"user/{len(states):06}")
-        follower = start("follow", old, "--every", "300ms")
+        archiver = start("follow", old, "--every", "300ms")
         source.increment("rounds")
         states[time_text(wait_for_point(source))] = list(source.scan())
-        kill(follower)
+        kill(archiver)
 
     def assert_restores(moment):
         with documented_rights("restore", minio, bucket):

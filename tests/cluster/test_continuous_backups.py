@@ -58,7 +58,7 @@ def set_names(client, names):
 
 
 def test_each_point_is_restored(pair):
-    """Also from a scheduled backup between two points, after a new follower, and after a restore into the source."""
+    """Also from a scheduled backup between two points, after a new archiver, and after a restore into the source."""
     source = pair.source
     states = [(pair.point(), list(source.scan()))]
     change_in_every_way(source)
@@ -66,7 +66,7 @@ def test_each_point_is_restored(pair):
     source.set("before", "the backup")
     scheduled = backup.create_backup(source, pair.destination)
     source.delete("before")
-    pair.restart_follower()
+    pair.restart_archiver()
     states.append((pair.point(), list(source.scan())))
     undo = backup.RestoreOptions(at=moment(states[0][0]), prefix="user/", overwrite=True)
     backup.run_restore(source, backup.plan_restore(source, pair.destination, undo))
@@ -168,11 +168,11 @@ def test_bad_files_are_named_before_anything_changes(pair):
 
 
 @pytest.mark.long
-def test_a_follower_that_is_too_late_reports_the_gap(pair):
-    """It makes an increment, with which the standby compares its records. A second follower takes over."""
+def test_a_archiver_that_is_too_late_reports_the_gap(pair):
+    """It makes an increment, with which the standby compares its records. A second archiver takes over."""
     first = pair.copy()
-    replaced = pair.follower
-    pair.restart_follower(lag_s_max=1)
+    replaced = pair.archiver
+    pair.restart_archiver(lag_s_max=1)
     change_in_every_way(pair.source)
     pair.point()
     with pytest.raises(backup.FollowerSuperseded):
@@ -186,7 +186,7 @@ def test_a_follower_that_is_too_late_reports_the_gap(pair):
             return error.reason == "JOURNAL_LOST"
 
     wait_until(is_lost, "the lease is over")
-    pair.restart_follower()
+    pair.restart_archiver()
     point = pair.copy()
     assert pair.destination.backup(point.base).manifest().parent == first.base
     assert any("there is a gap" in each for each in pair.notes)
@@ -220,7 +220,7 @@ def test_users_follow_the_source(pair, monkeypatch, capsysbinary):
     token_file.write_text(token)
     leaver = create_admin(old, "leaver", "--token-file", str(token_file))
     with Client(old.grpc, token=token, timeout=60) as pair.source:
-        pair.restart_follower()
+        pair.restart_archiver()
         pair.point()
         with pytest.raises(backup.RestoreRefused, match="lock you out"):
             pair.apply()
@@ -240,7 +240,7 @@ def test_users_follow_the_source(pair, monkeypatch, capsysbinary):
 
 @pytest.mark.long
 def test_mistakes_change_nothing(pair):
-    """A standby in the wrong cluster, a time without a zone, and a freeze without a follower."""
+    """A standby in the wrong cluster, a time without a zone, and a freeze without an archiver."""
     source, destination = pair.source, pair.destination
     with pytest.raises(backup.BackupNotFound, match="not followed"):
         backup.freeze_cluster(source, destination)
@@ -287,7 +287,7 @@ def test_a_promotion_hides_no_loss(pair, monkeypatch):
         with pytest.raises(backup.RestoreRefused, match=f"{later.id} is later"):
             backup.promote_standby(pair.target, pair.destination, at=at)
     backup.remove_backups(pair.destination, backup.prunable_backups(pair.destination))
-    pair.restart_follower()
+    pair.restart_archiver()
     pair.source.set(position_key(b""), RestorePosition(later.id, []).encode())
     assert pair.point().journal == first.journal
     for call in (backup.plan_promotion, backup.promote_standby, backup.plan_promotion):
@@ -322,11 +322,11 @@ def test_a_standby_takes_all_that_its_source_has_taken(pair):
 
 
 @pytest.mark.long
-def test_failing_followers_use_up_nothing(pair, monkeypatch):
+def test_failing_archivers_use_up_nothing(pair, monkeypatch):
     """Neither the journals of the cluster with new keys, nor the intervals of one with a destination that fails."""
     for number in range(5):
         pair.destination = backup.BackupDestination(pair.folder, backup.BackupKey(bytes([number]) * 32))
-        pair.restart_follower()
+        pair.restart_archiver()
         last = pair.point()
 
     def refuse(*_):
@@ -336,10 +336,10 @@ def test_failing_followers_use_up_nothing(pair, monkeypatch):
         patch.setattr(pair.destination.store, "write", refuse)
         for _ in range(70):
             pair.source.increment("counter")
-            pair.restart_follower()
+            pair.restart_archiver()
             with pytest.raises(backup.DestinationFailed):
                 pair.point()
-    pair.restart_follower()
+    pair.restart_archiver()
     assert pair.point().previous == last.name
 
 
@@ -485,7 +485,7 @@ def test_a_repeated_freeze_waits_for_changed_users_and_indexes(pair):
     root = pair.source.admin.create_user("root", roles=["admin"])
     with Client(pair.nodes[0].grpc, token=root, timeout=60) as pair.source:
         source = pair.source
-        pair.restart_follower()
+        pair.restart_archiver()
         pair.point()
         pair.freeze()
         for change in (
@@ -568,18 +568,18 @@ def test_a_repeated_freeze_does_not_wait_for_a_rare_point(pair, monkeypatch):
     stop = Event()
     options = backup.FollowOptions(every_s=1800)
     with ThreadPoolExecutor(1) as threads:
-        follower = threads.submit(backup.follow_cluster, pair.source, pair.destination, options, None, stop)
+        archiver = threads.submit(backup.follow_cluster, pair.source, pair.destination, options, None, stop)
         try:
             first_ms = backup.freeze_cluster(pair.source, pair.destination)
             pair.source.drop_index("by_age")
             assert backup.freeze_cluster(pair.source, pair.destination) > first_ms
         finally:
             stop.set()
-    follower.result()
+    archiver.result()
 
 
 def take_over_after_a_move(pair, monkeypatch, key):
-    """Returns the backup of the new cluster, and a point that the old follower has begun just before its end."""
+    """Returns the backup of the new cluster, and a point that the old archiver has begun just before its end."""
     pair.copy()
     pair.freeze()
     backup.promote_standby(pair.target, pair.destination)
@@ -619,13 +619,13 @@ def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeyp
 
 
 @pytest.mark.long
-def test_the_follower_of_a_replaced_cluster_stops(pair, monkeypatch):
+def test_the_archiver_of_a_replaced_cluster_stops(pair, monkeypatch):
     """While that is frozen, also one whose supervisor restarts it with --new-cluster."""
     take_over_after_a_move(pair, monkeypatch, KEY)
     with pytest.raises(backup.FollowerSuperseded, match="another cluster"):
         pair.point()
     for new_cluster in (False, True):
-        pair.restart_follower(new_cluster=new_cluster)
+        pair.restart_archiver(new_cluster=new_cluster)
         with pytest.raises(backup.DestinationTaken):
             pair.point()
     assert [each.message.partition(":")[0] for each in pair.source.admin.status().problems] == [
@@ -657,7 +657,7 @@ def test_the_old_schedule_does_not_overtake_the_first_backup_of_the_new_cluster(
 def test_backups_of_version_0_2_do_not_displace_the_base_of_the_points(pair):
     """A schedule may still have the old command. A damaged backup is no base either."""
     pair.destination = backup.BackupDestination(pair.folder)
-    pair.restart_follower()
+    pair.restart_archiver()
     base = pair.point().base
     damaged = backup.create_backup(pair.source, pair.destination)
     flip_bit(next((pair.folder / damaged.id).glob("*.chunk")))

@@ -6,7 +6,7 @@ import pytest
 from support.backups import assert_same_records, fill
 
 from ringhold.api import backup
-from ringhold.api.backup.continuous.following import Follower
+from ringhold.api.backup.continuous.following import Archiver
 from ringhold.testing import LocalCluster
 
 
@@ -36,7 +36,7 @@ def test_points_continue_only_the_backups_of_their_history(tmp_path, cluster, cl
     """The journal survives the return to a copy, and markers, revisions and counts fit the abandoned backup."""
     notes = []
     events = backup.BackupEvents(note=notes.append)
-    archiver = Follower(client=client, destination=destination, options=backup.FollowOptions(), events=events)
+    archiver = Archiver(client=client, destination=destination, options=backup.FollowOptions(), events=events)
     client.set("{a}price", "4")
     archiver.store_point()
     before = backup.create_backup(client, destination)

@@ -86,12 +86,12 @@ def create_users(endpoints):
 
 
 def test_each_point_is_a_prefix_of_the_history(tmp_path):
-    """Each of more than 50 is restored into a real cluster. Every node is killed once, and the follower three times."""
+    """Each of more than 50 is restored into a real cluster. Every node is killed once, and the archiver three times."""
     with ExitStack() as stack:
         site = Site(stack, tmp_path, 1)
         with RecordedShop().running(endpoints_of(site.old)) as shop:
             for node in site.old:
-                follower = site.start(site.old, "follow", "--every", "300ms")
+                archiver = site.start(site.old, "follow", "--every", "300ms")
                 site.wait_for_points(6)
                 node.kill()
                 site.wait_for_points(6)
@@ -100,7 +100,7 @@ def test_each_point_is_a_prefix_of_the_history(tmp_path):
                 if node is site.old[1]:
                     site.run(site.old, "create", "--incremental")
                 site.wait_for_points(6)
-                follower.kill()
+                archiver.kill()
             assert shop.errors == []
         assert len({each.head.base for each in backup.list_series(site.destination)}) == 1, "there is a gap"
         states = set()
@@ -123,7 +123,7 @@ def test_a_standby_outlives_its_source(tmp_path, every):
     with ExitStack() as stack:
         site = Site(stack, tmp_path, 3)
         with RecordedShop().running(endpoints_of(site.old)) as shop:
-            follower = site.start(site.old, "follow", "--every", every)
+            archiver = site.start(site.old, "follow", "--every", every)
             site.wait_for_points(1)
             keeper = site.start(site.new, "restore", "--follow")
             site.wait_for_standby()
@@ -137,7 +137,7 @@ def test_a_standby_outlives_its_source(tmp_path, every):
             due_s = site.points()[-1].created_ms / 1000 + 0.95 * int(every[:-1])
             wait_until(lambda: time.time() > due_s, "the worst moment: the next point is almost due")
             assert shop.errors == []
-            follower.kill()
+            archiver.kill()
             for node in site.old[1:]:
                 node.kill()
             destroyed_s = time.time()
@@ -155,7 +155,7 @@ def test_a_standby_outlives_its_source(tmp_path, every):
 def test_a_planned_move_loses_nothing(tmp_path):
     """The new cluster has each acknowledged transaction and no refused one, although a node dies at the freeze.
 
-    The writers and the follower have only the rights that they need, and keep them.
+    The writers and the archiver have only the rights that they need, and keep them.
     """
     with ExitStack() as stack:
         site = Site(stack, tmp_path, 1)

@@ -186,7 +186,7 @@ def test_exports_and_backups_of_a_standby_have_whole_transactions(pair, monkeypa
         export_file(target, file := BytesIO(), consistent=True, prefix="part/")
         return [json.loads(line)["value"] for line in file.getvalue().splitlines() if b"part/" in line]
 
-    pair.restart_follower(every_s=0.1)
+    pair.restart_archiver(every_s=0.1)
     pair.copy()
     write()
     apply_half(pair, monkeypatch)
@@ -217,7 +217,7 @@ def test_exports_and_backups_of_a_standby_have_whole_transactions(pair, monkeypa
 def test_each_destination_has_a_slot_that_is_stopped_without_it(pair):
     source = pair.source
     other = Pair(pair.folder.with_name("other"), pair.nodes, source, pair.target)
-    other.restart_follower(slot="offsite")
+    other.restart_archiver(slot="offsite")
     points = [pair.point()]
     source.set("large", "x" * 5000)
     points.append(other.point())
@@ -241,7 +241,7 @@ def test_each_destination_has_a_slot_that_is_stopped_without_it(pair):
 def test_a_shared_slot_gets_a_warning_and_a_stopped_one_no_freeze(pair):
     other = Pair(pair.folder.with_name("other"), pair.nodes, pair.source, pair.target)
     for each in (pair, pair, other):
-        each.restart_follower(slot="offsite")
+        each.restart_archiver(slot="offsite")
         each.point()
         assert any("another --slot" in note for note in each.notes) == (each is other)
     with pytest.raises(backup.BackupNotFound, match="has no slot for"):
@@ -342,7 +342,7 @@ def test_a_move_between_nodes_of_version_0_3(tmp_path):
 def test_version_0_3_promotes_a_standby_of_this_one(pair):
     """It reads the position, and files with quotas."""
     pair.destination = backup.BackupDestination(pair.folder)
-    pair.restart_follower()
+    pair.restart_archiver()
     pair.source.admin.set_quota("a", 1)
     pair.copy()
     pair.source.set("last", "write")
@@ -357,7 +357,7 @@ def test_version_0_3_promotes_a_standby_of_this_one(pair):
 def test_going_back_keeps_the_quotas_that_version_0_3_has_not_moved(pair):
     old, new = pair.source, pair.target
     pair.destination = backup.BackupDestination(pair.folder)
-    pair.restart_follower()
+    pair.restart_archiver()
     pair.copy()
     old.admin.set_quota("a", 1)
     pair.freeze()

@@ -34,10 +34,10 @@ class Pair:
         self.destination = backup.BackupDestination(folder, KEY)
         self.notes = []
         self.events = backup.BackupEvents(note=self.notes.append)
-        self.restart_follower()
+        self.restart_archiver()
 
-    def restart_follower(self, **options):
-        self.follower = following.Follower(
+    def restart_archiver(self, **options):
+        self.archiver = following.Archiver(
             client=self.source,
             destination=self.destination,
             options=backup.FollowOptions(**options),
@@ -45,7 +45,7 @@ class Pair:
         )
 
     def point(self):
-        return self.follower.store_point()
+        return self.archiver.store_point()
 
     def apply(self, **options):
         stop = Event()

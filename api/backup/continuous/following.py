@@ -105,16 +105,16 @@ def follow_cluster(
     if not EVERY_S_MIN <= options.every_s <= options.lag_s_max / 2:
         raise InvalidBackupOptions("--every is at least 100ms, and at most half of --lag-max")
     stop = stop or Event()
-    follower = Follower(client=client, destination=destination, options=options, events=events or BackupEvents())
+    archiver = Archiver(client=client, destination=destination, options=options, events=events or BackupEvents())
     while not stop.is_set():
         began = time.monotonic()
         try:
-            point = follower.store_point(stop)
+            point = archiver.store_point(stop)
         except Stopped:
             return
         every_s = min(options.every_s, FROZEN_EVERY_S_MAX) if point.frozen_step else options.every_s
         while (left_s := began + every_s - time.monotonic()) > 0 and not stop.wait(min(left_s, MODE_POLL_S)):
-            if follower.is_frozen_since(point):
+            if archiver.is_frozen_since(point):
                 break
 
 
@@ -165,7 +165,7 @@ def is_taken_over(destination: BackupDestination, stored: Stored) -> bool:
     return newest is not None and has_replaced(newest, stored.cluster_id, stored.base)
 
 
-class Follower:
+class Archiver:
     """Its methods raise BackupError and RingholdError."""
 
     def __init__(
@@ -234,7 +234,7 @@ class Follower:
             raise FollowerSuperseded(f"another cluster is backed up to {self._destination} now, so this has stopped")
 
     def _find_start(self, *, lost: Stored | None, stop: Event | None = None) -> Stored:
-        """The instant to continue from. A follower that is just being replaced may have stored one after `lost`."""
+        """The instant to continue from. An archiver that is just being replaced may have stored one after `lost`."""
         call = self._patience.call
         note = self._events.note
         mode = call(self._calls.mode)
@@ -261,7 +261,7 @@ class Follower:
         if lost is not None:
             self._pause_after_gap(lost, stop or Event())
         new_cluster = self._options.new_cluster
-        # A supervisor restarts the follower of a cluster that has moved away, which must not displace its successor.
+        # A supervisor restarts the archiver of a cluster that has moved away, which must not displace its successor.
         if new_cluster and mode.kind == ClusterMode.KIND_FROZEN:
             note("warning: this cluster is frozen, so --new-cluster has effect only for `ringhold backup create`")
             new_cluster = False
@@ -320,7 +320,7 @@ class Follower:
     def _point_after(self, stored: Stored) -> BackupPoint | None:
         """None if the journal does not lead on from there."""
         series, self._series = self._series, None  # after a failure it may have a part of a point
-        # First, or a follower that is restarted for a failing destination would use up the intervals of its journal.
+        # First, or an archiver that is restarted for a failing destination would use up the intervals of its journal.
         if series is None or series.is_full:
             series = self._begin_series(stored, series)
         intervals = [each.interval for each in stored.segments]

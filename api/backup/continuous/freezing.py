@@ -23,9 +23,9 @@ from .tickets import Ticket
 
 POLL_S = 0.1
 OVERDUE_MS_MAX = 60_000
-"""If a point is so late, the follower has probably stopped, and writes would pause in vain."""
+"""If a point is so late, the archiver has probably stopped, and writes would pause in vain."""
 SLOT_WAIT_S = 5.0
-"""A follower tells the cluster of its slot just after it has stored its first point."""
+"""An archiver tells the cluster of its slot just after it has stored its first point."""
 
 HOW_TO_GO_ON = "the cluster may refuse writes now: freeze it again, or run `ringhold backup unfreeze`"
 
@@ -37,7 +37,7 @@ class FrozenPoint(int):
 
 
 def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float = 60.0) -> FrozenPoint:
-    """Make the cluster refuse writes, and wait until its follower has stored all that it has acknowledged.
+    """Make the cluster refuse writes, and wait until its archiver has stored all that it has acknowledged.
 
     That point also has the present indexes, users and quotas. Raises BackupError and RingholdError.
     """

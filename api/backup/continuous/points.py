@@ -144,7 +144,7 @@ class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
 
     @property
     def created_ms(self) -> int:
-        """Soon after the instant, by the clock of the follower."""
+        """Soon after the instant, by the clock of the archiver."""
         return int(self.name.split("-")[-2])
 
     def as_inventory(self, base: BackupManifest | None = None) -> BackupInventory:

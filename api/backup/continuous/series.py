@@ -1,6 +1,6 @@
 """Finds and reads the points in a destination. They lie in *series*: folders that only one process has written.
 
-Each point names the one before it. So two followers that overlap can't mix their files, and a missing point has a name.
+Each point names the one before it. So two archivers that overlap can't mix their files, and a missing point has a name.
 """
 
 from collections.abc import Iterator

@@ -29,7 +29,7 @@ wait $! && exit $created
 ringhold/opens-backups: "true"
 {{- end }}
 
-{{- define "ringhold.followerLabels" -}}
+{{- define "ringhold.archiverLabels" -}}
 {{ include "ringhold.destinationLabels" . }}
 ringhold/task: follow
 {{- end }}
@@ -41,7 +41,7 @@ ringhold/task: follow
 {{- $backup := $root.Values.backup -}}
 {{- $writes := ne $task "verify" -}}
 {{- $sharesVolume := and ($backup.follow).enabled (not $backup.s3.url) -}}
-{{- $labels := eq $task "follow" | ternary "ringhold.followerLabels" "ringhold.destinationLabels" -}}
+{{- $labels := eq $task "follow" | ternary "ringhold.archiverLabels" "ringhold.destinationLabels" -}}
 {{- $variables := include "ringhold.destinationVariables" $root -}}
 {{- if $writes -}}
 {{- $variables = printf "%s\n%s" $variables (include "ringhold.clientVariables" $root) -}}
@@ -56,8 +56,8 @@ spec:
   {{- end }}
   {{- include "ringhold.pod" $root | nindent 2 }}
   {{- if $sharesVolume }}
-  # Only one machine can mount the volume, and the follower never releases it. The term matches this pod too, so the
-  # first of them may start anywhere, and Jobs also run while there is no follower.
+  # Only one machine can mount the volume, and the archiver never releases it. The term matches this pod too, so the
+  # first of them may start anywhere, and Jobs also run while there is no archiver.
   affinity:
     podAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
@@ -154,9 +154,9 @@ metadata:
 spec:
   replicas: 1
   strategy:
-    type: Recreate # two followers of one destination would take over from each other
+    type: Recreate # two archivers of one destination would take over from each other
   selector:
-    matchLabels: {{- include "ringhold.followerLabels" . | nindent 6 }}
+    matchLabels: {{- include "ringhold.archiverLabels" . | nindent 6 }}
   template: {{- include "ringhold.backupPod" (list . "follow") | nindent 4 }}
 {{- end }}
 {{- if not (or $backup.s3.url $backup.volume.existingClaim) }}

@@ -67,7 +67,7 @@ class Site:
     def restart_archiver(self):
         destination = self.destination(self.keys[-1])
         options = backup.FollowOptions(chain_max=2)
-        self.archiver = following.Follower(
+        self.archiver = following.Archiver(
             client=self.source, destination=destination, options=options, events=self.events
         )
 
