@@ -87,6 +87,11 @@ class Stored(NamedTuple):
     created_ms: int
     segments: Sequence[PointSegment]
 
+    def time_at(self, taken: BeginInstantResponse) -> int:
+        """Its time, plus the log time up to a later instant. That knows no steps, and stands still without a leader."""
+        pairs = zip(taken.partitions, self.segments, strict=True)
+        return self.created_ms + max(now.log_time_ms - then.clock_ms for now, then in pairs)
+
 
 def follow_cluster(
     client: Client,
@@ -185,6 +190,8 @@ class Archiver:
         """The last series that it has begun, also if that has ended."""
         self._is_clock_behind = False
         self._reading = ClockReading(now_ms(), 0, monotonic_ms())
+        self._inherited: list[Stored] = []
+        """What it has found since its last point. Another process may have given those their times, before a step."""
 
     def is_frozen_since(self, point: BackupPoint) -> bool:
         mode = self._patience.call(self._calls.mode)
@@ -253,9 +260,11 @@ class Archiver:
             is_unreadable = True
         if stored is not None and is_taken_over(self._destination, stored):
             stored = None
-        if stored is not None and stored != lost and stored.cluster_id == call(self._client.admin.topology).cluster_id:
-            note(f"continuing from {time_text(stored.created_ms)}")
-            return stored
+        if stored is not None and stored.cluster_id == call(self._client.admin.topology).cluster_id:
+            self._inherited.append(stored)
+            if stored != lost:
+                note(f"continuing from {time_text(stored.created_ms)}")
+                return stored
         if lost is not None or is_unreadable:
             call(end_journals, self._client, self._destination)
         if lost is not None:
@@ -269,7 +278,9 @@ class Archiver:
         if lost is not None:
             note(f"warning: there is a gap from {time_text(lost.created_ms)} to {time_text(base.created_ms)}")
         note(f"continuing from the new backup {base.id}")
-        return stored_base(self._destination, base)
+        stored = stored_base(self._destination, base)
+        self._inherited.append(stored)  # it may have been resumed
+        return stored
 
     def _pause_after_gap(self, lost: Stored, stop: Event) -> None:
         """A freeze ends it, because writers then wait for the next point."""
@@ -365,10 +376,9 @@ class Archiver:
     def _time_of(self, taken: BeginInstantResponse, stored: Stored) -> int:
         earliest_ms = self._reading.earliest_at(monotonic_ms())  # first, so that a delay here looks like no step
         clock_ms = now_ms()  # after the instant, so that `--at` never gives a write that began after its time
-        elapsed_ms = min(
-            now.log_time_ms - then.clock_ms for now, then in zip(taken.partitions, stored.segments, strict=True)
-        )
-        created_ms = time_of_point(clock_ms, stored.created_ms, elapsed_ms, earliest_ms)
+        by_log_time_ms = [each.time_at(taken) for each in self._inherited]
+        created_ms = time_of_point(clock_ms, [stored.created_ms + 1, earliest_ms, *by_log_time_ms])
+        self._inherited.clear()
         self._reading = ClockReading(clock_ms, created_ms, monotonic_ms())
         behind_ms = max(created_ms, stored.created_ms) - clock_ms
         if behind_ms > BEHIND_MS_MAX and not self._is_clock_behind:

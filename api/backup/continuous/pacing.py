@@ -1,11 +1,9 @@
 """The archiver's rules of time: what time a point gets, and how long it waits after a gap."""
 
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from ..._internal.backoff import longest_pause_s
-
-STEP_MS_MIN = 5_000
-"""A point gets its time soon after its instant. So log time shows only a step that this delay can't explain."""
 
 BEHIND_MS_MAX = 500
 """A clock that is further behind the times of the points gets a warning."""
@@ -38,18 +36,15 @@ class ClockReading(NamedTuple):
         return max(self.clock_ms + int(elapsed_ms), self.given_ms + int(SLEW * elapsed_ms))
 
 
-def time_of_point(clock_ms: int, previous_ms: int, elapsed_ms: int, earliest_ms: int = 0) -> int:
+def time_of_point(clock_ms: int, earliest_ms: Iterable[int]) -> int:
     """Times do not fall with the clock, or `--at` would give writes that began after its time.
 
-    `elapsed_ms` is by the cluster, whose log time knows no steps. `earliest_ms` is exact, but lost in a restart.
+    `earliest_ms` are what the clock would show without a step, by several witnesses.
 
-    >>> [time_of_point(clock_ms, 5_000_000, 10_000) for clock_ms in (5_010_003, 4_980_000, 1_000)]
-    [5010003, 5009900, 1000]
+    >>> [time_of_point(clock_ms, [5_000_001, 5_010_000]) for clock_ms in (5_010_003, 4_980_000, 1_000)]
+    [5010003, 5010000, 1000]
     """
-    expected_ms = previous_ms + max(1, int(SLEW * elapsed_ms))
-    has_stepped = clock_ms <= previous_ms or clock_ms < expected_ms - STEP_MS_MIN
-    times_ms = (clock_ms, earliest_ms, expected_ms if has_stepped else 0)
-    return max(each for each in times_ms if each - clock_ms <= STEP_MS_MAX)
+    return max(each for each in (clock_ms, *earliest_ms) if each - clock_ms <= STEP_MS_MAX)
 
 
 def pause_after_gap_s(bases_ms: list[int], last_ms: int) -> float:

@@ -180,7 +180,9 @@ def note_if_later_than_named(destination: BackupDestination, backup: BackupManif
     except (BackupDamaged, BackupTooNew, WrongBackupKey):  # as after a prune: no other state is there for that time
         return
     taken_ms = point.created_ms + backup.log_time_ms - max(each.clock_ms for each in point.segments)
-    if point.cluster_id == backup.origin.cluster_id and taken_ms > max(at_ms, backup.created_ms + BEHIND_MS_MAX):
+    # A point gets its time after its instant, so `taken_ms` is a little late also if the clocks agree.
+    allowed_ms = at_ms + BEHIND_MS_MAX if at_ms == backup.created_ms else at_ms
+    if point.cluster_id == backup.origin.cluster_id and taken_ms > allowed_ms:
         note(
             f"warning: the clock of backup {backup.id} was {(taken_ms - backup.created_ms) / 1000:.1f} s behind that "
             f"of the points, so it may have later writes; the last point before it is {time_text(point.created_ms)}"

@@ -365,7 +365,25 @@ def test_a_running_archiver_notices_the_smallest_step(site, behind_ms):
     assert site.point().created_ms <= site.now_ms("follow")
 
 
-@pytest.mark.parametrize("behind_ms", [0, 3_000])
+@pytest.mark.parametrize("has_gap", [False, True])
+@pytest.mark.parametrize("behind_ms", [200, 3_000, 30_000])
+def test_a_step_while_no_archiver_runs_brings_no_later_write(site, behind_ms, has_gap):
+    """However long that lasts. After a gap the first state is a backup, which has the time of the clock."""
+    good = site.source.values()
+    site.clock.ms += HOUR_MS
+    before_mistake_ms = site.now_ms("follow")
+    site.source.write(KEYS[0])
+    site.ahead_ms = dict.fromkeys(site.ahead_ms, -behind_ms)
+    if has_gap:
+        site.source.lose_journals()
+    site.restart_archiver()
+    assert site.archiver.store_point().created_ms > before_mistake_ms
+    assert (site.restored(before_mistake_ms) != good) == any("later writes" in each for each in site.notes) == has_gap
+    site.clock.ms += 110 * behind_ms
+    assert site.point().created_ms <= site.now_ms("follow")
+
+
+@pytest.mark.parametrize("behind_ms", [0, 200, 3_000])
 def test_a_backup_whose_clock_is_behind_brings_no_later_write_silently(site, behind_ms):
     good = site.source.values()
     site.clock.ms += 8_000
