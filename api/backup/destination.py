@@ -160,9 +160,9 @@ class BackupFiles(FolderFiles):
         has_content = any(name == INVENTORY or name.endswith(CHUNK_SUFFIX) for name in sizes)
         return has_content and self.manifest() is None  # it may have been finished during the listing
 
-    def inventory(self) -> BackupInventory:
-        """Of a finished backup."""
-        manifest = self.manifest()
+    def inventory(self, manifest: BackupManifest | None = None) -> BackupInventory:
+        """Of a finished backup. A `manifest` that was just read saves a request."""
+        manifest = manifest or self.manifest()
         inventory = None if manifest is None else self.read_document(INVENTORY, BackupInventory)
         if inventory is None:
             raise BackupDamaged(f"{self.id}/{INVENTORY if manifest else MANIFEST} is missing")

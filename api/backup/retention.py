@@ -9,7 +9,9 @@ from enum import StrEnum
 from itertools import pairwise
 from operator import attrgetter
 
-from .ages import surely_older_s
+import msgspec
+
+from .ages import believed_ms, older_s
 from .chains import verify_backup
 from .contents import BEGUN, CHUNK_SUFFIX, MANIFEST, BackupManifest
 from .continuous.listings import TimelineReader
@@ -47,6 +49,8 @@ class ListedBackup:
     problem: str = ""
     expired_s: float = 0.0
     """Of one that can be pruned: pins up to this time no longer keep it."""
+    log_time_ms: int = 0
+    """0 if unknown. Up to version 0.3.0 only the inventory has it, which may need the key."""
 
 
 def list_backups(destination: BackupDestination) -> list[ListedBackup]:
@@ -65,14 +69,25 @@ def complete_among(backups: Iterable[ListedBackup]) -> list[BackupManifest]:
     return [each.manifest for each in backups if each.state is BackupState.COMPLETE and each.manifest]
 
 
+def with_log_times(backups: Iterable[ListedBackup]) -> list[BackupManifest]:
+    """The manifests of the complete ones."""
+    return [
+        msgspec.structs.replace(each.manifest, log_time_ms=each.log_time_ms)
+        for each in backups
+        if each.state is BackupState.COMPLETE and each.manifest
+    ]
+
+
 def describe_backup(backup: BackupFiles) -> ListedBackup | None:
     """Without regard to its parent. None if it has no file."""
     state, manifest, problem = BackupState.COMPLETE, None, ""
+    log_time_ms = 0
     try:
         manifest = backup.manifest()  # before the listing, which then has all files of a finished backup
         if manifest is not None:
+            log_time_ms = manifest.log_time_ms
             with suppress(WrongBackupKey):  # its checksum is right then
-                backup.inventory()
+                log_time_ms = max(each.clock_ms for each in backup.inventory(manifest).segments)
     except BackupDamaged as error:
         state, problem = BackupState.DAMAGED, str(error)
     except BackupTooNew as error:
@@ -92,7 +107,7 @@ def describe_backup(backup: BackupFiles) -> ListedBackup | None:
         state = BackupState.UNFINISHED
         with suppress(BackupDamaged, BackupTooNew):  # then it can't be resumed, and needs no parent
             manifest = backup.manifest(BEGUN)
-    return ListedBackup(backup.id, state, manifest, size, written_s, problem)
+    return ListedBackup(backup.id, state, manifest, size, written_s, problem, log_time_ms=log_time_ms)
 
 
 def prunable_backups(
@@ -118,9 +133,8 @@ def prunable_backups(
         raise InvalidBackupOptions("--keep is at least 1")
     events = events or BackupEvents()
     backups = list_backups(destination)
-    for backup in backups:
-        if backup.state is BackupState.TOO_NEW:
-            raise BackupTooNew(f"{backup.problem}: prune with the later release")
+    if too_new := next((each for each in backups if each.state is BackupState.TOO_NEW), None):
+        raise BackupTooNew(f"{too_new.problem}: prune with the later release")
     exempt = exempt_among(destination, backups, events, all_clusters=all_clusters)
     if not backups:
         return []
@@ -146,17 +160,20 @@ def prunable_backups(
                 events.note(f"{base} stays, because points can't continue the later backups of version 0.2.0")
                 rule = replace(rule, exempt=exempt | {base})
         rule = replace(rule, needed=needed_by_points(reader, backups, rule))
-    expired_s = max(0.0, min(now_s - PIN_LEASE_S, surely_older_s(complete_among(backups), PIN_LEASE_S)))
+    expired_s = max(0.0, min(now_s - PIN_LEASE_S, older_s(with_log_times(backups), PIN_LEASE_S)))
     pinned = pinned_among(destination, rule.prunable(backups), expired_s)
     for backup_id in sorted(pinned):
         events.note(f"{backup_id} stays, because a restore reads it, or was interrupted within a day")
-    return [replace(each, expired_s=expired_s) for each in replace(rule, needed=rule.needed | pinned).prunable(backups)]
+    prunable = replace(rule, needed=rule.needed | pinned).prunable(backups)
+    if keep_within and any(each.state is not BackupState.UNFINISHED for each in prunable):
+        warn_of_believed_ages(rule, backups, keep_within, events)
+    return [replace(each, expired_s=expired_s) for each in prunable]
 
 
 def with_sure_ages(
     rule: "RetentionRule", backups: Sequence[ListedBackup], keep_within: timedelta, events: BackupEvents
 ) -> "RetentionRule":
-    since_s = surely_older_s(complete_among(backups), keep_within.total_seconds())
+    since_s = older_s(with_log_times(backups), keep_within.total_seconds(), believed_ms)
     sure = replace(rule, created_since_s=min(rule.created_since_s, since_s))
     if spared := {each.id for each in rule.prunable(backups)} - {each.id for each in sure.prunable(backups)}:
         events.note(
@@ -164,6 +181,16 @@ def with_sure_ages(
             "only the time for which the cluster has run before its newest backup"
         )
     return sure
+
+
+def warn_of_believed_ages(
+    rule: "RetentionRule", backups: Sequence[ListedBackup], keep_within: timedelta, events: BackupEvents
+) -> None:
+    if rule.created_since_s > older_s(with_log_times(backups), keep_within.total_seconds()):
+        events.note(
+            "warning: --keep-within believes the times of the backups of version 0.3.0 or earlier, so a clock that "
+            "was ahead removes too many. With their key in --key-file, it checks those times"
+        )
 
 
 def exempt_among(

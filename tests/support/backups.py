@@ -46,6 +46,7 @@ def handmade_backup(
     records: int = 2,
     revision: int = 100,
     age_s: float = 0,
+    log_time_s: float = 0,
     origin: BackupOrigin | None = None,
     indexes: Sequence[ArchivedIndex] = (),
     roles: Sequence[Role] = (),
@@ -56,7 +57,7 @@ def handmade_backup(
     size = sum(files.write(chunk_name(0, number), content) for number, content in enumerate(contents))
     created_ms = now_ms() - int(1000 * age_s)
     manifest = BackupManifest(files.id, parent, created_ms, destination.key is not None, records, size, origin)
-    segment = BackupSegment(chunks=len(chunks), records=records, revision=revision)
+    segment = BackupSegment(chunks=len(chunks), records=records, clock_ms=int(1000 * log_time_s), revision=revision)
     access = ArchivedAccess(roles=tuple(roles))
     files.write_document(INVENTORY, BackupInventory(manifest, tuple(indexes), access, (segment,)))
     files.write_document(MANIFEST, manifest)

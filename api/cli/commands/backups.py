@@ -227,6 +227,10 @@ def prune_backups(
     all_clusters: Annotated[
         bool, option("--all-clusters", "Also prune the backups of other clusters than that of the newest one.")
     ] = False,
+    # Without the variable of the other commands, whose file a machine that only prunes may lack.
+    key_file: Annotated[
+        str | None, option("--key-file FILE", "Lets --keep-within check the times of backups of version 0.3.0.")
+    ] = None,
     yes: Annotated[bool, option("--yes -y", "Remove the others without asking.")] = False,
     dry_run: Annotated[bool, option("--dry-run", "Only show what would be removed.")] = False,
     output: Output = OutputFormat.TABLE,
@@ -241,7 +245,7 @@ def prune_backups(
     from ...backup.continuous.listings import TimelineReader
 
     within = None if keep_within is None else parse_duration(keep_within)
-    with opened(place, None) as destination:
+    with opened(place, key_file) as destination:
         reader = TimelineReader(destination, ())  # both steps need the heads of all series
         with shown_events() as events:
             found = backup.prunable_backups(

@@ -48,11 +48,11 @@ def make_unfinished(destination, backup_id):
 
 
 def test_a_kept_increment_keeps_its_parents(tmp_path, destination):
-    """By number and by age, and without the key."""
+    """By number and by the age before the newest one, and without the key."""
     ids = two_chains(BackupDestination(tmp_path, BackupKey(bytes(32))))
     assert [prunable(destination, keep=keep) for keep in (1, 2, 3)] == [ids[:2], ids[:2], []]
-    assert prunable(destination, keep_within=timedelta(days=2.5)) == ids[:2]
-    assert prunable(destination, keep_within=timedelta(days=3.5)) == []
+    assert prunable(destination, keep_within=timedelta(days=1.5)) == ids[:2]
+    assert prunable(destination, keep_within=timedelta(days=2.5)) == []
 
 
 def test_a_running_backup_stays_with_its_parents(tmp_path, destination):
@@ -114,6 +114,36 @@ def test_the_backups_of_another_cluster_stay_unless_told(destination, earlier):
     remove_backups(destination, prunable_backups(destination))
     assert prunable(destination) == []
     assert prunable(destination, keep=2, all_clusters=True) == old[:1]
+
+
+@pytest.mark.parametrize("origin", [None, BackupOrigin("c")], ids=["0.2.0", "0.3.0"])
+@pytest.mark.parametrize("key", [None, BackupKey(bytes(32))], ids=["plain", "encrypted"])
+def test_a_clock_that_has_jumped_shortens_nothing_for_earlier_versions(tmp_path, destination, key, origin):
+    """Their log time is in the inventory. Without the key that can't be known, so `prune` warns."""
+    writer = BackupDestination(tmp_path, key)
+    ages = [403, 402, 401, 0]
+    ids = [
+        handmade_backup(writer, age_s=age * DAY_S, log_time_s=day * DAY_S, origin=origin)
+        for day, age in enumerate(ages, 1)
+    ]
+    notes = []
+    options = {"keep_within": timedelta(days=2.5), "events": BackupEvents(note=notes.append)}
+    assert prunable(writer, **options) == ids[:1]
+    assert not any("warning" in each for each in notes)
+    assert prunable(destination, **options) == ids[: 3 if key else 1]
+    assert any("--key-file" in each for each in notes) == bool(key)
+
+
+def test_a_new_cluster_whose_clock_is_ahead_shortens_nothing(destination):
+    """The backups of the old one go as the new one runs."""
+    old = [
+        handmade_backup(destination, age_s=(403 - day) * DAY_S, log_time_s=day * DAY_S, origin=BackupOrigin("old"))
+        for day in (1, 2, 3)
+    ]
+    options = {"keep_within": timedelta(days=1.5), "all_clusters": True}
+    for day in (1, 2, 3):
+        handmade_backup(destination, age_s=(3 - day) * DAY_S, log_time_s=day * DAY_S, origin=BackupOrigin("new", True))
+        assert [each for each in prunable(destination, **options) if each in old] == old[:day]
 
 
 def test_a_link_is_read_but_never_changed(tmp_path):
