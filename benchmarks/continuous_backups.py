@@ -181,8 +181,9 @@ def move_rows(records: int) -> list[list[str]]:
             old.kill(0)
             time.sleep(CURRENT_S)
             switched_at = time.monotonic()
-            freeze = run_sampled(old, "backup", "freeze", place)
-            promote = run_sampled(new, "backup", "promote", place)
+            ticket = subprocess.check_output(command_of(old, "backup", "freeze", place, "--ticket-only"), text=True)
+            freeze_s = time.monotonic() - switched_at
+            promote = run_sampled(new, "backup", "promote", place, "--ticket", ticket)
             promoted_at = time.monotonic()
             time.sleep(CURRENT_S)
         stop.set()
@@ -193,7 +194,7 @@ def move_rows(records: int) -> list[list[str]]:
     pause_s = max(after - before for each in times for before, after in pairwise(each) if after > switched_at)
     return [
         [f"from the start until a standby of {records:,} records is current, s", f"{ready_s:.0f}"],
-        ["`freeze` / `promote`, s", f"{freeze.seconds:.1f} / {promote.seconds:.1f}"],
+        ["`freeze` / `promote`, s", f"{freeze_s:.1f} / {promote.seconds:.1f}"],
         ["longest pause of a writer, s", f"{pause_s:.1f}"],
         ["acknowledged transactions, all of which have arrived", f"{sum(map(len, times)):,}"],
     ]

@@ -168,7 +168,7 @@ def test_bad_files_are_named_before_anything_changes(pair):
 
 
 @pytest.mark.long
-def test_a_archiver_that_is_too_late_reports_the_gap(pair):
+def test_an_archiver_that_is_too_late_reports_the_gap(pair):
     """It makes an increment, with which the standby compares its records. A second archiver takes over."""
     first = pair.copy()
     replaced = pair.archiver

@@ -28,7 +28,7 @@ from ringhold import (
 from ringhold.api import backup
 from ringhold.api.backup import creating
 from ringhold.api.backup.contents import ArchivedIndex
-from ringhold.api.backup.continuous import promotion_plans, whole_instants
+from ringhold.api.backup.continuous import following, promotion_plans, whole_instants
 from ringhold.api.backup.continuous.tickets import Ticket
 from ringhold.api.backup.restored_quotas import present_quotas
 from ringhold.api.bulk import export_file
@@ -48,16 +48,14 @@ def copy_of(pair):
 
 
 def test_a_ticket_gets_all_writes_or_changes_nothing(pair, monkeypatch):
-    """The files of a copy come late and out of order. A ticket ends with its freeze."""
+    """The files of a copy come late and out of order. A ticket ends with its freeze, also if no point shows that."""
     calls = pair.target.admin.backups
+    monkeypatch.setattr(following, "now_ms", lambda: creating.now_ms() + 30_000)  # all points seem to be new
     pair.copy()
     stale = pair.freeze().ticket
     replica = copy_of(pair)
     backup.unfreeze_cluster(pair.source, pair.events)
-    assert "use no earlier ticket" in pair.notes[-1]
-    monkeypatch.setattr(promotion_plans, "FRESH_POINT_MS_MAX", -1)
-    (warning,) = backup.plan_promotion(pair.target, replica, ticket=stale).warnings
-    assert "if it was unfrozen since" in warning
+    assert "has begun already" in pair.notes[-1]
     pair.source.set("last", "write")
     with_write = pair.point()
     ticket, mode = pair.freeze().ticket, calls.mode()
@@ -70,24 +68,30 @@ def test_a_ticket_gets_all_writes_or_changes_nothing(pair, monkeypatch):
     refused(backup.BackupNotFound, "lacks the point of the ticket")
     of_copied_disks = Ticket.parse(stale)._replace(created_ms=Ticket.parse(ticket).created_ms)
     refused(backup.BackupNotFound, "lacks the point of the ticket", ticket=str(of_copied_disks))
-    refused(backup.BackupNotFound, "the standby lacks", None)
+    refused(backup.BackupNotFound, "none shows that the source is still frozen", ticket=stale)
+    refused(backup.InvalidBackupOptions, "omit --at and --as-is", None)
     refused(backup.RestoreRefused, "was unfrozen", pair.destination, ticket=stale)
     refused(backup.InvalidBackupOptions, "omit --at", at=moment(with_write))
     for wrong in ("", ticket[:-1], ticket.replace("-3-", "-1-", 1)):
         refused(backup.InvalidBackupOptions, "takes what", ticket=wrong)
     copy_of(pair)
     Path(str(replica), pair.changes_of(with_write).relative_to(pair.folder)).unlink()
-    refused(backup.BackupDamaged, "is missing")
+    with monkeypatch.context() as patch:
+        patch.setattr(promotion_plans, "now_ms", lambda: 0)
+        refused(backup.BackupDamaged, "is missing")
+        (warning,) = backup.plan_promotion(pair.target, pair.destination, ticket=ticket).warnings
+        assert "clock of this machine is behind" in warning
 
     def progress(title, *_):
         if title.startswith("waiting"):
+            pair.point()
+            later = pair.point()
             copy_of(pair)
             Path(str(replica), later.name).write_bytes(b"half")
 
-    later = pair.point()
     events = backup.BackupEvents(note=pair.notes.append, progress=progress)
     assert backup.promote_standby(pair.target, replica, events, ticket=ticket).was_frozen
-    assert not any("--ticket" in each for each in pair.notes)
+    assert not any("--ticket" in each or "this machine is" in each for each in pair.notes)
     pair.assert_equal()
 
 
@@ -263,14 +267,14 @@ def test_quotas_move_forth_and_back(pair):
     pair.copy()
     pair.freeze()
     old.admin.set_quota("a", 200)
-    backup.promote_standby(new, pair.destination, pair.events, ticket=pair.freeze().ticket)
+    pair.switch()
     assert present_quotas(new) == {b"a": 200, b"b": 100, b"c": 7}
     assert any("keeps its own quotas" in each for each in pair.notes)
     new.admin.remove_quota("b")
     back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
     back.point()
     back.apply(overwrite=True)
-    backup.promote_standby(old, back.destination, ticket=back.freeze().ticket)
+    back.switch()
     assert present_quotas(old) == {b"a": 200, b"c": 7}
 
 
@@ -332,7 +336,7 @@ def test_a_move_between_nodes_of_version_0_3(tmp_path):
         assert any("below feature level 4" in each for each in pair.notes)
         assert any("has no quotas" in each for each in pair.notes)
         assert backup.create_backup(new, backup.BackupDestination(tmp_path / "other")).records == old.count()
-        assert backup.promote_standby(new, pair.destination, ticket=pair.freeze().ticket).was_frozen
+        assert pair.switch().was_frozen
         pair.assert_equal()
         backup.stop_following(old, slot="unnamed")
         assert old.admin.status().continuous_backup is None
@@ -366,7 +370,7 @@ def test_going_back_keeps_the_quotas_that_version_0_3_has_not_moved(pair):
     back = Pair(pair.folder.with_name("back"), pair.nodes, new, old)
     back.point()
     back.apply(overwrite=True)
-    backup.promote_standby(old, back.destination, back.events, ticket=back.freeze().ticket)
+    back.switch()
     assert (present_quotas(old), present_quotas(new)) == ({b"a": 1}, {})
     assert any("keeps its own quotas" in each for each in back.notes)
 
@@ -390,7 +394,7 @@ def test_a_move_between_clusters_of_mixed_versions(earlier, tmp_path):
             assert backup.create_backup(new, backup.BackupDestination(tmp_path / "other")).records == old.count()
             assert old.admin.status().continuous_backup.last_point_ms
         old.admin.set_quota("a", 2)
-        promotion = backup.promote_standby(new, pair.destination, pair.events, ticket=pair.freeze().ticket)
+        promotion = pair.switch()
         assert (promotion.was_frozen, promotion.problems) == (True, ())
         pair.assert_equal()
         assert (present_quotas(new) == {b"a": 2}) != any("quotas may not be" in each for each in pair.notes)

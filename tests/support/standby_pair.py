@@ -64,6 +64,13 @@ class Pair:
             wait_until(lambda: self.point() and freezing.done(), "the last point is stored")
         return freezing.result()
 
+    def switch(self):
+        """Freeze and promote, with a point whenever the promotion waits for one."""
+        events = backup.BackupEvents(
+            note=self.notes.append, progress=lambda title, *_: title.startswith("waiting") and self.point()
+        )
+        return backup.promote_standby(self.target, self.destination, events, ticket=self.freeze().ticket)
+
     def assert_equal(self):
         assert_same_records(list(self.source.scan()), self.target)
         wait_until(lambda: all(each.state == "READY" for each in self.target.list_indexes()), "the indexes are built")

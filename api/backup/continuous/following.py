@@ -52,6 +52,9 @@ MODE_POLL_S = 0.5
 FROZEN_EVERY_S_MAX = 10.0
 """A repeated freeze waits for a point with the users and indexes that have changed since the first."""
 
+SWITCH_S = 30.0
+"""For so long after a freeze, each poll takes a point: `promote --ticket` waits for a new one, and so do the writers."""
+
 NOT_A_STANDBY = f"{IS_STANDBY}, so it can't be followed: name its source with --endpoints"
 
 
@@ -111,13 +114,20 @@ def follow_cluster(
         raise InvalidBackupOptions("--every is at least 100ms, and at most half of --lag-max")
     stop = stop or Event()
     archiver = Archiver(client=client, destination=destination, options=options, events=events or BackupEvents())
+    frozen_step = 0
+    switch_ends_at = 0.0
     while not stop.is_set():
         began = time.monotonic()
         try:
             point = archiver.store_point(stop)
         except Stopped:
             return
-        every_s = min(options.every_s, FROZEN_EVERY_S_MAX) if point.frozen_step else options.every_s
+        if point.frozen_step != frozen_step:
+            frozen_step = point.frozen_step
+            switch_ends_at = time.monotonic() + SWITCH_S
+        every_s = options.every_s
+        if frozen_step:
+            every_s = min(every_s, MODE_POLL_S if time.monotonic() < switch_ends_at else FROZEN_EVERY_S_MAX)
         while (left_s := began + every_s - time.monotonic()) > 0 and not stop.wait(min(left_s, MODE_POLL_S)):
             if archiver.is_frozen_since(point):
                 break

@@ -19,13 +19,14 @@ from .moments import time_text
 from .points import BackupPoint
 from .series import newest_points
 from .slots import lacks_slot
-from .tickets import Ticket
+from .tickets import SourceTime, Ticket
 
 POLL_S = 0.1
 OVERDUE_MS_MAX = 60_000
 """If a point is so late, the archiver has probably stopped, and writes would pause in vain."""
 SLOT_WAIT_S = 5.0
 """An archiver tells the cluster of its slot just after it has stored its first point."""
+LEADER_WAIT_S = 10.0
 
 HOW_TO_GO_ON = "the cluster may refuse writes now: freeze it again, or run `ringhold backup unfreeze`"
 
@@ -52,6 +53,7 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     if not is_repeated:
         check_has_slot(client, cluster_id, destination, min(wait_s, SLOT_WAIT_S))
     check_no_rebuild(client.list_indexes(), b"", BackupError)  # no point has the new definition
+    source_time = read_source_time(client)
     give_up_at = time.monotonic() + wait_s
     try:
         client.admin.backups.change_mode(frozen)
@@ -72,8 +74,20 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     except BackupError as error:
         raise type(error)(f"{error}; {HOW_TO_GO_ON}") from error
     point = FrozenPoint(last.created_ms)
-    point.ticket = str(Ticket.of(last))
+    point.ticket = str(Ticket.of(last, source_time))
     return point
+
+
+def read_source_time(client: Client) -> SourceTime:
+    give_up_at = time.monotonic() + LEADER_WAIT_S
+    while True:
+        clock_ms = now_ms()  # first, so that a slow answer makes no point seem later than it is
+        for number, partition in enumerate(client.admin.topology().partitions):
+            if partition.log_time_ms:  # a distant leader may not answer in time
+                return SourceTime(clock_ms, number, partition.log_time_ms)
+        if time.monotonic() >= give_up_at:
+            raise BackupError("no leader answers, so nothing was changed: see `ringhold status`")
+        time.sleep(POLL_S)
 
 
 def check_has_slot(client: Client, cluster_id: str, destination: BackupDestination, wait_s: float) -> None:
@@ -101,8 +115,8 @@ def unfreeze_cluster(client: Client, events: BackupEvents | None = None) -> None
     """Let a frozen cluster take writes again, which makes its tickets void. Raises WrongMode and RingholdError."""
     client.admin.backups.change_mode(next_mode(mode_unless_standby(client), ClusterMode.KIND_NORMAL))
     (events or BackupEvents()).note(
-        "warning: use no earlier ticket, and stop a `promote` that waits for one: until its destination has the next "
-        "point, it would succeed without the writes from now on"
+        "warning: if a `promote` of its standby has begun already, that lacks the writes from now on. A later one "
+        "refuses the tickets so far"
     )
 
 

@@ -54,7 +54,8 @@ def promote_standby(
 ) -> Promotion:
     """Apply the last point up to `at`, and let the cluster take writes. Check `problems` in the result.
 
-    With the `ticket` of `freeze_cluster`, it waits up to `wait_s` for that point, and otherwise changes nothing.
+    With the `ticket` of `freeze_cluster`, it waits up to `wait_s` for that point, and for one that shows the source
+    still frozen after this call has begun. Otherwise it changes nothing.
     Without a destination, it stays at its last point. With `force` it does so even if it has a part of the next.
     `events` gets the warnings of `plan_promotion`. Raises BackupError and RingholdError.
     """

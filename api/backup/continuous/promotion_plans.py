@@ -41,9 +41,6 @@ from .tickets import Ticket
 LATE_POINT_MS_MAX = 5_000
 """A backup that was made before the next point was so late has no more than any failover loses."""
 
-FRESH_POINT_MS_MAX = 15_000
-"""With the usual interval, a last point that is older shows a lagging destination or a stopped archiver."""
-
 TICKET_POLL_S = 0.25
 
 
@@ -110,12 +107,13 @@ class PromotionPlanner:
         self._at_ms = time_ms_of(at)
         self._force = force
         self._ticket = None if ticket is None else Ticket.parse(ticket)
+        self._began_ms = now_ms()
         if destination is None and self._at_ms != LATEST_MS:
             raise InvalidBackupOptions("--at needs the destination")
         if destination is not None and force:
             raise InvalidBackupOptions("--force promotes the standby as it is: omit the destination")
-        if ticket is not None and (force or self._at_ms != LATEST_MS):
-            raise InvalidBackupOptions("--ticket names the point: omit --at and --force")
+        if ticket is not None and (destination is None or self._at_ms != LATEST_MS):
+            raise InvalidBackupOptions("--ticket names a point in the destination: omit --at and --as-is")
 
     def standby(self) -> Standby:
         """As it is now."""
@@ -151,7 +149,7 @@ class PromotionPlanner:
                 if self._ticket is None:
                     raise
                 if time.monotonic() >= give_up_at:
-                    raise type(error)(f"after {wait_s:g} s, {error}; nothing was changed: repeat it") from error
+                    raise type(error)(f"nothing was changed, because after {wait_s:g} s {error}") from error
             self._events.progress("waiting for the point of the ticket", 0, 0)
             time.sleep(TICKET_POLL_S)
 
@@ -159,7 +157,6 @@ class PromotionPlanner:
         """None if the standby stays where it is."""
         position, destination = standby.position, self._destination
         if destination is None:
-            self._check_ticket(position.exact_point)
             if position.exact_point is None and not self._force:
                 raise RestoreRefused(
                     "the standby has only a part of a point: name the destination, or add --force to take it as it is"
@@ -168,8 +165,13 @@ class PromotionPlanner:
         if self._ticket is None:
             return self._target_at(standby, destination, self._at_ms)
         newest = next(readable_points(destination, BackupDamaged), None)
-        if position.reached_marker < max(self._ticket.marker, newest.marker if newest else 0):
-            self._check_ticket(newest and check_source(newest, position))
+        self._check_ticket(newest and check_source(newest, position))
+        assert newest is not None
+        if self._ticket.earliest_ms_of(newest) < self._began_ms:
+            raise BackupNotFound(
+                f"{destination} has the point of the ticket, but none shows that the source is still frozen. That "
+                "needs a running `ringhold backup follow`; if the source is gone and was never unfrozen, omit --ticket"
+            )
         # Later points of the same freeze have the same writes, and may lack a token that was revoked since.
         with suppress(BackupDamaged):  # their files are still arriving; damage that matters is met again
             return self._target_at(standby, destination, LATEST_MS)
@@ -182,7 +184,7 @@ class PromotionPlanner:
         when = time_text(self._ticket.created_ms)
         # Markers and steps come again in a source that was put back to a copy of its disks.
         if point is None or point.marker < self._ticket.marker or point.created_ms < self._ticket.created_ms:
-            raise BackupNotFound(f"{self._destination or 'the standby'} lacks the point of the ticket, from {when}")
+            raise BackupNotFound(f"{self._destination} lacks the point of the ticket, from {when}")
         if point.frozen_step != self._ticket.frozen_step:
             raise RestoreRefused(f"the source was unfrozen after the ticket from {when}: freeze it again for a new one")
 
@@ -229,10 +231,10 @@ class PromotionPlanner:
         if self._ticket is None and self._at_ms == LATEST_MS:
             lost = "if the source was unfrozen since" if was_frozen else "if the source has acknowledged any"
             warnings.append(f"later writes are lost {lost}. For a planned move, add the --ticket that `freeze` prints")
-        elif self._ticket is not None and point and now_ms() > point.created_ms + FRESH_POINT_MS_MAX:
+        elif self._ticket is not None and self._began_ms < self._ticket.clock_ms:
             warnings.append(
-                f"no point shows the source after {time_text(point.created_ms)}: if it was unfrozen since, its later "
-                "writes are lost"
+                "the clock of this machine is behind that of `freeze`, so an `unfreeze` may have gone unnoticed: make "
+                "sure that the source is still frozen"
             )
         if not position.with_users and (target is None or target.point.access.users):
             warnings.append(

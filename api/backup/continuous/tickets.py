@@ -1,4 +1,8 @@
-"""The ticket by which `freeze` tells `promote` which point has all writes, however late the destination gets it."""
+"""The ticket by which `freeze` tells `promote` which point has all writes, however late the destination gets it.
+
+A lagging destination may also hide an `unfreeze`. So the ticket lets `promote` tell a point that was taken after it had
+begun, without the clock of the archiver. See docs/internals/continuous-backup.md.
+"""
 
 import re
 from hashlib import sha256
@@ -7,28 +11,41 @@ from typing import NamedTuple
 from ..errors import InvalidBackupOptions
 from .points import BackupPoint
 
-TICKET = re.compile(r"(([0-9a-f]{16})-([0-9]{1,19})-([0-9]{1,19})-([0-9]{1,13}))-([0-9a-f]{4})")
+TICKET = re.compile(r"([0-9a-f]{16}(?:-[0-9]{1,19}){2}(?:-[0-9]{1,13}){4})-([0-9a-f]{4})")
+
+
+class SourceTime(NamedTuple):
+    """A `partition` of the source had the `log_time_ms` no earlier than the `clock_ms` of the machine of `freeze`."""
+
+    clock_ms: int
+    partition: int
+    log_time_ms: int
 
 
 class Ticket(NamedTuple):
-    """The fields are those of its point. `source` stands for the id of the cluster."""
+    """The fields are those of its point and of a SourceTime. `source` stands for the id of the cluster."""
 
     source: str
     frozen_step: int
     marker: int
     created_ms: int
+    clock_ms: int
+    partition: int
+    log_time_ms: int
 
     @classmethod
-    def of(cls, point: BackupPoint) -> "Ticket":
-        return cls(short_hash(point.cluster_id), point.frozen_step, point.marker, point.created_ms)
+    def of(cls, point: BackupPoint, source_time: SourceTime) -> "Ticket":
+        return cls(short_hash(point.cluster_id), point.frozen_step, point.marker, point.created_ms, *source_time)
 
     @classmethod
     def parse(cls, text: str) -> "Ticket":
         """Raises InvalidBackupOptions, also for the empty output of a `freeze` that has failed."""
         found = TICKET.fullmatch(text.strip())
-        if found is None or not short_hash(found[1]).startswith(found[6]) or not int(found[3]):
-            raise InvalidBackupOptions(f"--ticket takes what `ringhold backup freeze` has printed, not {text[:80]!r}")
-        return cls(found[2], int(found[3]), int(found[4]), int(found[5]))
+        if found is not None and short_hash(found[1]).startswith(found[2]):
+            source, *numbers = found[1].split("-")
+            if (ticket := cls(source, *map(int, numbers))).frozen_step:
+                return ticket
+        raise InvalidBackupOptions(f"--ticket takes what `ringhold backup freeze` has printed, not {text[:120]!r}")
 
     def __str__(self) -> str:
         fields = "-".join(map(str, self))
@@ -36,6 +53,12 @@ class Ticket(NamedTuple):
 
     def is_from(self, cluster_id: str) -> bool:
         return self.source == short_hash(cluster_id)
+
+    def earliest_ms_of(self, point: BackupPoint) -> int:
+        """A later point was not taken before this time, because log time never runs faster than real time."""
+        if self.partition >= len(point.segments):
+            raise InvalidBackupOptions("the ticket names a partition that the source lacks")
+        return self.clock_ms + point.segments[self.partition].clock_ms - self.log_time_ms
 
 
 def short_hash(text: str) -> str:

@@ -49,9 +49,9 @@ class PromoteFlags(NamedTuple):
     """The flags that choose the point of a promotion."""
 
     ticket: Annotated[
-        str | None, option("--ticket TICKET", "Wait for the point that `freeze` has named, or change nothing.")
+        str | None, option("--ticket TICKET", "From `freeze`: get all writes of the source, or change nothing.")
     ] = None
-    wait: Annotated[str, option("--wait TIME", "Wait so long for the point of the ticket.")] = "1m"
+    wait: Annotated[str, option("--wait TIME", "Wait so long for the points that a ticket needs.")] = "1m"
     at: Moment = None
     as_is: Annotated[bool, option("--as-is", "In place of DEST: stay at the last point that the standby has.")] = False
     force: Annotated[bool, option("--force", "With --as-is, go on although it has only a part of a point.")] = False

@@ -16,7 +16,7 @@ from ringhold.api.proto.ringhold.v1.backups_pb2 import ClusterMode
 WHOLE = WholePoint(
     name=FIRST, journal=b"j", marker=2, created_ms=10, lasting=1, frozen_step=1, indexes_digest=b"d", unready=("n",)
 )
-TICKET = Ticket("0" * 16, 1, 2, 10)
+TICKET = Ticket("0" * 16, 1, 2, 10, 9, 0, 5)
 VALID = msgspec.msgpack.encode(
     StandbyPosition(source_id="s", cluster_id="c", whole=WHOLE, access=CopiedAccess(frozenset("a")), problems=("p",))
 )
