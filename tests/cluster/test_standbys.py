@@ -12,7 +12,7 @@ from threading import Event
 import pytest
 from support import standby_pair
 from support.backups import TTL_S, assert_same_records, fill
-from support.nodes import metrics_of, node_processes, running_nodes
+from support.nodes import metrics_of, node_processes, running_nodes, wait_until
 from support.releases import FORMAT_4
 from support.standby_pair import KEY, Pair, apply_half, moment
 from support.stopped_nodes import change
@@ -215,6 +215,23 @@ def test_exports_and_backups_of_a_standby_have_whole_transactions(pair, monkeypa
         finally:
             stop.set()
     assert [each.result() for each in running] == [None, None]
+
+
+@pytest.mark.long
+def test_a_standby_waits_for_a_slow_export_but_not_for_a_dead_one(pair, monkeypatch):
+    calls = pair.target.admin.backups
+    pair.copy()
+    monkeypatch.setattr(whole_instants, "WISH_MS", 1_000)
+    monkeypatch.setattr(whole_instants, "RENEWAL_S", 0.05)
+
+    def wait_for_end():
+        wait_until(lambda: not calls.state().is_whole_point_awaited, "the wish has ended")
+
+    whole_instants.between_points(pair.target, pair.notes.append)  # as if it was killed then
+    wait_for_end()
+    with whole_instants.renewed_wish(pair.target):
+        wait_until(lambda: calls.state().is_whole_point_awaited, "the wish is renewed")
+    assert not calls.state().is_whole_point_awaited
 
 
 @pytest.mark.long

@@ -5,13 +5,14 @@ point, is seen before it and after it.
 """
 
 import time
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from threading import Event, Thread
 
 from ...client import Client
 from ...errors import Reason, RingholdError, error_for
 from ...proto.ringhold.v1.backups_pb2 import BeginInstantResponse, ClusterMode
-from ..instants import BEGIN_TIMEOUT_S, LeasedInstant, begin_instant
+from ..instants import LeasedInstant, begin_instant
 from .modes import position_of
 from .moments import time_text
 
@@ -19,6 +20,11 @@ WAIT_S_MAX = 60.0
 """A standby that needs longer for one point has probably lost its process."""
 
 POLL_S = 0.1
+
+WISH_MS = 5_000
+"""For so long after its reader was killed, a standby waits. The wish is renewed, because an instant can take longer."""
+
+RENEWAL_S = 1.0
 
 NOT_WHOLE = (
     "the cluster is a standby that has only a part of a point, and so half of some transactions: try again when "
@@ -36,9 +42,26 @@ def begin_whole_instant(client: Client, note: Callable[[str], object] = lambda _
     if not is_of_standby(begun):
         return begun
     LeasedInstant(client, begun.instant).end()
-    try:
+    with renewed_wish(client):
         return between_points(client, note)
+
+
+@contextmanager
+def renewed_wish(client: Client) -> Iterator[None]:
+    has_ended = Event()
+
+    def renew() -> None:
+        while not has_ended.wait(RENEWAL_S):
+            with suppress(RingholdError):  # if the standby goes on, its step shows that
+                client.admin.backups.state(wants_whole_point_ms=WISH_MS, timeout=WISH_MS / 1000)
+
+    renewing = Thread(target=renew, name="wish", daemon=True)
+    renewing.start()
+    try:
+        yield
     finally:
+        has_ended.set()
+        renewing.join()
         with suppress(RingholdError):  # then the wish ends by itself
             client.admin.backups.state(wants_whole_point_ms=0)
 
@@ -48,7 +71,7 @@ def between_points(client: Client, note: Callable[[str], object]) -> BeginInstan
     calls = client.admin.backups
     give_up_at = time.monotonic() + WAIT_S_MAX
     while True:
-        mode = calls.state(wants_whole_point_ms=round(BEGIN_TIMEOUT_S * 1000)).mode
+        mode = calls.state(wants_whole_point_ms=WISH_MS).mode
         position = position_of(mode) if mode.kind == ClusterMode.KIND_STANDBY else None
         if position is not None and not mode.point_ms:  # it is being filled, or was recovered
             break
