@@ -73,6 +73,8 @@ class BackupChain:
 
     def records(self, segment: int) -> Iterator[ArchivedRecord]:
         """The records of a segment at the instant, in the order of their keys. Raises BackupError."""
+        if self._pin is not None:  # a plan, or the filling of a standby, may take longer than a pin lasts
+            self._pin.keep()
         layers = [chain.from_iterable(link.chunks(segment)) for link in self.links]
         return (each for each in newest_of_each_key(layers) if each.version)
 

@@ -193,6 +193,29 @@ def test_an_archiver_that_is_too_late_reports_the_gap(pair):
 
 
 @pytest.mark.long
+def test_a_point_that_takes_longer_than_the_lease_leaves_no_gap(pair, monkeypatch):
+    """As the first one after a backup of hours. What is written meanwhile is in the next point."""
+    first = pair.copy()
+    change_in_every_way(pair.source)
+    read = following.Archiver._read
+
+    def log_time_ms():
+        return pair.source.admin.topology().partitions[0].log_time_ms
+
+    def read_slowly(*arguments):
+        pair.source.set("meanwhile", "x")
+        wait_until(lambda: log_time_ms() > late_ms, "a lease has passed, and a sweep after it")
+        return read(*arguments)
+
+    late_ms = log_time_ms() + 5_000
+    pair.restart_archiver(lag_s_max=3)
+    with monkeypatch.context() as patch:
+        patch.setattr(following.Archiver, "_read", read_slowly)
+        pair.point()
+    assert pair.copy().journal == first.journal
+
+
+@pytest.mark.long
 def test_a_promotion_ends_at_a_whole_point(pair, monkeypatch):
     """After an interruption it needs the destination. It can go back to before a mistake."""
     good = pair.copy()

@@ -53,7 +53,7 @@ FROZEN_EVERY_S_MAX = 10.0
 """A repeated freeze waits for a point with the users and indexes that have changed since the first."""
 
 SWITCH_S = 30.0
-"""For so long after a freeze, each poll takes a point: `promote --ticket` waits for a new one, and so do the writers."""
+"""For so long after a freeze, each poll takes a point: writers wait while `promote --ticket` waits for a new one."""
 
 NOT_A_STANDBY = f"{IS_STANDBY}, so it can't be followed: name its source with --endpoints"
 
@@ -198,6 +198,7 @@ class Archiver:
         self._series: SeriesWriter | None = None
         self._series_id = ""
         """The last series that it has begun, also if that has ended."""
+        self._renew_at = inf
         self._is_clock_behind = False
         self._reading = ClockReading(now_ms(), 0, monotonic_ms())
         self._inherited: list[Stored] = []
@@ -261,16 +262,14 @@ class Archiver:
         self._series = None
         is_unreadable = False
         try:
-            stored = last_stored(self._destination)
+            stored = self._own_last_stored()
         except (BackupDamaged, WrongBackupKey) as error:
             if isinstance(error, WrongBackupKey) and self._destination.key is None:
                 raise  # a forgotten key must not lead to points that anybody can read
             note(f"warning: the points can't be continued, which leaves a gap: {error}")
             stored = None
             is_unreadable = True
-        if stored is not None and is_taken_over(self._destination, stored):
-            stored = None
-        if stored is not None and stored.cluster_id == call(self._client.admin.topology).cluster_id:
+        if stored is not None:
             self._inherited.append(stored)
             if stored != lost:
                 note(f"continuing from {time_text(stored.created_ms)}")
@@ -291,6 +290,12 @@ class Archiver:
         stored = stored_base(self._destination, base)
         self._inherited.append(stored)  # it may have been resumed
         return stored
+
+    def _own_last_stored(self) -> Stored | None:
+        stored = last_stored(self._destination)
+        if stored is None or is_taken_over(self._destination, stored):
+            return None
+        return stored if stored.cluster_id == self._patience.call(self._client.admin.topology).cluster_id else None
 
     def _pause_after_gap(self, lost: Stored, stop: Event) -> None:
         """A freeze ends it, because writers then wait for the next point."""
@@ -344,11 +349,8 @@ class Archiver:
         # First, or an archiver that is restarted for a failing destination would use up the intervals of its journal.
         if series is None or series.is_full:
             series = self._begin_series(stored, series)
-        intervals = [each.interval for each in stored.segments]
         try:
-            taken = self._patience.call(
-                self._calls.take_point, stored.journal, intervals, self._options.lag_s_max, timeout=BEGIN_TIMEOUT_S
-            )
+            taken = self._take_point(stored)
             if continues(taken, stored):
                 return self._write_point(series, stored, taken)
             self._events.note("warning: the cluster has gone back to before the last point, so a backup is made")
@@ -359,6 +361,13 @@ class Archiver:
                 "warning: the cluster no longer has the changes since the last point, so a backup is made"
             )
         return None
+
+    def _take_point(self, stored: Stored) -> BeginInstantResponse:
+        lease_s = self._options.lag_s_max
+        intervals = [each.interval for each in stored.segments]
+        taken = self._patience.call(self._calls.take_point, stored.journal, intervals, lease_s, timeout=BEGIN_TIMEOUT_S)
+        self._renew_at = time.monotonic() + lease_s / 2
+        return taken
 
     def _write_point(self, series: SeriesWriter, stored: Stored, taken: BeginInstantResponse) -> BackupPoint:
         created_ms = self._time_of(taken, stored)
@@ -376,7 +385,13 @@ class Archiver:
             for record in newest_of_each_key([self._read(stored.journal, partition, each) for each in intervals]):
                 series.add(record)
 
-        SegmentWorkers(None).run(copy_changes, range(len(taken.partitions)), self._patience.report)
+        def tick() -> None:
+            self._patience.report()
+            # The first point after a backup of hours may have gigabytes. A point that is not stored renews the lease.
+            if time.monotonic() >= self._renew_at:
+                self._take_point(stored)
+
+        SegmentWorkers(None).run(copy_changes, range(len(taken.partitions)), tick)
         name = series.end_changes(created_ms)
         point = describe_point(name, stored, taken, round(self._options.every_s * 1000), self._mode_at_start)
         series.write_point(point)

@@ -16,7 +16,7 @@ from rich.console import Console
 from support.backup_sources import PARTITIONS, Clock, ClockedStore, MemorySource
 
 from ringhold.api import backup
-from ringhold.api.backup import creating, retention
+from ringhold.api.backup import creating, pins, retention
 from ringhold.api.backup.contents import POINT_NAME
 from ringhold.api.backup.continuous import following, pacing, series_writer
 from ringhold.api.backup.continuous.moments import LATEST_MS
@@ -425,6 +425,16 @@ def test_a_clock_that_jumps_ahead_ends_no_pin(site):
     site.store.now_s = lambda: site.now_ms("prune") / 1000
     site.create()
     site.point()
+    assert chain.inventory.manifest.id not in site.prune()
+
+
+def test_a_chain_that_is_read_for_days_keeps_its_pin(site, monkeypatch):
+    monkeypatch.setattr(pins, "RENEWAL_S", 0)
+    chain = site.open()
+    site.clock.ms += 2 * DAY_MS
+    site.create()
+    site.point()
+    assert values_in(chain)
     assert chain.inventory.manifest.id not in site.prune()
 
 
