@@ -12,6 +12,7 @@ from .._internal.arguments import to_bytes
 from .._internal.indexes.index_definitions import FIRST_RULES, level_of_rules
 from .._internal.indexes.time_zones import NAMED_ZONES_LEVEL
 from .._internal.restore_positions import RestorePosition, position_in, position_key
+from .._internal.values.paths import VALUES_LEVEL
 from ..client import Client, DeclaredIndex
 from ..errors import Reason, format_key
 from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, definition_of, holders_of
@@ -257,7 +258,9 @@ class RestorePlanner:
         for index in archived:
             if self._to_prefix or not index.prefix.startswith(self._prefix):
                 continue
-            needed = NAMED_ZONES_LEVEL if definition_of(index).has_named_zone else level_of_rules(index.rules)
+            definition = definition_of(index)
+            needed = NAMED_ZONES_LEVEL if definition.has_named_zone else level_of_rules(index.rules)
+            needed = VALUES_LEVEL if definition.has_later_operators else needed
             if index.rules > FIRST_RULES and level < needed:
                 raise RestoreRefused(
                     f"the indexes of the backup need feature level {needed}: run `ringhold cluster upgrade`"

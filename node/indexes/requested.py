@@ -16,7 +16,7 @@ from ...api._internal.indexes.selections import requested_definition
 from ...api._internal.indexes.time_zones import by_name, have_other_transitions
 from ...api._internal.values.paths import VALUES_LEVEL
 from ...api.proto.ringhold.v1 import indexes_pb2
-from ..statemachine.levels import check_zones_enabled, not_enabled
+from ..statemachine.levels import check_notation_enabled, not_enabled
 
 
 def sent_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2.IndexDefinition:
@@ -39,7 +39,7 @@ def latest_rules_at(feature_level: int) -> int:
 def new_definition(sent: indexes_pb2.IndexDefinition, feature_level: int) -> IndexDefinition:
     """The definition of an index that is about to be built. Raises InvalidRequest and FEATURE_NOT_ENABLED."""
     wanted = parse_requested(sent)
-    check_zones_enabled(wanted, feature_level)
+    check_notation_enabled(wanted, feature_level)
     check_defaults(wanted)
     if sent.rules != FIRST_RULES:  # a restore brings back whatever version 0.2.0 has accepted
         for field in wanted.fields:

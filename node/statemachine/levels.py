@@ -114,8 +114,10 @@ def _needs_values_level(requested: bytes) -> bool:
     return any(each.needs_values_level for each in decode_edited(requested)[1].edits)
 
 
-def check_zones_enabled(asked: Filter | Aggregation | IndexDefinition, feature_level: int) -> None:
-    """Raises Unsupported (FEATURE_NOT_ENABLED) while some node may be unable to read the transitions of a zone."""
+def check_notation_enabled(asked: Filter | Aggregation | IndexDefinition, feature_level: int) -> None:
+    """Raises Unsupported (FEATURE_NOT_ENABLED) while some node may not know its zones or operators."""
+    if feature_level < VALUES_LEVEL and asked.has_later_operators:
+        raise not_enabled(VALUES_LEVEL, feature_level)
     if feature_level < NAMED_ZONES_LEVEL and asked.has_named_zone:
         raise not_enabled(NAMED_ZONES_LEVEL, feature_level)
 

@@ -9,6 +9,7 @@ from ...api._internal.documents.edits import work_to_check
 from ...api._internal.documents.merge_patch import WORK_BYTES_MAX, NotPatchable, Patcher, TooMuchWork
 from ...api._internal.documents.relations import field_relates
 from ...api._internal.filters.parsing import Filter, parse_filter
+from ...api._internal.filters.patterns import TextTooLong
 from ...api._internal.indexes.index_derivation import Deriver, NotIndexable
 from ...api._internal.indexes.prefix_table import PrefixTable
 from ...api._internal.slicing import Sliced
@@ -329,10 +330,13 @@ class PatchingRehearsal(Rehearsal):
         return NO_INDEXES + (HOLDS + conditions if (yield from self._matches(wanted, value)) else FAILS)
 
     def _matches(self, wanted: Filter, value: bytes) -> Sliced[bool]:
-        """Raises TooMuchWork, but not for the first record: a filter that has found one can also delete or patch it."""
+        """Raises TooMuchWork, but not for a first record that the filter has found: it can also delete or patch it."""
         if self._filter_cost.work > FILTER_WORK_MAX:
             raise TooMuchWork
-        return (yield from self._filter_cost.counting(wanted.matches_sliced(value)))
+        try:
+            return (yield from self._filter_cost.counting(wanted.matches_sliced(value)))
+        except TextTooLong as error:  # it has grown since the record was found
+            raise TooMuchWork from error
 
 
 def too_much(position: int, operation: Operation) -> Addition:

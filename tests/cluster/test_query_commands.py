@@ -296,7 +296,7 @@ def test_rest_has_filters(shared_one, tokens, root):
     assert [each["count"] for each in ask("GET", "values/by_buyer")["counts"]] == [2, 4]
     found = ask("GET", "index/by_buyer", eq="7", fields="buyer")["matches"]
     assert [each["record"]["value"] for each in found] == ['{"buyer":7}'] * 2
-    for wrong in ("", b"\xff", "[]", '{"a": {"$regex": "x"}}'):
+    for wrong in ("", b"\xff", "[]", '{"a": {"$regex": "("}}'):
         assert ask("DELETE", "range", prefix="sale/", filter=wrong)["reason"] == "FILTER_INVALID"
     assert ask("DELETE", "range")["reason"] == ask("DELETE", "matches/by_buyer")["reason"] == "QUERY_INVALID"
     assert ask("DELETE", "range", prefix="sale/a/")["count"] == 3

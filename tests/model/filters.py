@@ -18,6 +18,15 @@ ABSENT = object()
 ORDERS = {"$lt": lt, "$lte": le, "$gt": gt, "$gte": ge}
 TYPED = ("$date", "$numberDecimal", "$uuid", "$caseless")
 LOGICAL = {"$and": all, "$or": any, "$nor": lambda results: not any(results)}
+TYPES = {
+    "string": str,
+    "object": dict,
+    "array": list,
+    "bool": bool,
+    "null": type(None),
+    "double": Decimal,
+    "number": Decimal,
+}
 
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?")
 DAY = re.compile(r"\d{4}-\d\d-\d\d")
@@ -100,9 +109,23 @@ def meets_operator(ends: list[Any], name: str, operand: Any, *, unwinds: bool) -
         "$not": lambda: not meets(ends, operand, unwinds=unwinds),
         "$exists": lambda: any(each is not ABSENT for each in ends) == operand,
         "$prefix": lambda: any(pair and str.startswith(*pair) for pair in (comparable(it, operand) for it in values)),
+        "$size": lambda: any(isinstance(end, list) and len(end) == operand for end in ends),
+        "$type": lambda: any(has_type(each, operand) for each in values),
+        "$regex": lambda: any(isinstance(each, str) and re.search(operand, each, re.ASCII) for each in values),
         "$elemMatch": lambda: any(is_wanted(each, operand) for end in ends if isinstance(end, list) for each in end),
     }
     return bool(rules[name]())
+
+
+def has_type(value: Any, wanted: str | list[str]) -> bool:
+    if isinstance(wanted, list):
+        return any(has_type(value, each) for each in wanted)
+    if type(value) is int:
+        return wanted in (
+            "number",
+            "int" if -(2**31) <= value < 2**31 else "long" if -(2**63) <= value < 2**63 else "double",
+        )
+    return isinstance(value, TYPES.get(wanted, ()))
 
 
 def is_wanted(element: Any, condition: dict[str, Any]) -> bool:
@@ -163,9 +186,12 @@ class Vocabulary(NamedTuple):
     bounds: Sequence[Any] = ("a", "a", "ab", "b", "2", 1, 1, 2, 2.5, -1, {"$numberDecimal": "2.0"}, {"$caseless": "A"})
     others: Sequence[Any] = (None, None, True, [], ["a", "b"], {"x": 1})
     prefixes: Sequence[Any] = ("a", "ab", "", {"$caseless": "A"})
+    patterns: Sequence[str] = ()
+    """With some, filters also have `$regex`, `$size` and `$type`."""
 
 
-MODEL_VOCABULARY = Vocabulary()
+PATTERNS = ("^a", "^ab?$", "^a.", "b", "(?i)A", r"\d|b$", "^[^a]*$", "")
+MODEL_VOCABULARY = Vocabulary(patterns=PATTERNS)
 """It fits the documents of worlds.py."""
 
 
@@ -209,7 +235,18 @@ def draw_operators(dice: random.Random, words: Vocabulary, depth: int) -> dict[s
     }
     if depth:
         draws |= {"$not": lambda: draw_operators(dice, words, depth - 1), "$elemMatch": element}
-    return {name: draws[name]() for name in dice.sample(list(draws), dice.choice((1, 1, 1, 2)))}
+    drawn = {name: draws[name]() for name in dice.sample(list(draws), dice.choice((1, 1, 1, 2)))}
+    return with_later_operator(drawn, words.patterns) if words.patterns else drawn
+
+
+def with_later_operator(drawn: dict[str, Any], patterns: Sequence[str]) -> dict[str, Any]:
+    """It has dice of its own, so that the recorded seeds keep their other draws."""
+    dice = random.Random(repr(drawn))
+    if dice.random() < 0.7:
+        return drawn
+    types = [*TYPES, "int", "long", ["string", "int"]]
+    later = [("$regex", dice.choice(patterns))] * 2 + [("$size", dice.randrange(3)), ("$type", dice.choice(types))]
+    return dict([*list(drawn.items())[1:], dice.choice(later)])
 
 
 def maybe_filter(dice: random.Random, chance: float = 0.4, words: Vocabulary = MODEL_VOCABULARY) -> str | None:

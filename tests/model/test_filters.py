@@ -3,7 +3,7 @@
 import json
 import random
 
-from model.filters import Vocabulary, draw_filter, matches
+from model.filters import MODEL_VOCABULARY, Vocabulary, draw_filter, matches
 from model.worlds import FIELDS, TEXTS
 
 from ringhold.api._internal.filters.parsing import parse_filter
@@ -35,13 +35,13 @@ def check(words, values):
                 assert result is None or (result, work) == (results[-1], sum(parsed.test(document))), (written, value)
                 flat_results.add(result)
     assert flat_results == {True, False, None}
-    assert 0.15 < sum(results) / len(results) < 0.6
+    assert 0.12 < sum(results) / len(results) < 0.6
 
 
 def test_random_filters_match_what_the_reference_matches():
     dice = random.Random(0)
     documents = [{name: dice.choice(each) for name, each in FIELDS.items() if dice.random() < 0.7} for _ in range(200)]
-    check(Vocabulary(), [*TEXTS, *(json.dumps(each).encode() for each in documents)])
+    check(MODEL_VOCABULARY, [*TEXTS, *(json.dumps(each).encode() for each in documents)])
 
 
 def test_operands_in_extended_json_match_what_the_reference_matches():

@@ -15,7 +15,7 @@ from bson import Decimal128
 NAMES = ("a", "b", "0")
 NUMBERS = (-3, 0, 1, 1.0, 2, 2.5, 7, -0.25, 2**53 + 1, 2**62)
 """Their floats have the same value as their digits."""
-TEXTS = ("", "a", "ab", "abc", "B", "b", "1", "ö", "\uffff", "😀", "a\0b")
+TEXTS = ("", "a", "ab", "abc", "B", "b", "1", "ö", "\uffff", "😀", "a\0b", "a\nb", "ab\n", "a\vb")
 PRICES = tuple(map(Decimal, ("0", "0.10", "0.1", "9.99", "10.00", "-5", "100", "12345678901234567.89")))
 TIMES = tuple(
     (datetime(2026, 1, 31, 23, tzinfo=UTC) + timedelta(minutes=minutes)).astimezone(timezone(timedelta(hours=hours)))
@@ -50,6 +50,42 @@ OPERATORS = (
     "$prefix",
     "$not",
     "$elemMatch",
+    "$size",
+    "$type",
+    "$regex",
+)
+TYPES = ("double", "string", "object", "array", "bool", "null", "int", "long", "number", 2, 16, ["null", "array"])
+PATTERNS = (
+    *(
+        "",
+        "a",
+        "^a",
+        "^ab",
+        "^ab?$",
+        "^a|b",
+        "b$",
+        r"b\Z",
+        r"b\z",
+        "^.$",
+        "a.b",
+        "^b",
+        r"a\sb",
+        r"^\S+$",
+        r"\w\b",
+        r"^\W",
+    ),
+    *(
+        "Ö",
+        r"^\pL{1,2}$",
+        "[^a-b]",
+        "[[:upper:]]",
+        "a b # c",
+        "(?i)^b",
+        "(?-i:a)B",
+        r"\Qa\E+",
+        r"\x{1F600}",
+        "(^|a)(b|$)",
+    ),
 )
 PATHS = {**TYPED_FIELDS, **LIST_FIELDS, "items.number": NUMBERS, "items.text": TEXTS, "inner.number": NUMBERS}
 
@@ -112,7 +148,9 @@ def operators(random: Random, values, depth: int) -> dict:
         elif name == "$exists":
             drawn[name] = random.random() < 0.5
         elif name == "$prefix" and values in (None, TEXTS, SCALARS):
-            drawn[name] = random.choice(TEXTS[:-1])
+            drawn[name] = random.choice([each for each in TEXTS if "\0" not in each])
+        elif name in ("$size", "$type", "$regex"):
+            drawn |= _later_operator(random, name, values)
         elif name == "$elemMatch" and depth and values is None and random.random() < 0.5:
             drawn[name] = any_filter(random, depth - 1, {})
         elif name in ("$not", "$elemMatch") and depth:
@@ -120,7 +158,20 @@ def operators(random: Random, values, depth: int) -> dict:
         else:
             bounds = [each for each in values or SCALARS if each is not None and not isinstance(each, bool)]
             drawn[name if name[1] in "lg" else "$gte"] = random.choice(bounds)
+    if "$prefix" in drawn:  # MongoDB gets that as a `$regex`
+        return {name: each for name, each in drawn.items() if name not in ("$regex", "$options")}
     return drawn
+
+
+def _later_operator(random: Random, name: str, values) -> dict:
+    if name == "$size" or values in (PRICES, TIMES, UUIDS):  # these are texts only to Ringhold
+        return {"$size": random.randrange(4)}
+    if name == "$type":
+        return {name: random.choice(TYPES)}
+    if random.random() < 0.6:
+        return {name: random.choice(PATTERNS), "$options": "".join(random.sample("imsx", random.randrange(3)))}
+    pattern = re.compile(random.choice(("^a", "b$", r"^\w+$", "a.b")), random.choice((0, re.IGNORECASE, re.DOTALL)))
+    return random.choice(({"$not": pattern}, {"$in": [pattern, 1]}, {"$nin": [pattern]}, {"$all": [pattern]}))
 
 
 def _operand(random: Random, values):

@@ -630,8 +630,12 @@ class DocumentClient(WorkloadClient):
         where = [Selection(rng.choice([other, "plain"]), (rng.choice(TEXTS),))] if rng.random() < 0.2 else []
         return IndexQuery((first, *where), rng.random() < 0.4)
 
+    @property
+    def _filter_words(self) -> filters.Vocabulary:
+        return FILTER_WORDS._replace(patterns=filters.PATTERNS if self._draw.has("patterns") else ())
+
     def _maybe_filter(self) -> str | None:
-        return filters.maybe_filter(self._rng, 0.5, FILTER_WORDS) if self._draw.has("filters") else None
+        return filters.maybe_filter(self._rng, 0.5, self._filter_words) if self._draw.has("filters") else None
 
     async def _find(self) -> None:
         consistency = "stale" if self._rng.random() < 0.15 else "linearizable"
@@ -830,7 +834,7 @@ class DocumentClient(WorkloadClient):
 
     async def _aggregate(self) -> None:
         """The pauses between its pages let records, indexes and leaders change."""
-        summing = Summing.draw(self._rng, self._ledger, TEXTS, FILTER_WORDS)
+        summing = Summing.draw(self._rng, self._ledger, TEXTS, self._filter_words)
         request = summing.request()
         report = Report(BY_WRITE, groups_max=2 * len(KEYS))
         began = self._now
@@ -850,7 +854,7 @@ class DocumentClient(WorkloadClient):
 
     def _random_scan(self) -> FilteredScan:
         """Its filter matches no record of another workload."""
-        written = {"$and": [filters.draw_filter(self._rng, FILTER_WORDS), {"write": {"$prefix": "#"}}]}
+        written = {"$and": [filters.draw_filter(self._rng, self._filter_words), {"write": {"$prefix": "#"}}]}
         prefix = self._rng.choice(SCANNED_PREFIXES)
         return FilteredScan(prefix=prefix, filter=json.dumps(written), descending=self._rng.random() < 0.4)
 

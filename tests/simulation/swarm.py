@@ -75,6 +75,7 @@ FEATURES: Mapping[str, Feature] = {
     "criteria": Feature(0.4, needs=("documents",), excludes=("previous_level",)),
     "aggregates": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
     "filters": Feature(0.6, needs=("documents",), excludes=("previous_level",)),
+    "patterns": Feature(0.3, needs=("filters",)),  # and `$size` and `$type`
     "continuous_backup": Feature(0.33, excludes=("previous_level",)),
     # The checkers of these two know no range delete that is refused in only some partitions.
     "freezes": Feature(0.7, needs=("continuous_backup",), excludes=("record_model", "applications")),

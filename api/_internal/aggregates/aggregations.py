@@ -99,6 +99,10 @@ class Aggregation:
                 raise invalid_aggregate(f"{str(measure.field)!r} is no number, so it has no sum and no average")
 
     @property
+    def has_later_operators(self) -> bool:
+        return self.refuse_if is not None and self.refuse_if.has_later_operators
+
+    @property
     def has_named_zone(self) -> bool:
         return any(each.stored.has_named_zone for each in (*self.group_by, *(each.field for each in self.measures)))
 

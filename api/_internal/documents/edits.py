@@ -99,6 +99,8 @@ class Edit(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def needs_values_level(self) -> bool:
+        if self.kind is EditKind.REMOVE_WHERE:
+            return element_filter(self.operand.strip())[0].has_later_operators
         return self.kind not in NAMED_KINDS
 
     @property
@@ -260,7 +262,8 @@ def _check_operand(edit: Edit, operand: bytes) -> None:
         case EditKind.REMOVE_WHERE:
             if not operand.startswith(b"{"):
                 raise _invalid(f'{edit.label} takes a filter, such as {{"count": 0}} or {{"$lt": 5}}')
-            element_filter(operand)
+            if element_filter(operand)[0].has_pattern:  # a transaction could have thousands to compile at once (P8)
+                raise _invalid(f"{edit.label} takes no $regex: use $prefix, or remove the values themselves")
         case kind if kind not in FORM_KINDS:
             if not operand.startswith(b"["):
                 raise _invalid(f'{edit.label} takes a list of values, such as ["new"], also for one value')

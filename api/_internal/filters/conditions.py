@@ -8,6 +8,7 @@ from typing import TypeAlias
 
 from ..values.comparisons import Operand, Operator
 from ..values.paths import Path
+from .patterns import Pattern
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +55,26 @@ class Prefix:
 
 
 @dataclass(frozen=True, slots=True)
+class Regex:
+    path: Path
+    pattern: Pattern
+
+
+@dataclass(frozen=True, slots=True)
+class Size:
+    path: Path
+    elements: int
+
+
+@dataclass(frozen=True, slots=True)
+class OfType:
+    """`names` are those of `type_name`."""
+
+    path: Path
+    names: frozenset[str]
+
+
+@dataclass(frozen=True, slots=True)
 class ElementMatch:
     """One element of the array meets the whole condition.
 
@@ -65,7 +86,7 @@ class ElementMatch:
     of_objects: bool = True
 
 
-Condition: TypeAlias = And | Or | Not | Compare | OneOf | Exists | Prefix | ElementMatch
+Condition: TypeAlias = And | Or | Not | Compare | OneOf | Exists | Prefix | Regex | Size | OfType | ElementMatch
 
 
 def all_of(parts: list[Condition]) -> Condition:

@@ -131,7 +131,7 @@ def _decoded_piece(text: bytes) -> Any:
 
 
 def _any_number(text: str) -> Decimal | int:
-    if len(text) < 20 and text.lstrip("-").isdigit():
+    if len(text) <= 20 and text.lstrip("-").isdigit():
         return int(text)
     try:
         return Decimal(text)

@@ -1,6 +1,7 @@
 """Turns conditions into functions that test a decoded record, and can pause after each element of an array (P8).
 
 A partial index stores what these functions have decided (P15), so their results for a valid filter must never change.
+The exception is `$regex`, which no index has. Its test raises TextTooLong.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -22,8 +23,10 @@ from ..values.comparisons import (
     reading_of,
 )
 from ..values.paths import DEAD_END, MISSING, SKIPPED, Path, values_at
-from .conditions import And, Compare, Condition, ElementMatch, Exists, Not, OneOf, Or, Prefix
+from .conditions import And, Compare, Condition, ElementMatch, Exists, Not, OfType, OneOf, Or, Prefix, Regex, Size
 from .documents import Document
+from .patterns import Pattern
+from .value_types import type_name
 
 Test: TypeAlias = Callable[[Any], Sliced[bool]]
 FlatTest: TypeAlias = Callable[[Document], tuple[bool | None, int]]
@@ -60,10 +63,22 @@ def compiled(condition: Condition) -> Test:
         case Compare() | OneOf() | Prefix():
             test, operands = _comparison(condition)
             return partial(_any_folded if _folds(operands) else _any_value, condition.path, test, _work_of(operands))
-        case Exists(path):
-            return partial(_any_value, path, lambda value: value is not MISSING, COMPARISON_WORK)
         case ElementMatch(path, inner, of_objects):
             return partial(_any_element, path, partial(_holds_in, compiled(inner)) if of_objects else compiled(inner))
+        case _:
+            return _compiled_without_operand(condition)
+
+
+def _compiled_without_operand(condition: Exists | OfType | Size | Regex) -> Test:
+    match condition:
+        case Exists(path):
+            return partial(_any_value, path, lambda value: value is not MISSING, COMPARISON_WORK)
+        case OfType(path, names):
+            return partial(_any_value, path, lambda value: type_name(value) in names, COMPARISON_WORK)
+        case Size(path, elements):
+            return partial(_any_array_of, path, elements)
+        case Regex(path, pattern):
+            return partial(_any_text, path, pattern)
         case _:
             assert_never(condition)
 
@@ -279,6 +294,22 @@ def _folding_work(value: Any) -> int:
 
 def _integer_work(value: int) -> int:
     return value.bit_length() // _LONG_INTEGER_BITS * _LONG_INTEGER_WORK
+
+
+def _any_text(path: Path, pattern: Pattern, document: Any) -> Sliced[bool]:
+    for value in values_at(document, path):
+        yield _IDLE_WORK if value is DEAD_END else COMPARISON_WORK
+        if type(value) is str and (yield from pattern.search(value)):
+            return True
+    return False
+
+
+def _any_array_of(path: Path, elements: int, document: Any) -> Sliced[bool]:
+    for array in values_at(document, path, with_elements=False):
+        yield _IDLE_WORK if array is DEAD_END else COMPARISON_WORK
+        if type(array) is list and len(array) == elements:
+            return True
+    return False
 
 
 def _any_element(path: Path, test: Test, document: Any) -> Sliced[bool]:

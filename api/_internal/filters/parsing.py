@@ -26,9 +26,26 @@ from ..indexes.time_zones import TimeZone
 from ..slicing import Sliced, finished
 from ..values.comparisons import Operand, Operator
 from ..values.paths import Path, names_of, why_no_path, why_other_notation
-from .conditions import Compare, Condition, ElementMatch, Exists, Not, OneOf, Or, Prefix, all_of, paths_of
+from .conditions import (
+    Compare,
+    Condition,
+    ElementMatch,
+    Exists,
+    Not,
+    OfType,
+    OneOf,
+    Or,
+    Prefix,
+    Regex,
+    Size,
+    all_of,
+    paths_of,
+)
 from .documents import FieldReader
 from .evaluation import FlatTest, Test, compiled, compiled_flat, undecided
+from .pattern_syntax import BadPattern
+from .patterns import Pattern, is_compiled, parse_pattern, written_pattern
+from .value_types import TYPES_BY_NAME
 
 FILTER_BYTES_MAX = 128 * KIB
 CONDITIONS_MAX = 200
@@ -49,8 +66,12 @@ CONVERSIONS = {
 }
 """The operands of Extended JSON, and one that MongoDB expresses by a collation."""
 
+COMPILED = "$regularExpression"
+"""A compiled pattern in Extended JSON. It stands where a value does, and means `$regex`."""
+
 _LOGICAL = ("$and", "$or", "$nor")
-_OPERATORS = (*Operator, "$ne", "$in", "$nin", "$exists", "$all", "$elemMatch", "$prefix", "$not")
+_LATER_OPERATORS = ("$size", "$type", "$regex", "$options", COMPILED)
+_OPERATORS = (*Operator, "$ne", "$in", "$nin", "$exists", "$all", "$elemMatch", "$prefix", "$not", *_LATER_OPERATORS)
 _OPPOSITES = {"$ne": "$eq", "$nin": "$in"}
 _EARLIEST = datetime.min.replace(tzinfo=UTC)
 _LATEST = datetime.max.replace(tzinfo=UTC)
@@ -68,6 +89,9 @@ class Filter:
     """How much of `text` is the transitions of zones with a name."""
     is_long: bool = field(compare=False, repr=False)
     """Whether it is beyond the limits of version 0.3.0."""
+    has_later_operators: bool = field(compare=False, repr=False)
+    """Whether it has one that version 0.3.0 lacks."""
+    has_pattern: bool = field(compare=False, repr=False)
 
     @cached_property
     def test(self) -> Test:
@@ -92,7 +116,7 @@ class Filter:
         return self.text == "{}"
 
     def matches(self, value: bytes) -> bool:
-        """Whether the value of a record matches.
+        """Whether the value of a record matches. Raises TextTooLong if the filter `has_pattern`.
 
         >>> parse_filter('{"total": {"$gt": {"$numberDecimal": "9.5"}}}').matches(b'{"total": "10.00"}')
         True
@@ -129,6 +153,8 @@ def _extended_json(value: object) -> Any:
         return {"$numberDecimal": str(value)}
     if isinstance(value, UUID):
         return {"$uuid": str(value)}
+    if is_compiled(value):
+        return {COMPILED: written_pattern(value)}
     if isinstance(value, Mapping):
         return dict(value)
     if isinstance(value, set | frozenset):
@@ -152,7 +178,15 @@ def _parse(text: str) -> Filter:
     first_names = frozenset([path[:1] for path in paths_of(root)])
     reader = _shared_reader(first_names) if len(canonical) <= 2 * KIB else FieldReader(first_names)
     is_long = len(canonical) > SHORT_FILTER_BYTES_MAX or parser.operands > SHORT_OPERANDS_MAX
-    return Filter(canonical.decode(), root, reader, parser.transitions_bytes, is_long)
+    return Filter(
+        text=canonical.decode(),
+        root=root,
+        reader=reader,
+        transitions_bytes=parser.transitions_bytes,
+        is_long=is_long,
+        has_later_operators=parser.has_later_operators,
+        has_pattern=bool(parser.patterns),
+    )
 
 
 # Making a decoder takes longer than all the rest, and filters that differ only in their values can share one.
@@ -220,6 +254,8 @@ class ConditionParser:
         self.operands = 0
         self._named_zones: set[str] = set()
         self.transitions_bytes = 0
+        self.has_later_operators = False
+        self.patterns: set[Pattern] = set()
 
     def of_filter(self, written: Any) -> Condition:
         if not isinstance(written, dict):
@@ -251,6 +287,8 @@ class ConditionParser:
     def of_field(self, path: Path, written: Any) -> Condition:
         if not _has_operators(written):
             return self._of_operator(path, Operator.EQUAL, written)
+        if "$regex" in written or "$options" in written:
+            written = _with_joined_pattern(written)
         return all_of([self._of_operator(path, name, value) for name, value in written.items()])
 
     def _of_operator(self, path: Path, name: str, value: Any) -> Condition:
@@ -258,9 +296,11 @@ class ConditionParser:
             return Not(self._of_operator(path, _OPPOSITES[name], value))
         self._count_conditions(1)
         _check_argument(name, value)
+        if name in _LATER_OPERATORS:
+            return self._of_later_operator(path, name, value)
         match name:
             case "$in":
-                return OneOf(path, tuple(map(self.operand, value)))
+                return self._of_listed(path, value)
             case "$all":
                 return all_of([self._of_required(path, each) for each in value]) if value else Or(())
             case "$exists":
@@ -273,14 +313,39 @@ class ConditionParser:
                 if not isinstance((prefix := self.operand(value)).value, str):
                     raise invalid_filter("$prefix takes a text")
                 return Prefix(path, prefix)
+        return self._of_relation(path, name, value)
+
+    def _of_relation(self, path: Path, name: str, value: Any) -> Compare:
         operand = self.operand(value)
         if name != Operator.EQUAL and not operand.has_order:
             raise invalid_filter(f"{name} takes a number, a text, a date or a UUID; other values have no order")
         return Compare(path, Operator(name), operand)
 
+    def _of_later_operator(self, path: Path, name: str, value: Any) -> Condition:
+        self.has_later_operators = True
+        if name == "$size":
+            return Size(path, _size_in(value))
+        if name == "$type":
+            return OfType(path, _types_in(value))
+        text, options = pattern_in(value)
+        try:
+            pattern = parse_pattern(text, options, self.patterns)
+        except BadPattern as error:
+            raise invalid_filter(f"$regex {_shown(text)}: {error}") from None
+        self.patterns.add(pattern)
+        # The planner knows only the prefix, and testing that first is quicker.
+        prefixes: list[Condition] = [Prefix(path, Operand(pattern.form.prefix))] if pattern.form.prefix else []
+        return all_of(prefixes if pattern.form.is_prefix else [*prefixes, Regex(path, pattern)])
+
+    def _of_listed(self, path: Path, listed: list[Any]) -> Condition:
+        """The list of `$in`."""
+        patterns = [self.of_field(path, each) for each in listed if _is_pattern(each)]
+        values = OneOf(path, tuple(self.operand(each) for each in listed if not _is_pattern(each)))
+        return Or((values, *patterns) if values.operands else tuple(patterns)) if patterns else values
+
     def _of_required(self, path: Path, written: Any) -> Condition:
         """One element of the list of `$all`."""
-        if isinstance(written, dict) and written.keys() == {"$elemMatch"}:
+        if isinstance(written, dict) and written.keys() in ({"$elemMatch"}, {COMPILED}):
             return self.of_field(path, written)
         return self._of_operator(path, Operator.EQUAL, written)
 
@@ -305,6 +370,8 @@ class ConditionParser:
                 written["$zone"] = operand.zone.text
                 self._count_zone(operand.zone)
             return operand
+        if _is_pattern(written):
+            raise invalid_filter("a pattern stands for a whole condition, or in $regex, $not, $in, $nin or $all")
         if _has_operators(written):
             name = next(name for name in written if name.startswith("$"))
             hint = 'for a field within an object, write a path, as in {"address.zip": {"$gt": 5}}'
@@ -366,6 +433,44 @@ def _converted_operand(written: dict[str, Any]) -> Operand:
     return Operand(value, conversion, zone)
 
 
+def _is_pattern(written: Any) -> bool:
+    return isinstance(written, dict) and written.keys() == {COMPILED}
+
+
+def _with_joined_pattern(operators: dict[str, Any]) -> dict[str, Any]:
+    """Gives `$regex` its `$options`, in the form of a compiled pattern."""
+    if "$regex" not in operators:
+        raise invalid_filter("$options stands only beside $regex")
+    given = operators["$regex"]
+    text, options = pattern_in(given[COMPILED]) if _is_pattern(given) else (given, "")
+    if options and operators.get("$options"):
+        raise invalid_filter("a pattern with flags takes no $options")
+    others = {name: value for name, value in operators.items() if name != "$options"}
+    return others | {"$regex": {"pattern": text, "options": options or operators.get("$options", "")}}
+
+
+def pattern_in(written: Any) -> tuple[str, str]:
+    """The text and the options of a compiled pattern."""
+    match written:
+        case {"pattern": str(text), "options": str(options)} if len(written) == 2:
+            return text, options
+    raise invalid_filter(f'$regex and $options take texts, and {COMPILED} takes {{"pattern": "a", "options": ""}}')
+
+
+def _size_in(written: Any) -> int:
+    if type(written) not in (int, float, Decimal) or not 0 <= written < 2**31 or written != int(written):
+        raise invalid_filter('$size takes a whole number from 0; for at least three, use {"a.2": {"$exists": true}}')
+    return int(written)
+
+
+def _types_in(written: Any) -> frozenset[str]:
+    listed = written if isinstance(written, list) else [written]
+    if not listed or not all(type(each) in (str, int, Decimal) and each in TYPES_BY_NAME for each in listed):
+        names = ", ".join(each for each in TYPES_BY_NAME if isinstance(each, str))
+        raise invalid_filter(f"$type takes one or a list of {names}; JSON has dates, decimals and UUIDs as a string")
+    return frozenset().union(*(TYPES_BY_NAME[each] for each in listed))
+
+
 def _has_operators(written: Any) -> bool:
     if not isinstance(written, dict) or not written.keys().isdisjoint(CONVERSIONS):
         return False
@@ -394,8 +499,6 @@ def _checked(function: Callable[..., Any], *arguments: Any) -> Any:
 
 
 def _unknown(name: str, known: tuple[str, ...]) -> InvalidRequest:
-    if name in ("$regex", "$options"):
-        return invalid_filter("a filter has no regular expressions, whose cost has no bound: use $prefix")
     similar = get_close_matches(name[:40], known, n=1, cutoff=0.8)
     hint = f"did you mean {similar[0]}?" if similar else f"use one of {', '.join(known)}"
     return invalid_filter(f"there is no operator {_shown(name)} here: {hint}")

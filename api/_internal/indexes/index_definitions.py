@@ -86,6 +86,8 @@ class IndexDefinition:
             and len(self.filter.text.encode()) - self.filter.transitions_bytes > FILTER_BYTES_MAX
         ):
             raise invalid_definition(f"the filter of an index has at most {FILTER_BYTES_MAX} bytes")
+        if self.filter is not None and self.filter.has_pattern:  # nodes may have different versions of RE2 (P15)
+            raise invalid_definition("the filter of an index takes no $regex: use $prefix, or a field that says it")
         texts = "".join((self.name, *self.texts))
         size = len(self.prefix) + len(texts.encode(errors="replace"))
         object.__setattr__(self, "places", ceil(size / DEFINITION_BYTES))
@@ -97,6 +99,10 @@ class IndexDefinition:
     @property
     def has_named_zone(self) -> bool:
         return any(each is not None and each.has_named_zone for each in (*self.fields, self.filter))
+
+    @property
+    def has_later_operators(self) -> bool:
+        return self.filter is not None and self.filter.has_later_operators
 
     @property
     def needs_latest_rules(self) -> bool:

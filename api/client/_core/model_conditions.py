@@ -18,9 +18,30 @@ from uuid import UUID
 import msgspec
 
 from ..._internal.arguments import wrong_type
-from ..._internal.filters.conditions import And, Compare, Condition, ElementMatch, Exists, Not, OneOf, Or, Prefix
+from ..._internal.filters.conditions import (
+    And,
+    Compare,
+    Condition,
+    ElementMatch,
+    Exists,
+    Not,
+    OfType,
+    OneOf,
+    Or,
+    Prefix,
+    Regex,
+    Size,
+)
+from ..._internal.filters.parsing import (
+    COMPILED,
+    ConditionParser,
+    filter_text,
+    invalid_filter,
+    parse_filter,
+    parse_json,
+)
 from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
-from ..._internal.filters.parsing import ConditionParser, filter_text, invalid_filter, parse_filter, parse_json
+from ..._internal.filters.value_types import type_name
 from ..._internal.values.comparisons import Operator, equality_test, order_test, prefix_test
 from ..._internal.values.paths import MISSING, Path, position_of
 from ..operations import Filter
@@ -37,6 +58,7 @@ from .model_operands import (
     on_the_clock,
     time_operand,
 )
+from .model_patterns import FieldPattern, with_written_patterns
 from .models import is_model, is_root_model, model_fields
 from .plain_models import json_form
 
@@ -45,6 +67,8 @@ Test: TypeAlias = Callable[[Any], bool]
 LOGICAL = ("$and", "$or", "$nor")
 LISTS = frozenset({"$in", "$nin", "$all"})
 ORDERS = {"$lt": operator.lt, "$lte": operator.le, "$gt": operator.gt, "$gte": operator.ge}
+PLAIN = frozenset({"$exists", "$size", "$type", "$regex", "$options", COMPILED})
+"""The operators whose argument is no value of the field."""
 ARRAYS = (*SEQUENCES, set, frozenset)
 _HASHED = (str, int, float, Decimal, UUID)
 
@@ -63,7 +87,9 @@ def decoded_filter(given: Filter) -> Mapping[str, Any]:
         return decoded
     if not isinstance(given, Mapping):
         raise wrong_type("filter", "a dict or its JSON text", given)
-    return given
+    with limited_depth():
+        written: Mapping[str, Any] = with_written_patterns(given)
+    return written
 
 
 def has_operators(condition: object) -> bool:
@@ -98,7 +124,14 @@ class Outline:
 
     def of_field(self, given: Any) -> Any:
         if has_operators(given):
-            return {str(name): self._argument(name, each) for name, each in given.items()}
+            outline = {str(name): self._argument(name, each) for name, each in given.items()}
+            if "$regex" in given:
+                pattern = {name: given[name] for name in ("$regex", "$options") if name in given}
+                outline |= {"$regex": self._place(pattern), "$options": ""}
+            return outline
+        return self._place(given)
+
+    def _place(self, given: Any) -> str:
         self.operands.append(given)
         return str(len(self.operands) - 1)
 
@@ -112,7 +145,14 @@ class Outline:
             return None
         if name in ORDERS and (given is None or isinstance(given, (bool, *ARRAYS))):
             return None
-        return given if name == "$exists" else self.of_field(given)
+        if name == COMPILED:
+            return {"pattern": self._place({COMPILED: given}), "options": ""}
+        return plain_argument(given) if name in PLAIN else self.of_field(given)
+
+
+def plain_argument(given: Any) -> Any:
+    """That of an operator in PLAIN."""
+    return list(given) if isinstance(given, tuple) else given
 
 
 class ObjectTests:
@@ -122,7 +162,9 @@ class ObjectTests:
         self._model = model
         self._outline = Outline()
         self.uses: list[tuple[FieldDescriptor, Any]] = []
-        self._nulls: list[Written] = []
+        self._further_doubts: list[list[Written] | None] = []
+        self.has_python_pattern = False
+        """Whether the nodes may judge even a record that the model wrote otherwise than the tests."""
         self._takes_stored_forms = True
         self.tested_for_none: list[FieldDescriptor] = []
         """The fields for which `$exists` is false although the model writes a null."""
@@ -130,7 +172,8 @@ class ObjectTests:
     def doubts(self) -> list[list[Written] | None]:
         """Those about each field and each operand of the tests so far. See `FieldDescriptor.doubts`."""
         fields = dict.fromkeys(field for field, _ in self.uses)
-        return [*(each.doubts() for each in fields), *(doubts_about(*each) for each in self.uses), self._nulls]
+        of_operands = [doubts_about(*each) for each in self.uses]
+        return [*(each.doubts() for each in fields), *of_operands, *self._further_doubts]
 
     def of_filter(self, given: Any, base: Path = ()) -> Test:
         with limited_depth():
@@ -162,15 +205,17 @@ class ObjectTests:
         field = descriptor_at(self._model, base + path)
         self.uses.append((field, None))
         if isinstance(condition, Exists):
-            self._nulls += field.with_null() if field.omits_none else []
+            self._further_doubts.append(field.with_null() if field.omits_none else [])
             absent = None if path and field.is_missing_if_none else MISSING
             if absent is None and not field.omits_none:
                 self.tested_for_none.append(field)
             return lambda value: any(it is not MISSING and it is not absent for it in shown_at(value, path))
         if isinstance(condition, ElementMatch):
             test = self._of_array(field, condition)
+        elif isinstance(condition, Size):
+            test = self._of_size(field, condition.elements)
         else:
-            test = self._comparison(field, condition)
+            test = self._of_value(field, condition)
             test = partial(_holds_for_it_or_an_element, test) if with_elements else test
         return lambda value: any(map(test, shown_at(value, path)))
 
@@ -180,6 +225,23 @@ class ObjectTests:
         inner = self._compiled(condition.condition, field.names, with_elements=condition.of_objects)
         test = partial(_holds_in_object, inner) if condition.of_objects else inner
         return lambda value: isinstance(value, ARRAYS) and any(map(test, value))
+
+    def _of_size(self, field: FieldDescriptor, elements: int) -> Test:
+        if not field.may_be_array:
+            raise field.error("is no list, so it has no size")
+        if field.is_set:  # another program may have stored an element twice
+            self._further_doubts.append(None)
+        return lambda shown: isinstance(value := comparable(shown), ARRAYS) and len(value) == elements
+
+    def _of_value(self, field: FieldDescriptor, condition: Compare | OneOf | Prefix | Regex | OfType) -> Test:
+        if isinstance(condition, OfType):
+            return lambda value: _type_of(field, value) in condition.names
+        if not isinstance(condition, Regex):
+            return self._comparison(field, condition)
+        pattern = FieldPattern(field, self._outline.operands[int(condition.pattern.text)])
+        self._further_doubts.append(doubts := pattern.doubts())
+        self.has_python_pattern |= doubts != []
+        return lambda value: not isinstance(value, ARRAYS) and pattern.is_found_in(as_json(value, field.within))
 
     def _comparison(self, field: FieldDescriptor, condition: Compare | OneOf | Prefix) -> Test:
         places = condition.operands if isinstance(condition, OneOf) else (condition.operand,)
@@ -259,6 +321,20 @@ def as_json(value: Any, within: Any) -> Any:
     if (named := members(value)) is not None:
         return {key_text(name): as_json(each, within) for name, each in named.items() if each is not msgspec.UNSET}
     return value.isoformat() if isinstance(value, date) else comparable(json_form(value, within))
+
+
+def _type_of(field: FieldDescriptor, shown: Any) -> str | None:
+    """Of the loaded value: a float is a double also if its record has a whole number."""
+    value = comparable(shown)
+    if shown is MISSING:
+        return None
+    if isinstance(value, ARRAYS):
+        return "array"
+    if members(value) is not None:
+        return "object"
+    if isinstance(shown, Decimal) or (name := type_name(value)) is None:
+        raise field.error(f"is a {type(shown).__name__}, for which $type has no name: compare it with None")
+    return name
 
 
 def _is_among(wanted: frozenset[Any], shown: Any) -> bool:

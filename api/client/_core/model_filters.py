@@ -17,7 +17,16 @@ import msgspec
 from ..._internal.arguments import wrong_type
 from ..._internal.filters.parsing import invalid_filter, parse_filter
 from ..operations import Filter
-from .model_conditions import LISTS, ORDERS, decoded_filter, has_operators, limited_depth, tests_the_element
+from .model_conditions import (
+    LISTS,
+    ORDERS,
+    PLAIN,
+    decoded_filter,
+    has_operators,
+    limited_depth,
+    plain_argument,
+    tests_the_element,
+)
 from .model_descriptors import ABSENT, PRESENT, Default, FieldDescriptor, Step, Written, descriptor_of
 from .model_operands import in_declared_zone, meant_in_filter, stored_operand, untyped
 from .models import ModelMismatch
@@ -99,6 +108,19 @@ def _has_other_sources(steps: Sequence[Step], operators: Written) -> bool:
     return False
 
 
+def _check_is_stored_alike(field: FieldDescriptor, name: str, given: Any) -> None:
+    """Raises NotStored unless an operator in PLAIN finds in a record of the model what it finds in the object."""
+    if name != "$exists" and field.is_written_by_code:
+        raise field.not_stored(f"has a serializer, so {name} would test what that writes")
+    if name != "$type":
+        return
+    if not (field.is_untyped or field.classes == {str}):
+        raise field.not_stored("may load as another type than it is stored with")
+    last = field.steps[-1]
+    if field.is_missing_if_none and _holds([last], {name: given}, {_member(last): None}):
+        raise field.not_stored("is None if it is null or missing, which $type tells apart: compare it with None")
+
+
 @dataclass(frozen=True, slots=True)
 class Translation:
     """Of the filters on a model, or on the elements of the array at its path `array`.
@@ -169,6 +191,9 @@ class Translation:
             if tests_the_element(given):
                 return self._operators(field, given)
             return replace(self, array=field).of_filter(given)
+        if name in PLAIN:
+            _check_is_stored_alike(field, name, given)
+            return plain_argument(given)
         return given if isinstance(given, int | str) else None
 
     def _no_arrays(self, names: Sequence[str], steps: Sequence[Step]) -> Written:

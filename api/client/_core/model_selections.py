@@ -13,7 +13,7 @@ from functools import partial
 from itertools import starmap
 from typing import Any, NamedTuple
 
-from ..._internal.filters.parsing import ConditionParser, parse_filter
+from ..._internal.filters.parsing import COMPILED, ConditionParser, parse_filter
 from ..._internal.indexes.index_definitions import FIELDS_MAX
 from ..._internal.indexes.index_fields import IndexField
 from ..._internal.values.paths import names_of
@@ -55,7 +55,7 @@ from .models import ModelMismatch, load_model, unchecked_json
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """pydantic passes the last three on from a validator."""
 
-NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", *ORDERS})
+NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", "$regex", COMPILED, *ORDERS})
 """The operators that an index can serve."""
 
 
@@ -161,7 +161,7 @@ class ModelFilter:
         elif operands and all(starmap(is_form_unknown, operands)):
             test = partial(_holds_with_warning, operands[0][0], test, _test_as_written(written, operands))
         doubts = joined(tests.doubts())
-        if doubts == [] or self._is_indexed(name, condition):
+        if doubts == [] or (self._is_indexed(name, condition) and not tests.has_python_pattern):
             is_equality = not has_operators(condition) or condition.keys() <= {"$eq", "$in"}
             for field, meant in operands:
                 if is_form_unknown(field, meant):
@@ -471,5 +471,7 @@ def selected_values(given: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
                 yield from selected_values(part)
         elif not has_operators(condition):
             yield name, condition
-        elif "$eq" in condition or "$in" in condition:
-            yield name, condition["$eq"] if "$eq" in condition else AnyOf(*condition["$in"])
+        elif "$eq" in condition:
+            yield name, condition["$eq"]
+        elif "$in" in condition and not any(map(has_operators, condition["$in"])):
+            yield name, AnyOf(*condition["$in"])

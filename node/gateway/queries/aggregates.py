@@ -21,7 +21,7 @@ from ....api.errors import Reason
 from ....api.limits import KIB, Limits, too_large
 from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.topology import Topology, partition_of_group
-from ...statemachine.levels import check_zones_enabled, not_enabled
+from ...statemachine.levels import check_notation_enabled, not_enabled
 from ...statemachine.queries import GroupCount
 from ...statemachine.query_spec import AggregateSpec
 from ..records import incomplete_error
@@ -92,7 +92,7 @@ class Aggregates:
             raise too_large(Reason.QUERY_INVALID, "the aggregation", size, AGGREGATION_BYTES_MAX)
         encoded = request.aggregation.SerializeToString()
         aggregation = decode_aggregation(encoded)
-        check_zones_enabled(aggregation, topology.feature_level)
+        check_notation_enabled(aggregation, topology.feature_level)
         if aggregation.refuse_if is not None and topology.feature_level < VALUES_LEVEL:
             raise not_enabled(VALUES_LEVEL, topology.feature_level)
         identity = [criteria.prefix, criteria.hash_tag, parse_filter(criteria.filter or "{}").text.encode(), encoded]

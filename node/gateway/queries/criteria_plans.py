@@ -26,7 +26,7 @@ from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.slices import with_pauses
 from ...statemachine.catalog import READY
-from ...statemachine.levels import UNIONS_LEVEL, check_length_enabled, check_zones_enabled, not_enabled
+from ...statemachine.levels import UNIONS_LEVEL, check_length_enabled, check_notation_enabled, not_enabled
 from ...statemachine.queries import RANGES_MAX
 from ...statemachine.query_spec import (
     NO_INDEX,
@@ -366,7 +366,7 @@ def check_criteria(criteria: queries_pb2.Criteria, topology: Topology, limits: L
     """Raises InvalidRequest, and Unsupported while some leader may ignore a filter."""
     if topology.feature_level < FILTERS_LEVEL:
         raise not_enabled(FILTERS_LEVEL, topology.feature_level)
-    check_zones_enabled(parse_filter(criteria.filter or "{}"), topology.feature_level)
+    check_notation_enabled(parse_filter(criteria.filter or "{}"), topology.feature_level)
     check_length_enabled(parse_filter(criteria.filter or "{}"), topology.feature_level)
     if len(criteria.prefix) > limits.key_bytes_max:
         raise too_large(Reason.KEY_TOO_LARGE, "the prefix", len(criteria.prefix), limits.key_bytes_max)

@@ -8,7 +8,18 @@ from datetime import date
 from decimal import Decimal
 from typing import NamedTuple
 
-from ....api._internal.filters.conditions import And, Compare, Condition, ElementMatch, Not, OneOf, Or, Prefix, paths_of
+from ....api._internal.filters.conditions import (
+    And,
+    Compare,
+    Condition,
+    ElementMatch,
+    Not,
+    OneOf,
+    Or,
+    Prefix,
+    Regex,
+    paths_of,
+)
 from ....api._internal.filters.parsing import Filter
 from ....api._internal.indexes.index_definitions import IndexDefinition
 from ....api._internal.indexes.index_derivation import VALUE_BYTES_MAX
@@ -103,6 +114,8 @@ def shape_of(condition: Condition) -> Hashable:
             return OneOf, condition.path, len(condition.operands), frozenset(map(_kind, condition.operands))
         case Prefix():
             return Prefix, condition.path, _kind(condition.operand)
+        case Regex():
+            return Regex, condition.path
         case Not():
             return Not, shape_of(condition.part)
         case ElementMatch():

@@ -7,7 +7,7 @@ from ....api._internal.wire.filtered import FILTERS_LEVEL, Filterable
 from ....ring.topology import Topology
 from ...runtime.slices import with_pauses
 from ...statemachine.encoding import value_in_row
-from ...statemachine.levels import check_length_enabled, check_zones_enabled, not_enabled
+from ...statemachine.levels import check_length_enabled, check_notation_enabled, not_enabled
 
 
 def filter_of(request: Filterable, topology: Topology) -> Filter | None:
@@ -19,7 +19,7 @@ def filter_of(request: Filterable, topology: Topology) -> Filter | None:
         return None
     if topology.feature_level < FILTERS_LEVEL:
         raise not_enabled(FILTERS_LEVEL, topology.feature_level)
-    check_zones_enabled(parsed, topology.feature_level)
+    check_notation_enabled(parsed, topology.feature_level)
     check_length_enabled(parsed, topology.feature_level)
     return parsed
 

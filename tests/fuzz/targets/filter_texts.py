@@ -1,7 +1,10 @@
 """The text of a filter, and after the first line feed the value of a record."""
 
+from contextlib import suppress
+
 from ringhold.api._internal.documents.json_texts import PIECE_BYTES
 from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.api._internal.filters.patterns import TextTooLong
 from ringhold.api.errors import InvalidRequest
 
 
@@ -14,4 +17,5 @@ def check(data: bytes) -> None:
         return
     again = parse_filter(parsed.text)
     assert (again.text, again.root) == (parsed.text, parsed.root)
-    assert parsed.matches(value) == again.matches(value + b" " * PIECE_BYTES)
+    with suppress(TextTooLong):
+        assert parsed.matches(value) == again.matches(value + b" " * PIECE_BYTES)

@@ -119,7 +119,7 @@ def test_a_long_array_is_tested_in_small_steps(beside):
         ("", "a filter is JSON"),
         ("[]", "a filter is an object"),
         ('{"a": {"$gtee": 1}}', "did you mean $gte?"),
-        ('{"a": {"$regex": "x"}}', "use $prefix"),
+        ('{"a": {"$mod": [2, 0]}}', "no operator '$mod'"),
         ('{"$where": "x"}', "no operator '$where'"),
         ('{"$gt": 1}', "stands after a field"),
         ('{"$not": {"a": 1}}', "use $nor"),

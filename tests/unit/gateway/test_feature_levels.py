@@ -7,8 +7,10 @@ from support.small_cluster import small_cluster
 from support.transacting import transact, transfer, value
 from support.virtual_time import virtual_time
 
+from ringhold.api._internal.documents.edits import EditKind
 from ringhold.api.errors import InvalidRequest, KeyNotFound, Unsupported
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
+from ringhold.node.indexes.requested import new_definition
 
 
 @pytest.mark.parametrize(
@@ -55,3 +57,19 @@ async def test_a_transaction_at_level_1_has_one_partition_and_no_relations():
             with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
                 await transact(cluster, when=when, otherwise=[{"increment": {"key": one, "delta": 1}}])
         assert [await value(cluster, key) for key in (one, other)] == [None, None]
+
+
+@virtual_time
+async def test_the_later_operators_of_filters_need_level_4():
+    """A leader of version 0.3.0 refuses them, so a change by filter would reach only some partitions."""
+    async with small_cluster("a") as cluster:
+        cluster.topology = replace(cluster.topology, feature_level=3)
+        gateway, deadline = cluster.nodes["a"].gateway, cluster.clock.now() + 10
+        for condition in ('{"$size": 1}', '{"$type": "int"}', '{"$not": {"$regex": "^a"}}'):
+            with pytest.raises(Unsupported, match="needs feature level 4"):
+                await gateway.scan(kv_pb2.ScanRequest(prefix=b"", filter=f'{{"a": {condition}}}'), deadline)
+        edit = {"kind": EditKind.REMOVE_WHERE, "path": "a", "operand": b'{"$size": 1}'}
+        with pytest.raises(Unsupported, match="needs feature level 4"):
+            await gateway.mutate(kv_pb2.PatchRequest(key=b"k", edits={"fields": [edit]}), deadline)
+        with pytest.raises(Unsupported, match="needs feature level 4"):
+            new_definition(indexes_pb2.IndexDefinition(name="a", fields=["a"], filter='{"a": {"$size": 1}}'), 3)

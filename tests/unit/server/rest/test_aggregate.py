@@ -66,7 +66,7 @@ async def test_rest_merges_all_pages_and_keeps_all_digits():
         ({"measures": {"m": {"$sum": "total"}}}, "RECORD_NOT_AGGREGATABLE"),
         ({"prefix": ""}, "RECORD_NOT_AGGREGATABLE"),
         ({"measures": {"m": {"$total": "n"}}}, "QUERY_INVALID"),
-        ({"filter": {"n": {"$regex": "1"}}}, "FILTER_INVALID"),
+        ({"filter": {"n": {"$regex": "("}}}, "FILTER_INVALID"),
         ({"hash_tag": ""}, "QUERY_INVALID"),
         ({"filter": [1]}, "FILTER_INVALID"),
         ({"groupby": ["city"]}, "MESSAGE_MALFORMED"),

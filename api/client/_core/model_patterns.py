@@ -1,0 +1,83 @@
+r"""Regular expressions in the filter of a collection (P21).
+
+A text in `$regex` means what it means to the nodes. A pattern of `re` means what Python finds with it, although the
+nodes read it as MongoDB does, to which `\w` has only ASCII. So the client tests the texts on which the two may differ.
+"""
+
+import re
+from collections.abc import Mapping
+from collections.abc import Set as AbstractSet
+from typing import Any
+
+from ..._internal.filters.evaluation import compiled
+from ..._internal.filters.parsing import COMPILED, ConditionParser, invalid_filter
+from ..._internal.filters.patterns import is_compiled, written_pattern
+from ..._internal.slicing import finished
+from .model_descriptors import FieldDescriptor, Written
+from .model_operands import is_text
+
+UNUSUAL_TEXT = {"$regex": r"[^\t\n\r -~]|\n\z|\A\z"}
+r"""Python has other classes and cases beyond ASCII, a `\Z` that holds only at the very end, and no `\B` in ""."""
+
+_UNLIKE_ESCAPES = frozenset(rf"\{each}" for each in "wWdDsSbBZ")
+_FOLDED_TO_ASCII = re.compile(r"[\u0130\u0131\u017f\u212a]|-\\?[^\x00-\u012f]")
+
+
+class PythonPattern(dict[str, str]):
+    """The Extended JSON of a pattern of `re`, which it keeps."""
+
+    def __init__(self, original: re.Pattern[Any]) -> None:
+        super().__init__(written_pattern(original))
+        self.original = original
+
+
+def with_written_patterns(given: Any) -> Any:
+    """Replaces each compiled pattern by its Extended JSON, so that nothing takes it for a value."""
+    if is_compiled(given):
+        if isinstance(given.pattern, bytes):
+            raise invalid_filter("the fields of a model have texts, in which a pattern of bytes finds nothing")
+        return {COMPILED: PythonPattern(given) if isinstance(given, re.Pattern) else written_pattern(given)}
+    if not _has_pattern(given):
+        return given
+    if isinstance(given, Mapping):
+        return {name: with_written_patterns(each) for name, each in given.items()}
+    return list(map(with_written_patterns, sorted(given, key=repr) if isinstance(given, AbstractSet) else given))
+
+
+def _has_pattern(given: Any) -> bool:
+    if isinstance(given, Mapping):
+        return any(map(_has_pattern, given.values()))
+    return any(map(_has_pattern, given)) if isinstance(given, list | tuple | AbstractSet) else is_compiled(given)
+
+
+class FieldPattern:
+    """`operators` has `$regex` with its `$options`, or a compiled pattern. Raises ModelMismatch and InvalidRequest."""
+
+    def __init__(self, field: FieldDescriptor, operators: Written) -> None:
+        if not (field.is_untyped or is_text(field)):
+            raise field.error("is no text, so no pattern matches it")
+        self._field = field
+        parser = ConditionParser()
+        self._test = compiled(parser.of_field((), operators))
+        (self._pattern,) = parser.patterns
+        holder = operators.get("$regex", operators)
+        written = holder[COMPILED] if isinstance(holder, Mapping) else None
+        self._original = written.original if isinstance(written, PythonPattern) else None
+        if self._original and operators.get("$options"):
+            raise invalid_filter("give the flags to re.compile, or the pattern as a text beside $options")
+        if self._original and "[:" in self._pattern.form.escapes:
+            raise invalid_filter("Python has no classes such as [:alpha:]: give the pattern as a text to $regex")
+
+    def is_found_in(self, value: Any) -> bool:
+        if not isinstance(value, str):
+            return False
+        return bool(self._original.search(value)) if self._original else finished(self._test(value))
+
+    def doubts(self) -> list[Written] | None:
+        """Like `FieldDescriptor.doubts`, for the records in which the nodes may find something else than Python."""
+        form = self._pattern.form
+        if self._original is None or (not form.is_caseless and form.escapes.isdisjoint(_UNLIKE_ESCAPES)):
+            return []
+        if form.is_caseless and _FOLDED_TO_ASCII.search(self._pattern.text):
+            return None
+        return self._field.with_value(UNUSUAL_TEXT)
