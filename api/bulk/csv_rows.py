@@ -5,9 +5,10 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from itertools import tee
 
 from .formats import Quotes
-from .headers import TableColumns, find_header, missing_names, name_count
+from .headers import TableColumns, find_header, header_width_min, missing_names, name_count
 from .layout import FileLayout
 from .rows import BadRow, ImportWarnings, Row, RowError, counted
 from .text_lines import LINE_CHARACTERS_MAX, TextLines, too_long_text
@@ -69,18 +70,27 @@ class CsvTable:
         """Raises RowError if the file has no header with the required fields."""
         csv.field_size_limit(LINE_CHARACTERS_MAX)
         required = self._layout.required_columns
-        header = find_header(self._leading_rows(), required, self._warnings)
+        width_min = 0 if required else self._header_width_min()
+        header = find_header(self._leading_rows(), required, self._warnings, width_min)
         if UNDECODED.search("".join(header)):
             raise RowError(f"the header is {self._text.decoding_problem}")
         if header:
             yield from self._rows_below(TableColumns(header=header, required=required, warnings=self._warnings))
+
+    def _header_width_min(self) -> int:
+        """Reads the first rows, and goes back to the start."""
+        ahead, again = tee(self._text)
+        self._lines = CsvLines(ahead)
+        width_min = header_width_min(self._leading_rows())
+        self._lines = CsvLines(again)
+        return width_min
 
     def _rows_below(self, columns: TableColumns) -> Iterator[Row | BadRow]:
         lines, layout, width = self._lines, self._layout, len(columns.names)
         delimiter, text = self._delimiter, "".join(lines.row)
         reader = self._reader(delimiter, layout.trim or text.count(delimiter) == text.count(delimiter + " "))
         # An export has the quotes of RFC 4180, and so has a file with quotes in its header.
-        are_quotes_known = layout.quotes is not None or not layout.keys or '"' in text
+        are_quotes_known = layout.quotes is not None or not layout.is_table or '"' in text
         while True:
             lines.start_row()
             try:

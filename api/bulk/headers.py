@@ -1,9 +1,11 @@
 """Finds the header of a table, gives each column a name of its own, and makes rows of the cells below it."""
 
 import json
+import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import islice
+from statistics import median_high
 from typing import Any
 
 from .layout import Spellings
@@ -12,27 +14,47 @@ from .rows import FieldMissing, ImportWarnings, Row, RowError, quoted_names, sim
 HEADER_ROWS_MAX = 20
 """The header is among so many rows that are not empty."""
 
+NUMBER_OR_DATE = re.compile(r"[-+]?[0-9][-0-9.,/: TZ]*")
+
 ROW_ENCODER = json.JSONEncoder(ensure_ascii=False, check_circular=False)
 
 
 def find_header(
-    rows: Iterable[tuple[int, list[str]]], required: Sequence[Spellings], warnings: ImportWarnings
+    rows: Iterable[tuple[int, list[str]]], required: Sequence[Spellings], warnings: ImportWarnings, width_min: int = 0
 ) -> list[str]:
     """The cells of the header; none if there are no rows. Takes no row after it.
 
     It is the first row with the required names that has more names than each row above it, which is then a title. If
     there is none, the row that looks most like a header is returned, for the error of `check_required`.
+    A row that is narrower than `width_min` is a title too.
     """
     wider: list[list[str]] = []
     for line, cells in islice(rows, HEADER_ROWS_MAX):
-        if wider and name_count(cells) <= name_count(wider[-1]):
+        if wider and name_count(cells) <= name_count(wider[-1]) and not width_min:
             continue
-        if not missing_names([*cells, *column_names(cells)], required):
+        if width_of(cells) >= width_min and not missing_names([*cells, *column_names(cells)], required):
             if wider:
                 warnings.add("title", f"the header is line {line}; the lines above it are skipped")
             return cells
         wider.append(cells)
     return next((cells for cells in wider if 2 * name_count(cells) >= name_count(wider[-1])), [])
+
+
+def header_width_min(rows: Iterable[tuple[int, list[str]]]) -> int:
+    """For a table of which no option names a column: half the width of most of its first rows."""
+    widths = [width_of(cells) for _, cells in islice(rows, HEADER_ROWS_MAX)]
+    return (median_high(widths) + 1) // 2 if widths else 0
+
+
+def warn_unless_header(header: Sequence[str], warnings: ImportWarnings) -> None:
+    """Where no option names a column, nothing else shows that a file has no header."""
+    if values := list(filter(NUMBER_OR_DATE.fullmatch, header)):
+        problem = f"the header has {quoted_names(values[:1])} as a name"
+        warnings.add("no header", f"{problem}; if it is a row, it is not imported: put a line of names above it")
+
+
+def width_of(cells: Sequence[str]) -> int:
+    return max((number for number, cell in enumerate(cells, 1) if cell), default=0)
 
 
 def name_count(cells: Sequence[str]) -> int:
@@ -48,7 +70,7 @@ def check_required(header: Sequence[str], required: Sequence[Spellings]) -> None
     names = column_names(header)
     for wanted in missing_names([*header, *names], required):
         found = f"its fields are {quoted_names(names)}"
-        raise FieldMissing(f"the file has no field {wanted!r}{similar_name_text(wanted, names)}; {found}")
+        raise FieldMissing(f"the file has no field {wanted!r}{similar_name_text(wanted, names)}; {found}", wanted)
     for name in (name for spellings in required for name in spellings if header.count(name) > 1):
         raise RowError(f"the header has two fields named {name!r}: rename one of them")
 
@@ -85,7 +107,9 @@ class TableColumns:
     def __init__(self, *, header: Sequence[str], required: Sequence[Spellings], warnings: ImportWarnings) -> None:
         """Raises RowError like `check_required`."""
         check_required(header, required)
-        self.width = max((number for number, cell in enumerate(header, 1) if cell), default=0)
+        if not required:
+            warn_unless_header(header, warnings)
+        self.width = width_of(header)
         self._header = list(header[: self.width])
         self._warnings = warnings
         self.names = column_names(header)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from ..client import Client
+from ..errors import RingholdError
 from .checkpoints import CheckpointFile, ImportPosition
 from .errors import ImportStopped, InvalidOptions
 from .formats import STANDARD_STREAM
@@ -16,7 +17,8 @@ from .layout import FileLayout
 from .loading import WINDOW_RECORDS_MIN, Loader, line_ranges
 from .reading import records_of
 from .repeated_keys import RepeatedKeys
-from .rows import BadRow, ImportWarnings, NewRecord, RowError, counted, quoted_names
+from .row_numbers import sparing_others
+from .rows import NUMBERING_ADVICE, BadRow, ImportWarnings, NewRecord, RowError, counted, quoted_names
 
 CHECKPOINT_SUFFIX = ".import-state"
 
@@ -57,6 +59,8 @@ class BadLines:
     fields: tuple[str, ...] = ()
     fatal: str = ""
     duplicates: int = 0
+    advice: str = ""
+    """For lines without a key."""
 
     def report(self, row: BadRow) -> None:
         self.lines.append(row.line)
@@ -72,7 +76,7 @@ class BadLines:
         return len(self.lines) >= self.allowed
 
     def stop_reason(self) -> str:
-        fields = f"; the fields of the first one are {quoted_names(self.fields)}" if self.fields else ""
+        fields = f"; the fields of the first one are {quoted_names(self.fields)}{self.advice}" if self.fields else ""
         others = f"; the others are {line_ranges(self.lines[self.allowed :])}" if len(self.lines) > self.allowed else ""
         return f"stopped after {counted(len(self.lines), 'bad line')} (see --bad-lines-max){others}{fields}"
 
@@ -138,11 +142,11 @@ def import_file(
     events: ImportEvents | None = None,
     stop: ImportStop | None = None,
 ) -> ImportCounts:
-    """Store the records of an export or, with `layout.keys`, the rows of any table. The last row of a key wins.
+    """Store the records of an export or, with `layout.keys` or `number_rows`, the rows of any table.
 
     `file` is a path, or a binary stream, which has JSON unless `layout.form` says otherwise. Invalid rows are skipped
     and counted, and `bad_lines_max` of them end the import. A checkpoint is kept next to a regular file, and `resume`
-    continues there. The counts are those of the whole file.
+    continues there. The last row of a key wins. The counts are those of the whole file.
 
     Raises ImportStopped if it ends early. Before anything is stored it may raise InvalidOptions, another BulkError if
     the checkpoint can't be read, OSError if the file can't be opened, and RingholdError if no node responds.
@@ -181,7 +185,7 @@ class ImportRun:
         self._layout = layout
         self._leaders = [partition.leader for partition in topology.partitions] or [None]
         self._events = events
-        self._bad = BadLines(bad_lines_max, events.bad_line)
+        self._bad = BadLines(bad_lines_max, events.bad_line, advice=f"; {NUMBERING_ADVICE}" if layout.keys else "")
         self._start = self._saved = ImportPosition()
         self._checkpoint: CheckpointFile[ImportPosition] | None = None
         if file := regular_path_of(source):
@@ -212,7 +216,10 @@ class ImportRun:
             return ImportCounts(end.stored, min(end.stored, keys.report(self._bad.rejected_keys)), end.bad_lines)
 
     def _load(self, records: Iterator[NewRecord | BadRow], stop: ImportStop) -> ImportPosition:
-        bad, rest = self._bad, dropwhile(lambda record: record.line <= self._start.line, records)
+        bad = self._bad
+        rest: Iterator[NewRecord | BadRow] = dropwhile(lambda record: record.line <= self._start.line, records)
+        if self._layout.number_rows:
+            rest = sparing_others(self._client, self._layout.prefix, rest)
         loader = Loader(
             client=self._client,
             leaders=self._leaders,
@@ -277,6 +284,8 @@ def load_records(
                 break
     except RowError as error:
         bad.fatal = str(error)
+    except RingholdError as error:  # of `sparing_others`
+        loader.error = loader.error or error
     loader.end_window(line)
     loader.wait_for_answers()
     return line

@@ -43,16 +43,17 @@ class IndexedField(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class FileLayout:
-    """How to read a file. Without `keys` it is an export, which is stored as it is. What is None is detected.
+    """How to read a file. Without `keys` or `number_rows` it is an export, which is stored as it is.
 
     With `keys`, the value of each record is its row as JSON, and its key is `prefix` and these fields, joined with `/`.
+    With `number_rows`, the key is `prefix` and the number of the row, and no record with another value is replaced.
     Each of the `indexes` is `FIELD` or `FIELD:TYPE`. A field may be a dotted path. `trim` removes spaces around cells,
     `decimal_comma` reads numbers as 1.234,5, and `time_zone` is for datetimes that have none.
 
     Cells of CSV are text, unless `types` has `COLUMN:TYPE` or `COLUMN:TYPE:FORMAT` for their column, or `infer_types`
     finds numbers or booleans in it. Cells that equal one of the `nulls` are null.
 
-    An import is resumed only with the same `checkpoint_text`.
+    What is None is detected. An import is resumed only with the same `checkpoint_text`.
     """
 
     form: Format | None = None
@@ -68,6 +69,7 @@ class FileLayout:
     types: Sequence[str] = ()
     infer_types: bool = False
     nulls: Sequence[str] = ()
+    number_rows: bool = False
 
     def checked(self, file: str) -> Self:
         """The layout with the format of `file`. Raises InvalidOptions if an option is invalid or has no effect."""
@@ -75,17 +77,7 @@ class FileLayout:
         if isinstance(self.keys, str) or isinstance(self.indexes, str) or type(self.prefix) is not bytes:
             raise InvalidOptions("`keys` and `indexes` are lists of fields, and `prefix` is bytes")
         types, nulls = self._checked_types(form)
-        for_tables = {
-            **self._type_options,
-            "--index": self.indexes,
-            "--prefix": self.prefix,
-            "--trim": self.trim,
-            "--decimal-comma": self.decimal_comma,
-            "--time-zone": self.time_zone,
-            "a workbook": form is Format.XLSX,
-        }
-        for name in (name for name, is_given in for_tables.items() if is_given and not self.keys):
-            raise InvalidOptions(f"{name} needs --key: without it, FILE is an export and is stored as it is")
+        self._check_keys(form)
         if self.quotes and form is not Format.CSV:
             raise InvalidOptions("--quotes is for CSV files")
         if self.sheet is not None and form is not Format.XLSX:
@@ -104,6 +96,21 @@ class FileLayout:
         quotes = self.quotes and Quotes(self.quotes)
         return replace(self, form=form, keys=keys, indexes=indexes, quotes=quotes, types=types, nulls=nulls)
 
+    def _check_keys(self, form: Format) -> None:
+        if self.keys and self.number_rows:
+            raise InvalidOptions("--number-rows is for a file without a key column: give it, or --key")
+        for_tables = {
+            **self._type_options,
+            "--index": self.indexes,
+            "--prefix": self.prefix,
+            "--trim": self.trim,
+            "--decimal-comma": self.decimal_comma,
+            "--time-zone": self.time_zone,
+            "a workbook": form is Format.XLSX,
+        }
+        for name in (name for name, is_given in for_tables.items() if is_given and not self.is_table):
+            raise InvalidOptions(f"{name} needs --key or --number-rows: else FILE is an export and is stored as it is")
+
     def _checked_types(self, form: Format) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """The distinct types and null markers."""
         if isinstance(self.types, str) or isinstance(self.nulls, str):
@@ -117,18 +124,24 @@ class FileLayout:
         return types, nulls
 
     @property
+    def is_table(self) -> bool:
+        """Whether the file is any table, and not an export."""
+        return bool(self.keys) or self.number_rows
+
+    @property
     def _type_options(self) -> dict[str, object]:
         return {"--type": self.types, "--infer-types": self.infer_types, "--null": self.nulls}
 
     @property
     def checkpoint_text(self) -> str:
         """Identifies a checked layout. Without types it is the text that the checkpoints of 0.2.0 have."""
-        return repr(self).replace(", types=(), infer_types=False, nulls=())", ")")
+        text = repr(self).replace(", number_rows=False)", ")")
+        return text.replace(", types=(), infer_types=False, nulls=())", ")")
 
     @property
     def required_columns(self) -> list[Spellings]:
         """The columns that a header must have. In Parquet a path may lead into a column."""
-        paths = [(name, name) for name in self.keys or EXPORT_FIELDS]
+        paths = [(name, name) for name in (self.keys if self.is_table else EXPORT_FIELDS)]
         paths += [(IndexedField.parse(argument).path, argument) for argument in self.indexes]
         paths += [(column, column) for column, _, _ in map(ColumnType.parse, self.types)]
         if self.form is not Format.PARQUET:

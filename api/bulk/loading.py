@@ -205,7 +205,9 @@ def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result
     if len(records) == 1:
         return [store_one(client, records[0])]
     try:
-        results = client.batch([Set(each.key, each.value, each.indexes, ttl=each.ttl_s) for each in records])
+        results = client.batch(
+            [Set(it.key, it.value, it.indexes, ttl=it.ttl_s, if_absent=it.if_absent) for it in records]
+        )
     except InvalidRequest:
         middle = len(records) // 2
         return [*store_batch(client, records[:middle]), *store_batch(client, records[middle:])]
@@ -222,7 +224,7 @@ def store_batch(client: Client, records: Sequence[NewRecord]) -> Sequence[Result
 
 def store_one(client: Client, record: NewRecord) -> Result:
     try:
-        return client.set(record.key, record.value, record.indexes, ttl=record.ttl_s)
+        return client.set(record.key, record.value, record.indexes, ttl=record.ttl_s, if_absent=record.if_absent)
     except RingholdError as error:
         return error
 

@@ -11,7 +11,7 @@ from .formats import Format
 from .json_rows import json_rows
 from .layout import FileLayout
 from .record_fields import NOT_AN_EXPORT, exported_csv_record, exported_record
-from .rows import BadRow, FieldMissing, ImportWarnings, NewRecord, Row, RowError
+from .rows import NUMBERING_ADVICE, BadRow, FieldMissing, ImportWarnings, NewRecord, Row, RowError
 from .table_records import TableRecords
 from .text_lines import TextLines
 
@@ -21,7 +21,7 @@ def records_of(
 ) -> Generator[NewRecord | BadRow, None, None]:
     """The record, or the problem, of each row. Raises RowError if the rest of the file can't be read."""
     try:
-        if layout.form is Format.PARQUET and not layout.keys:
+        if layout.form is Format.PARQUET and not layout.is_table:
             from .parquet import exported_parquet_records
 
             with seekable(source) as file:
@@ -31,14 +31,19 @@ def records_of(
         exported = (
             exported_csv_record if layout.form is Format.CSV else lambda row: exported_record(row.line, row.fields)
         )
-        record_of = table.record_of if layout.keys else exported
         with rows_of(source, layout, warnings) as rows:
-            for row in table.columns.surveyed(rows):
-                yield row if isinstance(row, BadRow) else record_of(row)
+            # A bad row has a number too, so that mending it changes no other key.
+            for number, row in enumerate(table.columns.surveyed(rows), 1):
+                if isinstance(row, BadRow):
+                    yield row
+                else:
+                    yield table.record_of(row, number) if layout.is_table else exported(row)
         table.warn_at_end()
     except FieldMissing as error:
-        if not layout.keys:
+        if not layout.is_table:
             raise RowError(f"{error}; {NOT_AN_EXPORT}") from error
+        if error.name in layout.keys:
+            raise RowError(f"{error}; {NUMBERING_ADVICE}") from error
         raise
     except OSError as error:
         raise RowError(f"the file can't be read: {error.strerror or error}") from error

@@ -9,6 +9,8 @@ from typing import Any, TypeAlias
 FIELDS_SHOWN_MAX = 50
 NAME_CHARACTERS_SHOWN_MAX = 80
 
+NUMBERING_ADVICE = "if no field identifies a row, use --number-rows in place of --key"
+
 Scalar: TypeAlias = str | int | float | bool
 
 
@@ -17,7 +19,11 @@ class RowError(ValueError):
 
 
 class FieldMissing(RowError):
-    """The file has no column of this name."""
+    """The file has no column of this `name`."""
+
+    def __init__(self, message: str, name: str) -> None:
+        super().__init__(message)
+        self.name = name
 
 
 @dataclass(slots=True)
@@ -52,6 +58,7 @@ class NewRecord:
     value: bytes
     indexes: Mapping[str, Sequence[bytes]]
     ttl_s: float | None = None
+    if_absent: bool = False
 
     @property
     def size(self) -> int:

@@ -16,7 +16,18 @@ from ..errors import InvalidRequest
 from .cell_types import MISREAD_AS_ISO
 from .formats import Format
 from .layout import FileLayout, IndexedField
-from .rows import BadRow, ImportWarnings, NewRecord, Row, RowError, quoted_names, scalar_bytes, similar_name_text
+from .row_numbers import numbered_key
+from .rows import (
+    NUMBERING_ADVICE,
+    BadRow,
+    ImportWarnings,
+    NewRecord,
+    Row,
+    RowError,
+    quoted_names,
+    scalar_bytes,
+    similar_name_text,
+)
 from .typed_columns import TypedColumns
 
 KEY_SEPARATOR = b"/"
@@ -63,15 +74,15 @@ class TableRecords:
         self._zone = ZoneInfo(layout.time_zone) if layout.time_zone else None
         self._last_row: Row | None = None
         self._last_key = b""
+        self._lacks_keys = False
 
-    def record_of(self, row: Row) -> NewRecord | BadRow:
+    def record_of(self, row: Row, number: int = 0) -> NewRecord | BadRow:
         """Most fields are clean ASCII text. They are taken here, because each further call slows an import down."""
         keys, fields = self._layout.keys, row.fields
         try:
-            text = fields.get(keys[0])
-            if len(keys) > 1:
-                key = self._joined_key(row)
-            elif type(text) is str and text.isascii() and text and text == text.strip():
+            if len(keys) != 1:
+                key = self._joined_key(row) if keys else numbered_key(number)
+            elif type(text := fields.get(keys[0])) is str and text.isascii() and text and text == text.strip():
                 key = text.encode()
             else:
                 key = self._key_part(row, keys[0])
@@ -90,6 +101,7 @@ class TableRecords:
                     index.has_values = True
                     indexes[name] = list(dict.fromkeys(indexes[name] + values)) if name in indexes else values
         except KeyMissing as error:
+            self._lacks_keys = True
             return BadRow(row.line, str(error), tuple(row.fields))
         except RowError as error:
             return BadRow(row.line, str(error))
@@ -99,8 +111,14 @@ class TableRecords:
     def warn_at_end(self) -> None:
         """Add the warnings that depend on all rows."""
         if (row := self._last_row) is None:
+            if self._lacks_keys:
+                self._warnings.add("keys", f"no row has a key; {NUMBERING_ADVICE}")
             return
-        if self._is_sheet and self._last_key.lower().strip(b": ") in TOTALS:
+        label = self._last_key
+        if self._layout.number_rows:
+            label = str(next(iter(row.fields.values()), "")).encode(errors="replace")
+            self._warn_of_nested_rows(row)
+        if self._is_sheet and label.lower().strip(b": ") in TOTALS:
             self._warnings.add("total", f"line {row.line} looks like a row of totals, and is imported like the others")
         for index in self._indexes:
             argument, path, _ = index.field
@@ -119,6 +137,12 @@ class TableRecords:
             else:
                 continue
             self._warnings.add(f"index {argument}", text)
+
+    def _warn_of_nested_rows(self, last: Row) -> None:
+        """Many web services answer with one object around the rows, and pandas writes one by default."""
+        if self._last_key == numbered_key(1) and any(isinstance(each, list | dict) for each in last.fields.values()):
+            advice = 'if the rows are in a field, import the output of `jq .FIELD`; in pandas, use orient="records"'
+            self._warnings.add("nested", f"the file is one row; {advice}")
 
     def _joined_key(self, row: Row) -> bytes:
         """The separator is escaped in the parts, so that rows with different fields never get the same key."""

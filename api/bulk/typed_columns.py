@@ -42,7 +42,7 @@ class TypedColumns:
 
     def surveyed(self, rows: Iterator[Row | BadRow]) -> Iterator[Row | BadRow]:
         """The same rows. The first ones give the inferred types, or the warning about columns that look numeric."""
-        if self._layout.form is not Format.CSV or not self._layout.keys:
+        if self._layout.form is not Format.CSV or not self._layout.is_table:
             return rows
         return chain(self._first_rows(rows), rows)
 

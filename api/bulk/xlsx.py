@@ -17,7 +17,7 @@ from openpyxl.utils.exceptions import InvalidFileException
 
 from ..limits import MIB
 from .formats import OLD_OFFICE_MARK
-from .headers import TableColumns, check_required, find_header
+from .headers import TableColumns, check_required, find_header, header_width_min
 from .iso_times import duration_text
 from .layout import FileLayout
 from .rows import BadRow, FieldMissing, ImportWarnings, Row, RowError, quoted_names
@@ -56,7 +56,11 @@ def xlsx_rows(source: BinaryIO, layout: FileLayout, warnings: ImportWarnings) ->
             books = [stack.enter_context(closing(open_workbook(source, results=each))) for each in views]
             name = choose_sheet(books[0], layout, warnings)
             rows = stack.enter_context(closing(sheet_rows([book[name] for book in books], warnings)))
-            header = find_header(as_names(rows), layout.required_columns, warnings)
+            width_min = 0
+            if not layout.required_columns:
+                with closing(sheet_rows([books[0][name]], warnings)) as ahead:
+                    width_min = header_width_min(as_names(ahead))
+            header = find_header(as_names(rows), layout.required_columns, warnings, width_min)
             if not header:
                 return
             columns = TableColumns(header=header, required=layout.required_columns, warnings=warnings)
@@ -124,9 +128,10 @@ def choose_sheet(book: Any, layout: FileLayout, warnings: ImportWarnings) -> str
                     check_required(header, layout.required_columns)
                     fitting.append(sheet.title)
         except FieldMissing as error:
-            problems.append(f"{error} (in the sheet {sheet.title!r}; the sheets are {quoted_names(names)})")
+            where = f"in the sheet {sheet.title!r}; the sheets are {quoted_names(names)}"
+            problems.append(FieldMissing(f"{error} ({where})", error.name))
     if not fitting and problems:
-        raise FieldMissing(problems[0])
+        raise problems[0]
     if fitting[1:]:
         others = quoted_names(fitting[1:])
         warnings.add("sheets", f"only the sheet {fitting[0]!r} is imported; for {others}, add --sheet")

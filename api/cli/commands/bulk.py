@@ -35,6 +35,9 @@ class TableOptions(NamedTuple):
             "--key FIELD", "Field or dotted path with the key, if FILE is not an export. Several are joined with `/`."
         ),
     ] = None
+    number_rows: Annotated[
+        bool, table_option("--number-rows", "Use the number of each row as its key, if no field identifies it.")
+    ] = False
     indexes: Annotated[
         list[str] | None,
         table_option(
@@ -76,6 +79,7 @@ app = Commands(PANEL)
     "ringhold import all.jsonl",
     "ringhold import all.jsonl --resume",
     "ringhold import cities.csv --key country --key name --index people:number",
+    "ringhold import readings.csv --number-rows --prefix readings/2026/",
     "zcat users.json.gz | ringhold import - --key id --prefix user/",
 )
 def import_file(
@@ -94,8 +98,8 @@ def import_file(
 ) -> None:
     """Import an export, or the rows of any table.
 
-    With --key, the value of each record is its row as JSON. Bad lines are reported on stderr and skipped, and the exit
-    code is then 1, or 6 if all of them are duplicates in a unique index. It is safe to repeat an import.
+    With --key or --number-rows, the value of each record is its row as JSON. Bad lines are reported on stderr and
+    skipped, and the exit code is then 1, or 6 if all are duplicates in a unique index. It is safe to repeat an import.
     """
     from ..progress import file_progress
 

@@ -208,8 +208,8 @@ def test_the_index_of_pandas_can_be_the_key() -> None:
     ("content", "problem"),
     [
         (b"ID,name\n1,a\n", r"no field 'id' \(did you mean 'ID'\?\)"),
-        (b',a,b\n0,1,2\n1,"x"y,3\n', "its fields are 'column_1', 'a', 'b'$"),
-        (b"attribute,value\nid,7\n", "its fields are 'attribute', 'value'$"),
+        (b',a,b\n0,1,2\n1,"x"y,3\n', "its fields are 'column_1', 'a', 'b';"),
+        (b"attribute,value\nid,7\n", "its fields are 'attribute', 'value';"),
         (b"id,Stra\xdfe\n1,Ring\n", "the header is not UTF-8; set --encoding"),
         (b"PK\x03\x04\x14\0", "the file is a workbook or a ZIP archive: add --format xlsx"),
         (b"\x1f\x8b\x08\0", "the file is compressed"),

@@ -127,7 +127,8 @@ def test_a_wrong_key_stops_the_import(ringhold: RunCommand, cluster: FakeCluster
     jsonl.write_text('{"id": 1, "name": "Ada"}\n' * 20_000)
     ended = ringhold("import", str(csv), "--key", "idd")
     assert ended.err == (
-        "ringhold: the file has no field 'idd' (did you mean 'id'?); its fields are 'id', 'name'; nothing was stored\n"
+        "ringhold: the file has no field 'idd' (did you mean 'id'?); its fields are 'id', 'name'; "
+        "if no field identifies a row, use --number-rows in place of --key; nothing was stored\n"
     )
     assert ringhold("import", str(csv), "--key", "id", "--index", "nam").code == 1
     ended = ringhold("import", str(jsonl), "--key", "idd")
@@ -135,7 +136,7 @@ def test_a_wrong_key_stops_the_import(ringhold: RunCommand, cluster: FakeCluster
     assert named == [f"line {number}: the key field 'idd' is missing" for number in range(1, 21)]
     assert last == (
         "ringhold: stopped after 20 bad lines (see --bad-lines-max); the fields of the first one are 'id', 'name'; "
-        "nothing was stored"
+        "if no field identifies a row, use --number-rows in place of --key; nothing was stored"
     )
     assert ringhold("import", str(jsonl), "--key", "idd", "--bad-lines-max", "3").err.count("\nline ") == 2
     assert not cluster.store.rows
