@@ -73,7 +73,7 @@ def change_line(form: OutputFormat, change: Change, token: bytes) -> bytes:
             fields = {"kind": change.kind, "key": change.key, "partition": change.partition, "version": change.version}
             records = {name: record_fields(each) for name, each in (("record", record), ("previous", previous)) if each}
             return json_line({**fields, **records, "token": token_text(token) or None})
-        case OutputFormat.PLAIN:
+        case _:
             values = [record.value if record else b"", *([previous.value] if previous else [])]
             return tab_separated([[change.kind, change.key, change.version, *values]])
 

@@ -12,7 +12,7 @@ from ..limits import MIB
 from .endpoints import check_endpoints
 from .errors import UsageError, cannot_read
 from .output import OutputFormat, OutputView, show
-from .parsers import shared_option
+from .parsers import checked_output, shared_option
 
 if TYPE_CHECKING:
     from ..client import AsyncClient, Client
@@ -22,7 +22,7 @@ AnyClient = TypeVar("AnyClient", "Client", "AsyncClient")
 
 INPUT_BYTES_MAX = 8 * MIB  # above every default limit of a node
 
-Output = Annotated[OutputFormat, shared_option("output")]
+Output = Annotated[OutputFormat, shared_option("output", callback=checked_output)]
 
 CONNECTION_SETTINGS = ("endpoints", "tls_ca_file", "tls_cert_file", "tls_key_file", "token_file")
 CONNECTION_OPTIONS = (*CONNECTION_SETTINGS, "context")

@@ -29,6 +29,8 @@ class OutputFormat(StrEnum):
     TABLE = "table"
     JSON = "json"
     PLAIN = "plain"
+    CSV = "csv"
+    """Only a `CsvCommand` gets it."""
 
 
 @dataclass(frozen=True, slots=True)

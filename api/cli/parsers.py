@@ -136,3 +136,14 @@ class RecordCommand(TyperCommand):
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
         split = split_arguments(self, args)
         return super().parse_args(ctx, split.options if split.missing else [*split.options, "--", *split.positional])
+
+
+class CsvCommand(RecordCommand):
+    """A command that also has `-o csv`."""
+
+
+def checked_output(ctx: typer.Context, form: str) -> str:
+    """Other commands refuse CSV before they change anything."""
+    if form == "csv" and not isinstance(ctx.command, CsvCommand):
+        raise typer.BadParameter("csv is for `query` and `aggregate`; use table, json or plain")
+    return form

@@ -7,7 +7,7 @@ from ..errors import print_note
 from ..index_hints import warnings_as_notes
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, show_table, write_stdout
-from ..parsers import RecordCommand
+from ..parsers import CsvCommand
 from .planned_queries import KeyOptions
 from .records import PANEL
 
@@ -38,7 +38,7 @@ class MeasureOptions(NamedTuple):
     "aggregate",
     "ringhold aggregate --prefix order/ --allow-scan --by country --sum total:number",
     """ringhold aggregate '{"status": "paid"}' --prefix order/ --allow-scan --by created:month --avg total:number""",
-    cls=RecordCommand,
+    cls=CsvCommand,
 )
 def aggregate_records(
     options: ClientOptions,
@@ -56,9 +56,10 @@ def aggregate_records(
 ) -> None:
     """Count, add up and compare fields of records, also by group.
 
-    The nodes compute it exactly. Write a number that is stored as text as `total:number`.
+    The nodes compute it exactly. Write a number that is stored as text as `total:number`. `-o csv` gives a row for
+    each group.
     """
-    from ..views.aggregates import aggregate_json, aggregate_plain, aggregate_table
+    from ..views.aggregates import aggregate_json, aggregate_plain, aggregate_table, write_aggregate_csv
 
     with options.connect() as client, warnings_as_notes():
         result = client.aggregate(
@@ -71,6 +72,8 @@ def aggregate_records(
         )
     if options.output is OutputFormat.TABLE:
         show_table(aggregate_table(result))
+    elif options.output is OutputFormat.CSV:
+        write_aggregate_csv(result)
     else:
         write_stdout(aggregate_json(result) if options.output is OutputFormat.JSON else aggregate_plain(result))
     note_gaps(result)

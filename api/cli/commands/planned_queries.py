@@ -7,10 +7,10 @@ from ..declarations import Commands, argument, option
 from ..errors import UsageError
 from ..index_hints import warnings_as_notes
 from ..options import ClientOptions
-from ..output import count_text, number_view
-from ..parsers import RecordCommand
+from ..output import OutputFormat, count_text, number_view
+from ..parsers import CsvCommand
 from ..views.records import query_explanation_view, scan_view
-from .queries import Limit, PageToken, Paging, show_results
+from .queries import Limit, PageToken, Paging, note_pages, show_results
 from .records import PANEL, KeyPrefix, Stale, consistency_of, is_deletion_confirmed
 
 if TYPE_CHECKING:
@@ -57,8 +57,9 @@ class QueryOutput(NamedTuple):
     "query",
     """ringhold query '{"address.city": "Paris"}' --prefix user/""",
     """ringhold query '{"customer": "ann"}' --prefix order/ --order-by -created --limit 10""",
+    """ringhold query '{"state": "paid"}' --prefix order/ -o csv > paid.csv""",
     """ringhold query '{"age": {"$gt": 17}}' --prefix user/ --allow-scan --count""",
-    cls=RecordCommand,
+    cls=CsvCommand,
 )
 def query_records(
     options: ClientOptions,
@@ -83,6 +84,8 @@ def query_records(
         raise UsageError("--delete needs a filter; '{}' matches all records")
     if (deleting.yes or deleting.dry_run) and not deleting.delete:
         raise UsageError("--yes and --dry-run need --delete")
+    if options.output is OutputFormat.CSV and (count or explain or deleting.delete):
+        raise UsageError("-o csv shows records, so it can't be combined with --count, --explain or --delete")
     with options.connect() as client, warnings_as_notes():
         results: Query[Record | bytes] = client.query(
             wanted,
@@ -105,4 +108,15 @@ def query_records(
         elif explain:
             options.show(query_explanation_view(results.explain(), is_chosen=True))
         else:
-            show_results(options.output, results, scan_view(results), "records", Paging(shown.limit, shown.page_token))
+            show_records(options.output, results, shown)
+
+
+def show_records(output: OutputFormat, results: "Query[Any]", shown: QueryOutput) -> None:
+    paging = Paging(shown.limit, shown.page_token)
+    if output is not OutputFormat.CSV:
+        show_results(output, results, scan_view(results), "records", paging)
+        return
+    from ..views.csv_tables import write_records
+
+    write_records(results, shown.fields or ())
+    note_pages(output, results, results.next_page_token, paging)

@@ -319,6 +319,11 @@ def show_results(
                 write_stdout(json_line({**view.json(result), **tokens_in_line(results, number, paging.limit)}))
         sys.stdout.flush()
         token = results.next_page_token if output is OutputFormat.PLAIN else None
+    note_pages(output, results, token, paging)
+
+
+def note_pages(output: OutputFormat, results: "Results[Item]", token: str | None, paging: Paging) -> None:
+    """`token` is that of the next page, unless the output has it."""
     if output is not OutputFormat.JSON and paging.limit and results.previous_page_token:
         print_note(f"for the previous page add --page-token {results.previous_page_token}")
     if token is not None and (paging.page_token is not None or sys.stderr.isatty()):

@@ -32,6 +32,16 @@ def aggregate_plain(result: Aggregate) -> bytes:
     return tab_separated(cells_of(result, each, *fields) for each in (result.groups if fields else [result.total]))
 
 
+def write_aggregate_csv(result: Aggregate) -> None:
+    """The rows of `aggregate_plain`, below their names."""
+    from .csv_tables import decode_json, write_table
+
+    fields = report_of(result).group_by
+    groups = result.groups if fields else [result.total]
+    rows = (map(decode_json, json_cells(result, each, *fields)) for each in groups)
+    write_table([*fields, "records", *result.total.values], rows)
+
+
 def aggregate_table(result: Aggregate) -> "RenderableType":
     fields = report_of(result).group_by
     table = borderless_table()
@@ -50,7 +60,12 @@ def aggregate_table(result: Aggregate) -> "RenderableType":
 
 
 def cells_of(result: Aggregate, group: AggregateGroup, *fields: str) -> list[str]:
-    """The key, the number of records, and the measures. A text has no quotes."""
-    written = report_of(result).group_json(group, *fields)
-    texts = [bytes(each).decode() for each in (*written["key"], b"%d" % group.count, *written["values"].values())]
+    """The `json_cells`, in which a text has no quotes."""
+    texts = json_cells(result, group, *fields)
     return [json.loads(text).encode(errors="backslashreplace").decode() if text[0] == '"' else text for text in texts]
+
+
+def json_cells(result: Aggregate, group: AggregateGroup, *fields: str) -> list[str]:
+    """The key, the number of records, and the measures."""
+    written = report_of(result).group_json(group, *fields)
+    return [bytes(each).decode() for each in (*written["key"], b"%d" % group.count, *written["values"].values())]
