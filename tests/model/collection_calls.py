@@ -3,6 +3,7 @@
 import json
 import operator
 import random
+import re
 import warnings
 from collections import Counter
 from contextlib import suppress
@@ -24,6 +25,7 @@ from ringhold import AsyncClient, Conflict, Index, InvalidRequest, ModelMismatch
 from ringhold.api.client._core.models import load_model, model_fields
 
 ORDERS = {"$lt": operator.lt, "$lte": operator.le, "$gt": operator.gt, "$gte": operator.ge}
+TYPES = {"string": str, "double": float, "bool": bool, "array": list | set}
 REFUSALS = (ModelMismatch, InvalidRequest, Conflict, PartlyPatched)
 
 
@@ -150,6 +152,9 @@ def holds(name: str, operand: Any, values: list[Any]) -> bool:
         "$all": lambda: all(plain(each) in flat for each in operand),
         "$exists": lambda: any(each is not ... for each in values) == operand,
         "$prefix": lambda: any(isinstance(each, str) and each.startswith(operand) for each in flat),
+        "$size": lambda: any(isinstance(each, list | set) and len(each) == operand for each in values),
+        "$type": lambda: any(isinstance(plain(it), TYPES[operand]) for it in (*values, *elements) if it is not ...),
+        "$regex": lambda: any(isinstance(each, str) and re.search(operand, each) for each in flat),
         "$not": lambda: not all(holds(*each, values) for each in operand.items()),
         "$elemMatch": lambda: any(matches(operand, each) for each in elements),
     }[name]()
@@ -286,6 +291,10 @@ class Trial:
         choices += [{name: dice.sample(operands, 2)} for name in ("$in", "$nin", "$all")]
         choices += [{name: bound} for name in ORDERS if not isinstance(bound, bool)]
         choices += [{"$exists": dice.random() < 0.5}, *([{"$prefix": bound[:1]}] if isinstance(bound, str) else [])]
+        if isinstance(bound, str):
+            choices += [{"$regex": dice.choice(["^an", "n$", re.compile("^A.N", re.IGNORECASE)])}]
+        if isinstance(bound, str | int | float):
+            choices += [{"$type": dice.choice(list(TYPES))}]
         operators = dice.choice(choices) | (dice.choice(choices) if dice.random() < 0.2 else {})
         return {"$not": operators} if dice.random() < 0.15 else operators
 
@@ -303,6 +312,8 @@ class Trial:
             return {name: {dice.choice(["$eq", "$ne"]): dice.choice(shape.values)}}
         if isinstance(shape.values[-1], list | set) and dice.random() < 0.25:
             return {name: {"$elemMatch": self._of_elements(shape)}}
+        if isinstance(shape.values[-1], list | set) and dice.random() < 0.15:
+            return {name: {"$size": dice.randrange(3)}}
         path = dice.choice(list(self.leaves))
         return {path: self._operators(self.leaves[path])}
 
