@@ -128,7 +128,7 @@ def values_of(value: Any, path: str) -> list[Any]:
     if isinstance(value, list):
         return [each for element in value for each in values_of(element, path)]
     found = value.get(name, ...) if isinstance(value, dict) else getattr(value, name, ...)
-    is_as_if_missing = found is None and model_fields(type(value))[name].default is None
+    is_as_if_missing = found is None and name != "echo" and model_fields(type(value))[name].default is None
     return values_of(... if is_as_if_missing else found, rest)
 
 
@@ -187,7 +187,7 @@ def measured(name: str, values: list[Any]) -> Any:
 class Trial:
     """One drawn model with its records. `outcomes` counts calls as right, raised or wrong."""
 
-    def __init__(self, client: AsyncClient, seed: int) -> None:
+    def __init__(self, client: AsyncClient, seed: int, *, is_computed: bool = False) -> None:
         self.dice = dice = random.Random(seed)
         self.client = client
         self.outcomes: Counter[str] = Counter()
@@ -206,14 +206,33 @@ class Trial:
             self.leaves |= {name + path: each for path, each in (shape.leaves or {"": shape.values}).items()}
         settings = dice.sample([each for each in drawn.SETTINGS[library] if each != "id"], dice.randrange(2))
         self.plan = ModelPlan(library, tuple(fields), frozenset(settings))
-        self.model: Any = self.plan.build()
+        self.computed = first if is_computed and library in ONLY_PYDANTIC else None
+        if self.computed:
+            self.leaves |= {"echo" + path: each for path, each in (first.leaves or {"": first.values}).items()}
+        self.model: Any = self._built()
         self.seed = seed
-        self.records: Any = client.collection(self.model, prefix=f"{seed}/", on_loss="refuse")
+        self.key_type = (bytes, int, str)[seed % 3]
+        self.records: Any = client.collection(self.model, prefix=f"{seed}/", on_loss="refuse", key_type=self.key_type)
         self.stored = dict(self._drawn_records())
         self.objects = {key: load_model(self.model, text) for key, text in self.stored.items()}
-        self.single = [it for it in self.leaves if not isinstance(self.shapes[it.split(".")[0]].values[-1], list | set)]
+        shapes = self.shapes | {"echo": first}
+        self.single = [it for it in self.leaves if not isinstance(shapes[it.split(".")[0]].values[-1], list | set)]
         self.ordered: str | None = None
         self.asked: Any = None
+
+    def _built(self) -> Any:
+        """The computed field `echo` has the value of the first field."""
+        model = self.plan.build()
+        if not self.computed:
+            return model
+        echo = pydantic.computed_field(property(lambda it: it.first_field), return_type=self.computed.annotation)
+        return type("Computing", (model,), {"echo": echo})
+
+    def _key(self, text: bytes) -> Any:
+        return text if self.key_type is bytes else self.key_type(text.decode())
+
+    async def _present(self) -> dict[Any, bytes]:
+        return {self._key(it.key): it.value async for it in self.client.namespace(self.records.prefix).scan()}
 
     def _drawn_records(self) -> Any:
         """Half of the models also have old records: without a field, or with another name or spelling of it."""
@@ -228,7 +247,7 @@ class Trial:
                     document[self.dice.choice(field.names)] = msgspec.Raw(spelling)
             with suppress(ModelMismatch):
                 load_model(self.model, text := msgspec.json.encode(document))
-                yield b"%d" % number, text
+                yield self._key(b"%d" % number), text
 
     async def run(self, rounds: int) -> None:
         await self._store()
@@ -236,8 +255,9 @@ class Trial:
             for call in (self.scan, self.count, self.query, self.aggregate, self.delete, self.patch_matches, self.edit):
                 await self._judge(call)
         if await self._create_indexes():
+            edits = [self.edit] if self.computed else []
             for _ in range(rounds):
-                for call in (self.query, self.order, self.aggregate, self.find, self.delete_matches):
+                for call in (self.query, self.order, self.aggregate, self.find, self.delete_matches, *edits):
                     await self._judge(call)
         for each in await self.client.list_indexes():
             await self.client.drop_index(each.name)
@@ -248,12 +268,13 @@ class Trial:
     async def _create_indexes(self) -> bool:
         """An index may miss only what `check` lists, and no longer after `migrate`."""
         path = self.dice.choice([each for each in self.leaves if not any(map(str.isdigit, each))])
+        path = path.replace("first_field", "echo") if self.computed else path
         self.ordered = path if path in self.single else None
-        self.model = self.plan.build()
+        self.model = self._built()
         fields = {"group": ["group"], "both": ["group", path], "one": [path]}
         self.model.__indexes__ = [Index(name, *each) for name, each in fields.items()]
         try:
-            self.records = self.client.collection(self.model, prefix=f"{self.seed}/")
+            self.records = self.client.collection(self.model, prefix=f"{self.seed}/", key_type=self.key_type)
             await self.records.ensure_indexes(check_records=False)
         except (ModelMismatch, Conflict):
             return False
@@ -261,7 +282,7 @@ class Trial:
             with warnings.catch_warnings(action="ignore", category=UserWarning):
                 if (await self.records.migrate()).failed:
                     return False
-        self.stored = {each.key: each.value async for each in self.client.namespace(self.records.prefix).scan()}
+        self.stored = await self._present()
         self.objects = {key: load_model(self.model, text) for key, text in self.stored.items()}
         return True
 
@@ -318,10 +339,12 @@ class Trial:
         return {path: self._operators(self.leaves[path])}
 
     async def scan(self, wanted: Any, keys: list[bytes]) -> Any:
-        first = self.records.scan(filter=wanted, limit=2)
+        first = self.records.scan(prefix="", filter=wanted, limit=2)
         pages = [[each.key async for each in first], []]
         if token := first.next_page_token:
-            pages[1] = [key async for key in self.records.scan(filter=wanted, page_token=token, keys_only=True)]
+            pages[1] = [
+                key async for key in self.records.scan(prefix="", filter=wanted, page_token=token, keys_only=True)
+            ]
         return pages, [keys[:2], keys[2:]]
 
     async def count(self, wanted: Any, keys: list[bytes]) -> Any:
@@ -368,7 +391,7 @@ class Trial:
         try:
             counts = [await call(dry_run=True), await call()]
         finally:
-            after = {each.key: each.value async for each in self.client.namespace(self.records.prefix).scan()}
+            after = await self._present()
             touched = [key for key, text in self.stored.items() if after.get(key) != text]
             if not set(touched) <= set(keys):
                 self.wrong.append(f"seed {self.seed}: {touched} are changed, but only {keys} match")

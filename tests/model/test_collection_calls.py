@@ -51,6 +51,27 @@ async def test_drawn_calls_are_right_and_few_are_refused(seeds, rounds):
     assert outcomes["right"] > 10 * outcomes["raised"], outcomes
 
 
+@pytest.mark.filterwarnings("ignore:.exists is also false")
+@pytest.mark.parametrize(
+    "seeds",
+    [
+        pytest.param(range(0, len(SHAPES), 3), marks=pytest.mark.long),
+        pytest.param(range(len(SHAPES), 4 * len(SHAPES)), marks=pytest.mark.exhaustive),
+    ],
+    ids=["some", "many"],
+)
+@virtual_time
+async def test_drawn_calls_on_computed_fields_are_right(seeds):
+    outcomes = Counter()
+    async with client_of() as client:
+        for trial in (Trial(client, seed, is_computed=True) for seed in seeds):
+            if trial.computed:
+                await trial.run(3)
+                assert not trial.wrong, trial.wrong[0]
+                outcomes += trial.outcomes
+    assert outcomes["right"] > 5 * outcomes["raised"], outcomes
+
+
 async def keys_of(results):
     return b"".join([each.key async for each in results])
 

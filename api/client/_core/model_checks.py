@@ -19,6 +19,7 @@ from ..results import Record
 from .clock_gaps import gap_at
 from .declared_indexes import DeclaredIndex
 from .hints import warn_program
+from .model_computed import outdated_computed, written_json
 from .model_conditions import ObjectTests, decoded_filter
 from .model_descriptors import descriptor_at, is_naive
 from .model_indexes import REBUILD, ModelIndex, ModelIndexField
@@ -26,7 +27,7 @@ from .model_objects import values_at
 from .model_selections import LOAD_ERRORS, ModelFilter, indexed_fields, is_in_doubt
 from .model_shards import MOVE, CollectionKeys, ShardedKeys
 from .model_writes import has_json_form
-from .models import ModelMismatch, load_model, unchecked_json
+from .models import ModelMismatch, load_model
 
 OUTDATED = (
     "the record lacks the value that the model shows, as with a default that is computed, or a validator. "
@@ -97,11 +98,17 @@ class RecordChecker:
         except Exception as error:  # a validator of the program can fail in any way on a record that it does not expect
             message = f"{self._keys.model.__name__} raises {error!r} for {format_key(record.key)}"
             return [RecordProblem(key, "", message)]
+        if outdated := {it.index: it.path for it in outdated_computed(self._keys.model, record.value, value)}:
+            problem = f"{format_key(record.key)} lacks the present value of the computed field"
+            return [
+                RecordProblem(key, path, f"{problem} {path!r}, which index {name!r} needs: call migrate()", name)
+                for name, path in outdated.items()
+            ]
         found = []
         for name, index in self._indexes.items():
             matching = self._definitions[name].filter
             if matching is not None and not matching.matches(record.value):
-                if has_json_form(value) and matching.matches(unchecked_json(value)):
+                if has_json_form(value) and matching.matches(written_json(value)):
                     message = f"the filter of index {name!r} leaves out {format_key(record.key)}: {OUTDATED}"
                     found.append(RecordProblem(key, "", message, name))
             elif (field := missed_field(index, self._definitions[name], value, record.value)) is not None:
@@ -117,7 +124,7 @@ class RecordChecker:
 
     def _missed_by_undeclared(self, key: bytes, record: Record, value: Any) -> Iterator[RecordProblem]:
         covering = [each for each in self._undeclared if record.key.startswith(each[0].prefix)]
-        if not covering or not has_json_form(value) or (written := unchecked_json(value)) == record.value:
+        if not covering or not has_json_form(value) or (written := written_json(value)) == record.value:
             return
         for definition, fields in covering:
             for place, field in enumerate(fields):
@@ -188,7 +195,7 @@ class SelectedEntries:
 
     def _stand_for(self, found: bytes, value: Any) -> bool:
         """Whether an object has the entries by which the record `found` was selected. Raises ModelMismatch."""
-        written = unchecked_json(value)
+        written = written_json(value)
         for definition, place, field, described in self._places:
             stored, shown = (stored_values(definition, place, each) for each in (found, written))
             if any(map(shown.isdisjoint, shown_values(field, value))):
@@ -211,7 +218,7 @@ def misplacement(keys: ShardedKeys, record: Record) -> str | None:
 
 def cause_of_miss(index: ModelIndex, existing: IndexDefinition, field: ModelIndexField, value: Any, text: bytes) -> str:
     """It tries the remedies: the model's own definition, and what the model writes."""
-    migrated = unchecked_json(value) if has_json_form(value) else text
+    migrated = written_json(value) if has_json_form(value) else text
     if missed_field(index, index.definition, value, text) is field:
         return WRITTEN_OTHERWISE if missed_field(index, index.definition, value, migrated) is field else OUTDATED
     if missed_field(index, existing, value, migrated) is field:

@@ -47,7 +47,7 @@ from ..._internal.values.paths import MISSING, Path, position_of
 from ..operations import Filter
 from .clock_gaps import has_nanoseconds
 from .model_descriptors import FieldDescriptor, Written, descriptor_at, is_naive
-from .model_objects import SCALARS, SEQUENCES, is_same, key_text, members
+from .model_objects import SCALARS, SEQUENCES, has_computed, is_same, key_text, members
 from .model_operands import (
     Notation,
     Serialized,
@@ -293,6 +293,8 @@ def shown_at(value: Any, path: Path) -> Iterator[Any]:
                 yield from shown_at(each, path)
     elif is_model(type(value)) and path[0] in model_fields(type(value)):
         yield from shown_at(getattr(value, path[0], MISSING), path[1:])
+    elif has_computed(value, path[0]):
+        yield from shown_at(getattr(value, path[0]), path[1:])
     else:
         named = (members(value) or {}).items()
         yield from shown_at(next((each for name, each in named if key_text(name) == path[0]), MISSING), path[1:])

@@ -1,10 +1,11 @@
 """Reads the `__indexes__` of a model, and translates their fields and filters into those of stored records."""
 
 from .hints import warn_program
+from .model_computed import declared_computed
 from .model_descriptors import NotStored
 from .model_filters import earlier_filter, stored_filter
 from .model_indexes import Index, ModelIndex
-from .models import ModelMismatch
+from .models import ModelMismatch, stored_computed
 
 
 def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str, ModelIndex]:
@@ -12,6 +13,8 @@ def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str,
     declared = getattr(model, "__indexes__", ())
     if not isinstance(declared, tuple | list) or not all(isinstance(each, Index) for each in declared):
         raise TypeError(f'{model.__name__}.__indexes__ must be a tuple like (Index("by_city", "city"),)')
+    if [it.names for it in declared_computed(model)] != [it.names for it in stored_computed(model)]:
+        raise ModelMismatch(f"the computed fields in {model.__name__}.__indexes__ have changed since its first use")
     indexes = {}
     for each in declared:
         if each.name in indexes:

@@ -45,6 +45,7 @@ from .models import (
     ModelField,
     ModelMismatch,
     alternatives,
+    computed_fields,
     element_types,
     has_serializer,
     is_array,
@@ -54,6 +55,7 @@ from .models import (
     is_root_model,
     model_fields,
     path_choices,
+    stored_computed,
 )
 from .plain_models import json_form
 
@@ -156,6 +158,7 @@ def descriptor_of_stored(model: type, stored_names: Sequence[str]) -> "FieldDesc
         kinds, names, within = (found.kinds, found.names, found.within) if found else ([model], (), None)
         owners = [each for each in kinds if is_model(each) or is_typeddict(each)]
         fields = [field for each in owners for field in model_fields(each, within).values()]
+        fields += [field for each in owners for field in computed_fields(each).values()]
         try:
             found = descriptor_at(model, (*names, next((it.name for it in fields if stored in it.names), stored)))
         except ModelMismatch:
@@ -196,6 +199,8 @@ class FieldDescriptor:
         self.classes = {it if isinstance(it, type) else type(it) for kind in self.kinds for it in choices_of(kind)}
         """Those of the values, also for an enum or a literal."""
         self.has_serializer = any(map(has_serializer, self._fields))
+        if any(each.is_computed for each in self._fields):
+            self._enter_computed(model, named)
         self.is_untyped = not self.kinds or Any in self.kinds
         is_numeric = bool(self.kinds) and all(map(is_number, self.kinds))
         self.has_number_texts = Decimal in self.classes or (is_numeric and reads_numbers_from_text(self._fields))
@@ -218,6 +223,13 @@ class FieldDescriptor:
             self._encoded = list(dropwhile(lambda it: it.owner is not self.within, (each[-1] for each in choices)))
         if field.stored_name:  # the root of a RootModel has no name
             self.steps.append(self._step(choices))
+
+    def _enter_computed(self, model: type, named: Sequence[str]) -> None:
+        """Without an index it has no stored form, so an operand is never what a serializer writes."""
+        if not any(tuple(named[: len(each.names)]) == each.names for each in stored_computed(model)):
+            self._why_not_stored = "is computed, and so is stored only if an index of the model has it"
+            self.has_serializer = False
+            self._encoded = []
 
     def _step(self, choices: Sequence[Sequence[ModelField]]) -> Step:
         """As an index does, it follows only the names and defaults that are the same for each member of a union."""

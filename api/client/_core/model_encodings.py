@@ -43,6 +43,8 @@ READING_AS_USUAL = (SETTINGS - {"str_strip_whitespace"}) | {
 def is_read_by_code(field: ModelField) -> bool:
     """Whether anything but the field's type can decide which value a record shows there."""
     owner = field.owner
+    if field.is_computed:
+        return True
     if field_validators(field) or any(not _is_hook_of_library(each.function) for each in model_validators(owner)):
         return True
     attribute = inspect.getattr_static(owner, field.name, None)

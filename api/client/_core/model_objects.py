@@ -17,6 +17,7 @@ import msgspec
 
 from .models import (
     ModelField,
+    computed_fields,
     decoded_by_hook,
     is_model,
     is_pydantic,
@@ -73,12 +74,19 @@ def values_at(value: Any, names: Sequence[str]) -> Iterator[Any]:
     if isinstance(value, (*SEQUENCES, set, frozenset)):
         for each in value:
             yield from values_at(each, names)
+    elif names and has_computed(value, names[0]):
+        yield from values_at(getattr(value, names[0]), names[1:])
     elif names:
         for name, each in (members(value) or {}).items():
             if key_text(name) == names[0]:
                 yield from values_at(each, names[1:])
     elif value is not None and value is not msgspec.UNSET:
         yield value
+
+
+def has_computed(value: Any, name: str) -> bool:
+    kind: Any = type(value)
+    return name in computed_fields(kind)
 
 
 def key_text(key: object) -> str:

@@ -32,6 +32,7 @@ from .models import (
     is_mapping,
     is_model,
     path_choices,
+    stored_computed,
     unchecked_json,
 )
 from .plain_models import is_plain_path, is_plain_sum, omitted_json, plain_json
@@ -89,6 +90,9 @@ class ModelPatch:
         all_names = [path.split(".") if path in self._unescaped else new_names(path) for path in paths]
         choices = {path: path_choices(self._model, path, names) for path, names in zip(paths, all_names, strict=True)}
         self._steps = {path: [each[-1] for each in steps] for path, steps in choices.items()}
+        for path, steps in self._steps.items():
+            if any(each.is_computed for each in steps):
+                raise ModelMismatch(f"{self._label(path)} is computed: change the fields that it follows from", path)
         self._kinds = {
             path: [kind for field in choices[path][-1] for kind in element_types(field.annotation)]
             for path in self._amounts
@@ -184,6 +188,8 @@ class ModelPatch:
     def _plain_merge(self) -> bytes | None:
         """The new values as a merge patch. None unless these and all paths are plain."""
         if not all(map(is_plain_path, self._steps.values())):
+            return None
+        if any(each.may_depend_on(steps) for each in stored_computed(self._model) for steps in self._steps.values()):
             return None
         if any("." in step.stored_name for steps in self._steps.values() for step in steps):
             return None

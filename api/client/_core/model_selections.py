@@ -23,6 +23,7 @@ from ..results import Record
 from .clock_gaps import warn_of_bound
 from .declared_indexes import DeclaredIndex
 from .hints import warn_program
+from .model_computed import written_json
 from .model_conditions import (
     ORDERS,
     ObjectTests,
@@ -50,7 +51,7 @@ from .model_operands import (
 from .model_orders import ModelOrder
 from .model_shards import CollectionKeys, ShardedKeys, tagged
 from .model_stored_forms import Form
-from .models import ModelMismatch, load_model, unchecked_json
+from .models import ModelMismatch, load_model
 
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """pydantic passes the last three on from a validator."""
@@ -284,7 +285,7 @@ def _test_as_written(written: Written, operands: Sequence[tuple[FieldDescriptor,
     texts = [(field, text) for field, meant in doubtful if isinstance(text := getattr(meant, "written", meant), str)]
 
     def holds(value: Any) -> bool:
-        record = unchecked_json(value)
+        record = written_json(value)
         for field, text in texts:
             check_is_not_shown(field, text, value, record)
         return stored.matches(record)

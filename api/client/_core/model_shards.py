@@ -50,6 +50,8 @@ class ShardKey:
         self.label = f"the shard key {model.__name__}.{path}"
         steps = path_choices(model, path)
         for field, *_ in steps:
+            if field.is_computed:
+                raise self._error("is computed, so a change of any field could move the record")
             if field.is_excluded or has_serializer(field):
                 raise self._error("is excluded or has a serializer, so an index may have another value than the model")
         for field, *_ in steps[:-1]:

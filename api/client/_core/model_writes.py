@@ -12,6 +12,7 @@ import msgspec
 from ..._internal.arguments import check_str
 from ...errors import InvalidRequest, Reason
 from .hints import warn_program
+from .model_computed import with_computed
 from .model_objects import SEQUENCES, Difference, Path, changed, differences, dotted, fields_of, is_same, members
 from .model_records import LoadedRecord
 from .models import (
@@ -67,6 +68,7 @@ class ModelWriter:
         first = self._written(value, write)
         loaded = load_model(self.model, first)
         text = self._written(loaded, write)  # as the model has converted it, so that indexes have its types
+        text = with_computed(self.model, text)
         found = list(differences(value, loaded))
         if text == first and not found:
             return text

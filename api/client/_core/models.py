@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 from typing_extensions import is_typeddict
@@ -23,6 +23,9 @@ from ..._internal.values.paths import names_of
 from ...errors import format_key
 from .nanoseconds import json_to_microseconds, rounds_up
 from .value_codecs import validated_model
+
+if TYPE_CHECKING:
+    from .model_computed import StoredComputed
 
 MODELS_CACHED_MAX = 1_024
 NO_DEFAULT = object()
@@ -57,6 +60,7 @@ class ModelField:
     is_required: bool = False
     other_names: tuple[str, ...] = ()
     is_excluded: bool = False
+    is_computed: bool = False
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -115,6 +119,27 @@ def cached_fields(model: Any, within: Any) -> Mapping[str, ModelField]:
     else:
         found = list(dataclass_fields(model))
     return {each.name: with_generated_alias(each, within) for each in found}
+
+
+@lru_cache(MODELS_CACHED_MAX)
+def computed_fields(model: Any) -> Mapping[str, ModelField]:
+    """Those of a pydantic model. They are no `model_fields`, because an object is not made of them."""
+    if not is_pydantic(model) or is_root_model(model):
+        return {}
+    model.model_rebuild()  # resolves the types
+    declared = {name: each.info for name, each in model.__pydantic_decorators__.computed_fields.items()}
+    return {
+        name: ModelField(
+            model,
+            name,
+            each.alias or name,
+            each.return_type,
+            is_required=True,
+            is_excluded=bool(getattr(each, "exclude_if", None)),
+            is_computed=True,
+        )
+        for name, each in declared.items()
+    }
 
 
 def dataclass_fields(model: Any) -> Iterator[ModelField]:
@@ -239,6 +264,7 @@ def path_choices(model: type, path: str, names: Sequence[str] = ()) -> list[list
         kinds = [kind for each in steps[-1] for kind in element_types(each.annotation)] if steps else [model]
         models = [each for each in kinds if is_model(each) or is_typeddict(each)]
         fields = [field for each in models for field in model_fields(each, within).values()]
+        fields += [field for each in models for field in computed_fields(each).values()]
         free = [each for each in kinds if each not in models and (each is Any or is_mapping(each))]
         if named := [each for each in fields if each.name == name]:
             owner = named[-1].owner
@@ -274,10 +300,20 @@ def suggestion(wrong: str, known: Iterable[str], meant: Iterable[str] = ()) -> s
     return f"; did you mean {nearest[0]!r}?" if nearest else f"; it has {', '.join(names) or 'none'}"
 
 
+@lru_cache(MODELS_CACHED_MAX)
+def stored_computed(model: type) -> tuple["StoredComputed", ...]:
+    """The computed fields that the records of a model have. Raises ModelMismatch."""
+    from .model_computed import declared_computed  # it builds on this module
+
+    return declared_computed(model)
+
+
 def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
     """The object in a JSON text, which is that of the record `key` if one is given. Raises ModelMismatch."""
     text = text.removeprefix(BOM_UTF8)  # an index finds such a record
     try:
+        for computed in stored_computed(model):
+            text = computed.hidden_in(text)
         if is_pydantic(model):
             return model.model_validate_json(text, by_alias=True, by_name=True)
         if rounds_up(text):

@@ -1,0 +1,220 @@
+"""Stores the computed fields of pydantic that the indexes of a model need. See docs/guide/models.md.
+
+They are derived data: the model never reads them, and each write of a record computes them anew. Other computed fields
+are not stored, so they may read a clock, and cost a write nothing. Functions raise ModelMismatch.
+"""
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from types import NoneType
+from typing import Any, get_origin
+
+import msgspec
+
+from ..._internal.values.paths import names_of, path_text, position_of
+from ...errors import InvalidRequest
+from .model_objects import SEQUENCES, is_same, key_text, members
+from .model_records import parsed
+from .models import (
+    ModelField,
+    ModelMismatch,
+    alternatives,
+    annotation_parts,
+    element_types,
+    has_serializer,
+    is_array,
+    is_root_model,
+    load_model,
+    model_fields,
+    path_choices,
+    stored_computed,
+    unchecked_json,
+    unfit,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredComputed:
+    """A computed `field` below its `parents`, and the first `index` that needs it."""
+
+    parents: tuple[ModelField, ...]
+    field: ModelField
+    index: str
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return tuple(each.name for each in (*self.parents, self.field))
+
+    @property
+    def path(self) -> str:
+        return path_text(self.names)
+
+    def may_depend_on(self, steps: Sequence[ModelField]) -> bool:
+        """Its code can read all that its own object has."""
+        return all(parent.name == step.name for parent, step in zip(self.parents, steps, strict=False))
+
+    def hidden_in(self, text: bytes) -> bytes:
+        """A record without the field, if its model would refuse or keep that. Raises ValueError and RecursionError."""
+        if self.field.owner.model_config.get("extra") in (None, "ignore"):
+            return text
+        document = parsed(text)
+        for each in self._objects_in(document):
+            each.pop(self.field.stored_name, None)
+        return msgspec.json.encode(document)
+
+    def stored_in(self, document: Any) -> list[Any]:
+        """The order of a set differs between processes, and an index has the elements of an array in its own."""
+        found = [each.get(self.field.stored_name, ...) for each in self._objects_in(document)]
+        return [sorted(map(msgspec.json.encode, each)) if isinstance(each, list) else each for each in found]
+
+    def _objects_in(self, document: Any) -> Iterator[dict[str, Any]]:
+        return _objects_at(document, [each for each in self.parents if each.stored_name])
+
+    def add_to(self, document: Any, value: Any) -> None:
+        """`value` is what the document loads as. Raises ValueError, and what the code of the field raises."""
+        for place, owner in _places(document, value, self.parents):
+            text = self.field.owner.__pydantic_serializer__.to_json(
+                owner, include={self.field.name}, by_alias=True, warnings=False
+            )
+            place[self.field.stored_name] = written = parsed(text)[self.field.stored_name]
+            if written is None and not self._may_be_null(owner):
+                raise ValueError("it would be stored as null, which is not of its type, so an index would miss it")
+
+    def _may_be_null(self, owner: Any) -> bool:
+        is_optional = any(each is NoneType or each is Any for each in alternatives(self.field.annotation))
+        return is_optional and getattr(owner, self.field.name) is None
+
+    def shown_in(self, document: Any, value: Any) -> list[Any]:
+        return [getattr(owner, self.field.name) for _, owner in _places(document, value, self.parents)]
+
+
+def declared_computed(model: type) -> tuple[StoredComputed, ...]:
+    """Those in the fields and the filters of `__indexes__`. Other mistakes there are reported by the collection."""
+    found: dict[tuple[str, ...], StoredComputed] = {}
+    declared = getattr(model, "__indexes__", ())
+    for index in declared if isinstance(declared, tuple | list) else ():
+        for names in _paths_of(index):
+            if choices := _way_to_computed(model, names):
+                *parents, field = (each[-1] for each in choices)
+                computed = StoredComputed(tuple(parents), field, index.name)
+                if problem := _why_not_storable(choices):
+                    message = f"index {index.name!r}: the computed field {model.__name__}.{computed.path} {problem}"
+                    raise ModelMismatch(f"{message}, so it can't be indexed", computed.path)
+                found.setdefault(computed.names, computed)
+    return tuple(found.values())
+
+
+def _paths_of(index: Any) -> list[tuple[str, ...]]:
+    paths = []
+    with suppress(AttributeError, ValueError, RecursionError, InvalidRequest):
+        paths += [tuple(names_of(each.removesuffix(":caseless"))) for each in index.fields]
+        paths += _paths_in(json.loads(index.filter) if isinstance(index.filter, str) else index.filter, ())
+    return paths
+
+
+def _paths_in(condition: Any, base: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
+    if isinstance(condition, list | tuple):
+        for each in condition:
+            yield from _paths_in(each, base)
+    elif isinstance(condition, Mapping):
+        for name, inner in condition.items():
+            path = base if name.startswith("$") else (*base, *names_of(name))
+            yield path
+            yield from _paths_in(inner, path)
+
+
+def _way_to_computed(model: type, names: Sequence[str]) -> list[list[ModelField]]:
+    """The `path_choices` up to the first computed field, which is stored whole. Empty if there is none."""
+    named: list[str] = []
+    last: list[ModelField] = []
+    for name in names:
+        is_in_array = any(is_array(kind) for each in last for kind in alternatives(each.annotation))
+        if is_in_array and position_of(name) is not None:
+            continue
+        named.append(name)
+        try:
+            choices = path_choices(model, path_text(tuple(named)), named)
+        except ModelMismatch:
+            break
+        last = choices[-1]
+        if any(each.is_computed for each in last):
+            return choices
+    return []
+
+
+def _why_not_storable(choices: Sequence[Sequence[ModelField]]) -> str | None:
+    *parents, field = steps = [each[-1] for each in choices]
+    if any(each.is_excluded or has_serializer(each) for each in steps):
+        return "is excluded or has a serializer, or lies in such a field"
+    if any(len(element_types(each.annotation)) > 1 for each in parents):
+        return "lies in a union"
+    if any(get_origin(part) in (set, frozenset) for each in parents for part in annotation_parts(each.annotation)):
+        return "lies in a set"
+    if any(field.stored_name in each.names for each in model_fields(field.owner).values()):
+        return "has the name of another field"
+    return None
+
+
+def _objects_at(document: Any, steps: Sequence[ModelField]) -> Iterator[dict[str, Any]]:
+    if isinstance(document, list):
+        for each in document:
+            yield from _objects_at(each, steps)
+    elif isinstance(document, dict) and not steps:
+        yield document
+    elif isinstance(document, dict):
+        for name in steps[0].names:
+            yield from _objects_at(document.get(name), steps[1:])
+
+
+def _places(document: Any, value: Any, steps: Sequence[ModelField]) -> Iterator[tuple[dict[str, Any], Any]]:
+    """The objects at the end of the steps, each with its part of what the model has written. Raises ValueError."""
+    if value is None or value is msgspec.UNSET:
+        return
+    if is_root_model(type(value)):
+        yield from _places(document, value.root, steps[1:])
+    elif isinstance(value, SEQUENCES) and isinstance(document, list):
+        for part, element in zip(document, value, strict=True):
+            yield from _places(part, element, steps)
+    elif not isinstance(document, dict):
+        raise ValueError("its object is not stored as a JSON object")
+    elif not steps:
+        yield document, value
+    else:
+        member = next((it for name, it in (members(value) or {}).items() if key_text(name) == steps[0].name), None)
+        yield from _places(document.get(steps[0].stored_name), member, steps[1:])
+
+
+def with_computed(model: type, text: bytes) -> bytes:
+    """Completes what the model has written. The program's own object may have cached an outdated value."""
+    if not (fields := stored_computed(model)):
+        return text
+    document = parsed(text)
+    value, again = (load_model(model, text) for _ in range(2))
+    for each in fields:
+        try:
+            each.add_to(document, value)
+            is_stable = is_same(each.shown_in(document, value), each.shown_in(document, again))
+        except Exception as error:  # the code of the program can fail in any way
+            raise unfit(model, each.path, f"it can't be computed and stored: {error}") from error
+        if not is_stable:
+            raise unfit(model, each.path, "it has a new value at each read, so no index can have it")
+    return msgspec.json.encode(document)
+
+
+def written_json(value: Any) -> bytes:
+    """Like `unchecked_json`, with the computed fields that a write would store."""
+    return with_computed(type(value), unchecked_json(value))
+
+
+def outdated_computed(model: type, stored: bytes, value: Any) -> list[StoredComputed]:
+    """The fields that a record lacks, or has with another value than its object."""
+    if not (fields := stored_computed(model)):
+        return []
+    try:
+        expected = parsed(written_json(value))
+    except ModelMismatch as error:
+        return [each for each in fields if each.path == error.field] or list(fields)
+    document = parsed(stored)
+    return [each for each in fields if each.stored_in(document) != each.stored_in(expected)]
