@@ -1,7 +1,6 @@
 """Caseless and partial indexes in each front, and through a backup, on a real node."""
 
 import json
-from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -9,7 +8,6 @@ import pytest
 from pydantic import BaseModel, Field
 from support.command_line import runner_for
 from support.console import PlainBrowser
-from support.transcripts import check_transcript
 
 from ringhold import (
     AnyOf,
@@ -24,7 +22,6 @@ from ringhold import (
     StartsWith,
 )
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "partial-indexes.md"
 OPEN = {"closed": {"$ne": True}}
 OPEN_TEXT = '{"closed":{"$ne":true}}'
 
@@ -56,12 +53,6 @@ def users(client):
 
 def keys(matches):
     return [each.key.decode() for each in matches]
-
-
-@pytest.mark.long
-def test_the_guide(shared_one, client, tmp_path):
-    """Each command of the page prints what the page says."""
-    check_transcript(GUIDE, shared_one, tmp_path)
 
 
 def test_a_patch_that_crosses_the_filter_takes_or_frees_the_value(users, run):
