@@ -18,7 +18,7 @@ class AsyncModelActions:
     def __init__(
         self,
         *,
-        collection: "AsyncCollection[Any]",
+        collection: "AsyncCollection[Any, Any, Any]",
         filter: Any,
         selection: PlannedSelection,
         options: Mapping[str, Any],

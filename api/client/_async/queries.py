@@ -25,7 +25,7 @@ Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
 class AsyncQuery(AsyncResults[Item]):
     """An iterator over the records that match a filter. Its methods ask the cluster anew, and leave it where it is."""
 
-    _anew: "Callable[[], AsyncQuery[Item]] | None" = None
+    _anew: "Callable[[], AsyncQuery[Any]] | None" = None
     """Makes the same query again. A collection sets it, because it keeps state while it checks the results."""
 
     def __init__(

@@ -19,7 +19,7 @@ class ModelActions:
     def __init__(
         self,
         *,
-        collection: "Collection[Any]",
+        collection: "Collection[Any, Any, Any]",
         filter: Any,
         selection: PlannedSelection,
         options: Mapping[str, Any],
