@@ -9,6 +9,7 @@ from math import inf
 
 from ...ring.topology import NodeState, Topology
 from ..context import NodeContext
+from ..raft.configuration import is_quorum
 from ..replication.replication import Replication
 from .cluster_health import counted, listed
 
@@ -112,4 +113,4 @@ class CatchingUp:
         if replica is not None and replica.configuration.voters:
             return replica.configuration.has_quorum(is_up)
         targets = topology.targets_of(group)
-        return 2 * sum(map(is_up, targets)) > len(targets)
+        return is_quorum(is_up, targets)

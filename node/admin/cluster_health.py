@@ -20,7 +20,7 @@ from ...ring.node import first_process_name
 from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import SYSTEM_GROUP, NodeState, Topology, group_of_partition
 from ..backups.last_backup import reported_points
-from ..rebalance.moves import is_quorum
+from ..raft.configuration import is_quorum
 from ..replication.leader_transfer import DISK_FULL, DISK_SLOW, DISK_STALLED, DRAINING, SYNC_STUCK
 from .copy_status import encode_copy, reported_copies, stall_text
 from .healing_status import describe_healing
@@ -116,7 +116,7 @@ class ClusterReport:
             number
             for number, group in enumerate(range(group_of_partition(0), group_of_partition(self.topology.partitions)))
             if group in led_there
-            or (not full.isdisjoint(self.voters_of(group)) and not is_quorum(with_space, self.halves_of(group)))
+            or (not full.isdisjoint(self.voters_of(group)) and not self._is_quorum(with_space, group))
         ]
 
     @cached_property
@@ -126,7 +126,7 @@ class ClusterReport:
         return [
             number
             for number, group in enumerate(map(group_of_partition, range(self.topology.partitions)))
-            if not self.stalled.isdisjoint(self.voters_of(group)) and not is_quorum(storing, self.halves_of(group))
+            if not self.stalled.isdisjoint(self.voters_of(group)) and not self._is_quorum(storing, group)
         ]
 
     @cached_property
@@ -146,6 +146,9 @@ class ClusterReport:
     def halves_of(self, group: int) -> Sequence[Sequence[str]]:
         """The sets of voters of which a quorum needs a majority each."""
         return self.joint_halves.get(group) or [self.voters_of(group)]
+
+    def _is_quorum(self, nodes: set[str], group: int) -> bool:
+        return is_quorum(nodes.__contains__, *self.halves_of(group))
 
 
 def judge_health(report: ClusterReport) -> tuple[cluster_pb2.ClusterHealth, list[cluster_pb2.HealthProblem]]:

@@ -172,3 +172,9 @@ def encode_replicas(replicas: Iterable[ReplicaDescriptor]) -> list[stored.Member
 
 def decode_replicas(members: Iterable[stored.Member]) -> tuple[ReplicaDescriptor, ...]:
     return tuple(ReplicaDescriptor(each.node_id, each.replica_id, each.loss_generation) for each in members)
+
+
+def is_quorum(counts: Callable[[str], bool], voters: Iterable[str], outgoing: Iterable[str] = ()) -> bool:
+    """`Configuration.has_quorum` for a caller that knows only the nodes of the voters."""
+    incoming, leaving = (tuple(ReplicaDescriptor(node, 0) for node in half) for half in (voters, outgoing))
+    return Configuration(incoming, outgoing=leaving).has_quorum(counts)

@@ -16,9 +16,10 @@ from ...ring.placement import ELIGIBLE_STATES
 from ...ring.topology import InvalidTopology, NodeState, Topology
 from ..gateway.routing.router import Router
 from ..gateway.routing.scatter import ask_nodes
+from ..raft.configuration import is_quorum
 from ..runtime.events import EventLog
 from .healing_rules import FORGET_S, Decision, Evidence, Wait, WaitReason, decide, names
-from .moves import is_quorum, joint_halves, voters_of_moving_groups
+from .moves import joint_halves, voters_of_moving_groups
 from .rebalancer import NOT_COMMITTED, REQUEST_S_MAX, PlacementCollector
 from .topology_changes import RunInThread, TopologyChanges
 from .witness import LOOK_INTERVAL_S, Witness
@@ -143,7 +144,7 @@ def without_stalled(evidence: Evidence) -> Evidence:
     placements, topology = evidence.placements, evidence.topology
     moving, halves = voters_of_moving_groups(placements), joint_halves(placements)
     voters = {group: moving.get(group, topology.targets_of(group)) for group in topology.groups}
-    able = {group for group, nodes in voters.items() if is_quorum(storing, halves.get(group, [nodes]))}
+    able = {group for group, nodes in voters.items() if is_quorum(storing.__contains__, *halves.get(group, [nodes]))}
     unsettled = {group: each for group, each in placements.unsettled.items() if group in able}
     return Evidence(replace(placements, settled_groups=placements.settled_groups & able, unsettled=unsettled), storing)
 

@@ -1,7 +1,7 @@
 """Describes the moves in progress, and the disk space that they lack."""
 
 from collections import Counter
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CopyState
@@ -35,10 +35,6 @@ def voters_of_moving_groups(collected: CollectedPlacements) -> dict[int, Sequenc
 def joint_halves(collected: CollectedPlacements) -> dict[int, Sequence[Sequence[str]]]:
     """The incoming and the outgoing voters of each group with a joint configuration."""
     return {group: each.joint_halves for group, each in collected.unsettled.items() if each.joint_halves}
-
-
-def is_quorum(nodes: Container[str], halves: Iterable[Sequence[str]]) -> bool:
-    return all(2 * sum(voter in nodes for voter in half) > len(half) for half in halves)
 
 
 def blocked_moves(collected: CollectedPlacements) -> dict[int, list[str]]:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Sequence
 from itertools import combinations
 
 from ...ring.topology import Topology
-from ..raft.configuration import VoterChange
+from ..raft.configuration import VoterChange, is_quorum
 
 JOINT_CONFIGURATIONS_LEVEL = 4
 
@@ -74,7 +74,7 @@ class Spread:
         return vital_places(self._topology, voters) <= self._vital
 
     def _has_majority(self, voters: Collection[str]) -> bool:
-        return 2 * sum(map(self._is_able, voters)) > len(voters)
+        return is_quorum(self._is_able, voters)
 
 
 def vital_places(topology: Topology, voters: Collection[str]) -> set[Place]:
