@@ -43,6 +43,7 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import NamedTuple
 
+from ...api._internal.indexes.index_values import COMPOUND
 from ...api._internal.keys import prefix_end
 
 
@@ -264,6 +265,23 @@ def leading_fields(pair: bytes, count: int) -> bytes:
         if field := _ESCAPED_FIELD.match(pair, end):
             end = field.end()
     return pair[:end]
+
+
+def fixed_fields(bounds: Bounds, fields: int) -> int:
+    """The number of leading fields that all pairs within the bounds have in common."""
+    start, end = bounds
+    value, has_end, _ = start.partition(END)
+    if has_end and b"" < end <= value + AFTER_END:
+        return fields
+    if fields == 1 or not end or not start.startswith(COMPOUND):
+        return 0
+    leading = COMPOUND
+    for count in range(fields):
+        longer = leading_fields(start, count + 1)
+        if longer == leading or end > prefix_end(longer):
+            return count
+        leading = longer
+    return fields
 
 
 def escaped_fields(escaped: bytes) -> list[bytes]:

@@ -20,6 +20,13 @@ def whole_values(request: kv_pb2.GetByIndexRequest, fields: int) -> Sequence[byt
     >>> whole_values(kv_pb2.GetByIndexRequest(equals=b"a"), 1), whole_values(kv_pb2.GetByIndexRequest(equals=b"a"), 2)
     ([b'a'], None)
     """
+    selection = request.filtered if request.HasField("filtered") else request.select
+    has_several = any(len(each.any_of.values) > 1 for each in selection.fields)
+    return None if has_several else first_whole_values(request, fields)
+
+
+def first_whole_values(request: kv_pb2.GetByIndexRequest, fields: int) -> Sequence[bytes | None] | None:
+    """As `whole_values`, but of several values the first. Only a gateway can answer for those."""
     if request.hash_tag or request.page_token or request.count_by_value or request.allow_partial:
         return None
     if request.consistency not in (kv_pb2.CONSISTENCY_UNSPECIFIED, kv_pb2.CONSISTENCY_LINEARIZABLE):
@@ -30,7 +37,7 @@ def whole_values(request: kv_pb2.GetByIndexRequest, fields: int) -> Sequence[byt
     else:
         selection = request.filtered if request.HasField("filtered") else request.select
         choices = [each.any_of.values for each in selection.fields]
-        if any(len(each) != 1 for each in choices):
+        if not all(choices):
             return None
         values = [each[0].value if each[0].HasField("value") else None for each in choices]
     if len(values) == 1 and values[0] and values[0].startswith(COMPOUND):

@@ -13,7 +13,7 @@ from ..._internal.filters.parsing import parse_filter
 from ..._internal.indexes.index_values import encode_index_value, join_fields
 from ..._internal.values.comparisons import Operand, Operator
 from ..._internal.values.paths import Path, names_of
-from ..._internal.wire.claims import key_of_claim, whole_values
+from ..._internal.wire.claims import first_whole_values, key_of_claim
 from ..._internal.wire.hash_tags import tag_of, tagged_key
 from ..._internal.wire.merge import VALUE_END
 from ...errors import InvalidRequest
@@ -28,12 +28,15 @@ CLAIMED_INDEXES_MAX = 1_024
 
 
 def directing_key(context: CallContext, request: AnyPageRequest) -> bytes | None:
-    """A key of the partition whose leader can answer alone: that of the hash tag, or of the claim of a unique value."""
+    """A key of the partition whose leader can answer alone: that of the hash tag, or of the claim of a unique value.
+
+    Several unique values have no shares, so the leader of the first serves as their gateway.
+    """
     if isinstance(request, queries_pb2.QueryRequest):
         return tag_of(request.criteria) or _claim_of(context, request)
     if isinstance(request, kv_pb2.GetByIndexRequest) and (claims := context.claimed_indexes.get(request.index)):
         name, fields = claims
-        if (values := whole_values(request, fields)) is not None:
+        if (values := first_whole_values(request, fields)) is not None:
             value = join_fields(values) if fields > 1 else values[0] or b""
             return key_of_claim(name + escaped(value))
     return tagged_key(request)
@@ -56,10 +59,10 @@ def _claim_of(context: CallContext, request: queries_pb2.QueryRequest) -> bytes 
 
 
 def equalities_in(text: str) -> dict[Path, Any]:
-    """The paths that a filter compares with only one value. A model's filter has that within an `$or`.
+    """The first value with which a filter compares each path. A model's filter has that within an `$or`.
 
     >>> equalities_in('{"a": 1, "b": {"$gt": 2}, "$or": [{"c": 3}, {"c": 4}, {"d": {"$in": [5]}}]}')
-    {('a',): 1, ('d',): 5}
+    {('a',): 1, ('c',): 3, ('d',): 5}
     """
     found: dict[Path, list[Operand]] = {}
     left = [parse_filter(text or "{}").root]
@@ -70,7 +73,7 @@ def equalities_in(text: str) -> dict[Path, Any]:
             found.setdefault(each.path, []).extend(each.operands)
         elif isinstance(each, Compare) and each.operator is Operator.EQUAL:
             found.setdefault(each.path, []).append(each.operand)
-    return {path: some[0].value for path, some in found.items() if len(some) == 1 and not some[0].is_composite}
+    return {path: some[0].value for path, some in found.items() if some and not some[0].is_composite}
 
 
 def _observe_claimed_paths(context: CallContext, criteria: queries_pb2.Criteria, response: Any) -> None:

@@ -11,14 +11,13 @@ from typing import NamedTuple
 
 from ....api._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
 from ....api._internal.indexes.index_values import COMPOUND, join_fields
-from ....api._internal.keys import prefix_end
 from ....api._internal.slicing import Sliced
 from ...statemachine.array_fields import field_number
 from ...statemachine.catalog import Outline
 from ...statemachine.queries import RANGES_MAX
 from ...statemachine.query_spec import QuerySpec, Source
 from ...statemachine.united_indexes import united_ranges
-from ...storage.keyspace import AFTER_END, END, ESCAPED_NULL, NOTHING, Bounds, escape, escaped_fields, leading_fields
+from ...storage.keyspace import END, ESCAPED_NULL, NOTHING, Bounds, escape, escaped_fields, fixed_fields, leading_fields
 from ..queries.field_bounds import ANY_VALUE, Scope, Values
 from ..queries.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_values_at
 
@@ -95,26 +94,9 @@ def _single_places(
 def _fixed_in_all(ranges: Sequence[Bounds], fields: int) -> Sliced[int]:
     fixed = fields
     for each in ranges:
-        fixed = min(fixed, _fixed_fields(each, fields))
+        fixed = min(fixed, fixed_fields(each, fields))
         yield VALUE_WORK_BYTES
     return fixed
-
-
-def _fixed_fields(bounds: Bounds, fields: int) -> int:
-    """The number of leading fields that all pairs within the bounds have in common."""
-    start, end = bounds
-    value, has_end, _ = start.partition(END)
-    if has_end and b"" < end <= value + AFTER_END:
-        return fields
-    if fields == 1 or not end or not start.startswith(COMPOUND):
-        return 0
-    leading = COMPOUND
-    for count in range(fields):
-        longer = leading_fields(start, count + 1)
-        if longer == leading or end > prefix_end(longer):
-            return count
-        leading = longer
-    return fields
 
 
 def _cut(ranges: Sequence[Bounds], definition: IndexDefinition, place: int, values: Values) -> Sliced[list[Bounds]]:

@@ -111,9 +111,14 @@ class Access(NamedTuple):
         return self.selected[0] != ANY_VALUE
 
     @property
+    def has_whole_values(self) -> bool:
+        """Whether single values are selected in all fields."""
+        return self.equalities == len(self.definition.fields)
+
+    @property
     def whole_value(self) -> list[bytes | None] | None:
         """The value of each field, if all matches have the same entry."""
-        if self.equalities < len(self.definition.fields) or any(each.count != 1 for each in self.selected):
+        if not self.has_whole_values or any(each.count != 1 for each in self.selected):
             return None
         return [each.points[0] for each in self.selected]
 
@@ -133,7 +138,7 @@ class Access(NamedTuple):
     @property
     def strength(self) -> Strength:
         definition = self.definition
-        is_unique = definition.unique and self.equalities == len(definition.fields)
+        is_unique = definition.unique and self.has_whole_values
         last = self.selected[-1]
         ends = 0 if last.are_points else last.has_start + last.has_end + (last != ANY_VALUE)
         return -is_unique, -self.equalities, -ends

@@ -47,9 +47,11 @@ async def index_page(
     response = kv_pb2.GetByIndexResponse()
     fields = len(plan.definition.fields) if plan.definition else 1
     claimed_by: Sequence[str] = ()
+    claim_names: Sequence[str] = ()
     if has_claims(plan, topology):
+        claim_names = [request.index, *(each.index for each in request.where)]
         if not plan.spec.source.ranges and whole_values(request, fields) is not None:
-            claimed_by = [request.index, *(each.index for each in request.where)]
+            claimed_by = claim_names
         if request.stored_format:
             response.claims.name = plan.spec.source.index
             response.claims.fields = fields
@@ -57,7 +59,7 @@ async def index_page(
     if user is not None and not user.allows(Right.READ):
         plan = plan._replace(spec=plan.spec.with_test(key_prefixes=tuple(user.prefixes[Right.READ])))
         hides_keys = True
-    selection = Selection(plan, bool(request.hash_tag), hides_keys, claimed_by)
+    selection = Selection(plan, bool(request.hash_tag), hides_keys, claimed_by, claim_names=claim_names)
     is_count = request.count_only or request.count_by_value
     asking = Asking(topology, deadline, user, reading_of(request), request.shares, request.explain and not is_count)
     if is_count:

@@ -4,9 +4,13 @@ Scan (scan.py), GetByIndex (index_query.py) and Query (query_pages.py) are its e
 `Selection` of it, and translates the tokens and the result. Nothing here knows a request.
 """
 
+from collections import Counter
+
 from ....api._internal.wire.merge import Page
 from ....api._internal.wire.positions import position_in, token_of
+from ...statemachine.queries import counted_values
 from ...statemachine.query_spec import QuerySpec
+from ...storage.keyspace import bounds_after
 from ..leader.local_claims import LocalClaims
 from ..leader.local_query import max_behind_ms
 from .counts import count_page, visible_count
@@ -17,6 +21,7 @@ from .routes import RouteCounts
 from .selected import NO_PAGE, Asking, Found, Selection
 from .shares import NO_SHARE, read_share
 from .unique_lookup import UniqueLookups
+from .unique_values import Settling, unique_values
 from .visible_matches import visible_page
 from .walk_positions import WalkPosition
 
@@ -31,15 +36,21 @@ class Pipeline:
 
     async def page(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
         """The first matches of `spec`, which is that of the selection from a position on."""
+        values = unique_values(selection, asking) if selection.claim_names else ()
         if asking.shares:
             # The partitions answer at different moments, so they could all lack a unique value that moves.
-            found = Found(share=NO_SHARE) if selection.claimed_by else await read_share(self.coverage, spec, asking)
+            needs_claims = selection.claimed_by or values
+            found = Found(share=NO_SHARE) if needs_claims else await read_share(self.coverage, spec, asking)
             self.routes.add_share()
             return found
         if selection.claimed_by and (held := await self._lookups.look_up(selection, spec, asking)) is not None:
             self.routes.add_lookup()
             return held
         found = await (self._visible if selection.hides_keys else self._merged)(selection, spec, asking)
+        if values:
+            router = self.coverage.router
+            settling = Settling(lookups=self._lookups, router=router, selection=selection, spec=spec, asking=asking)
+            found.page = await settling.settled(found.page, values)
         self.routes.add_read(has_tag=selection.has_tag)
         return found
 
@@ -54,12 +65,33 @@ class Pipeline:
             self.routes.add_lookup()
             held.count, held.page = len(held.page.matches), NO_PAGE
             return held
-        count = visible_count if selection.hides_keys else count_page
-        found = await count(self.coverage, selection, spec, asking, token, checksum)
-        self.routes.add_read(has_tag=selection.has_tag)
+        if not token and unique_values(selection, asking):
+            found = await self._count_holders(selection, spec, asking)
+        else:
+            count = visible_count if selection.hides_keys else count_page
+            found = await count(self.coverage, selection, spec, asking, token, checksum)
+            self.routes.add_read(has_tag=selection.has_tag)
         if asking.explains:
             found.explanation = explained(selection)
         return found
+
+    async def _count_holders(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
+        """Unique values have so few matches that one call lists them all."""
+        limits, source = self.coverage.limits, spec.source
+        rest = spec.with_result(count_only=False, counted_fields=0).with_limits(
+            matches_max=limits.page_examined_max, examined_max=limits.page_examined_max
+        )
+        pairs: list[bytes] = []
+        examined = 0
+        while True:
+            found = await self.page(selection, rest, asking)
+            pairs += [pair for pair, _ in found.page.matches]
+            examined += found.examined
+            if not found.page.more or found.page.resume is None:
+                break
+            rest = rest.with_source(bounds=bounds_after(source.bounds, found.page.resume, descending=False))
+        keys = [bytes(source.pair_offset()) + pair for pair in pairs] if spec.result.counted_fields else []
+        return Found(examined=examined, count=len(pairs), values=Counter(counted_values(0, keys, spec)))
 
     async def walk(
         self, selection: Selection, asking: Asking, token: bytes, checksum: bytes

@@ -126,9 +126,11 @@ class QueryPages:
         request, plan, access = call.request, planned.plan, planned.access
         response = queries_pb2.QueryResponse()
         selection = by_criteria(request.criteria, planned)
-        if access is not None and has_claims(plan, call.asking.topology) and access.whole_value is not None:
-            if not (call.cursor.edge or request.start_at or selection.has_tag or call.asking.reading.is_stale):
-                selection = replace(selection, claimed_by=[plan.index_name])
+        if access is not None and has_claims(plan, call.asking.topology) and access.has_whole_values:
+            selection = replace(selection, claim_names=[plan.index_name])
+            is_first_page = not (call.cursor.edge or request.start_at)
+            if access.whole_value and is_first_page and not (selection.has_tag or call.asking.reading.is_stale):
+                selection = replace(selection, claimed_by=selection.claim_names)
             if request.stored_format:
                 paths = [path_text(own_path(each)) for each in access.definition.fields]
                 response.claims.MergeFrom(

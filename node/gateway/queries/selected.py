@@ -31,9 +31,11 @@ class Selection(Struct, frozen=True):
     hides_keys: bool = False
     """The index also has keys that the user may not read. Neither the ends of pages nor their number may show them."""
     claimed_by: Sequence[str] = ()
-    """If a claim can answer: the names of the indexes in the query, the unique one first."""
+    """The `claim_names`, if one claim can answer alone."""
     criteria_prefix: bytes | None = None
     """Set if this prefix, the hash tag and the filter alone decide. Otherwise a match needs its index entries."""
+    claim_names: Sequence[str] = ()
+    """If the index has claims: the names of the indexes in the query, the unique one first."""
 
     @property
     def key_prefix(self) -> bytes:

@@ -21,8 +21,9 @@ from ...replication.pending import NotLeader, keys_locked
 from ...runtime.slices import with_pauses
 from ...statemachine.queries import RowsDamaged, meets, projected
 from ...statemachine.query_spec import QuerySpec
-from ...storage.keyspace import END, escape
+from ...storage.keyspace import END, Bounds, escape, leading_fields
 from ..leader.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup
+from ..records import unreadable
 from ..transactions.claims import group_of_claim
 from .coverage import Coverage, GatheredPage, Reading
 from .explanations import explain_gathering, explained
@@ -53,30 +54,14 @@ class UniqueLookups:
 
     async def look_up(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found | None:
         """None if all partitions must be asked. They also give the error, if there is one."""
-        plan, test, user, sees_all = selection.plan, spec.test, asking.user, asking.sees_all
-        prefixes = () if user is None or sees_all else tuple(user.prefixes[Right.READ])
-        if not sees_all and not prefixes:
-            return None
-        value = stored_value(plan)
-        ids = {name: plan.declared[name].id if name in plan.declared else NOT_DECLARED for name in selection.claimed_by}
-        lookup = Lookup(escape(spec.source.index.encode()) + value, ids, prefixes)
-        group = group_of_claim(lookup.entry, asking.topology.partitions)
+        plan, sees_all = selection.plan, asking.sees_all
+        assert plan.definition is not None, "only a declared index has claims"
+        value = stored_value(plan.spec.source.bounds, len(plan.definition.fields))
         began_at = self._router.clock.now()
-        holder = await self._holder(group, lookup, selection.claimed_by, plan, asking.deadline)
-        if holder is None:
+        if (holder := await self.holder_of(value, selection, asking)) is None:
             return None
-        is_match = holder.key and holder.key.startswith(test.key_prefixes or b"")
-        try:
-            is_match = is_match and (not test.where or meets(group, holder.row, test.where))
-        except RowsDamaged:  # a row that another node has sent
-            return None
-        needs_memory = (test.filter is not None or spec.result.fields) and has_many_values(holder.row)
-        async with self._large_turn if needs_memory else nullcontext():  # one at a time (P12)
-            if is_match and test.filter is not None:
-                is_match = await row_matches(test.filter, holder.row)
-            matches = [(value + holder.key, holder.row)] if is_match else []
-            if spec.result.fields and spec.result.with_records:
-                matches = await with_pauses(projected(matches, spec.result.fields))
+        row = await self.as_match(holder.key, holder.row, spec) if holder.key else None
+        matches = [] if row is None else [(value + holder.key, row)]
         found = Found(Page(matches, False, None), examined=1 if sees_all and holder.key else 0)
         if asking.explains:
             found.explanation = explained(selection)
@@ -85,9 +70,37 @@ class UniqueLookups:
             if sees_all:  # the leader of the claim has done all the work
                 elapsed_s = self._router.clock.now() - began_at
                 work = GatheredPage(is_stale=False, answers=[NodeMatches(matches, False, found.examined)])
+                group = group_of_claim(escape(spec.source.index.encode()) + value, asking.topology.partitions)
                 work.sources = [(self._router.pick_target(group), holder.partitions, elapsed_s)]
                 explain_gathering(found.explanation, work, asking.topology, elapsed_s)
         return found
+
+    async def holder_of(self, value: bytes, selection: Selection, asking: Asking) -> Holder | None:
+        """Among the keys that the user may read. Returns and raises as `_holder`."""
+        plan, user, names = selection.plan, asking.user, selection.claim_names
+        prefixes = () if user is None or asking.sees_all else tuple(user.prefixes[Right.READ])
+        if not asking.sees_all and not prefixes:
+            return None
+        ids = {name: plan.declared[name].id if name in plan.declared else NOT_DECLARED for name in names}
+        lookup = Lookup(escape(plan.spec.source.index.encode()) + value, ids, prefixes)
+        group = group_of_claim(lookup.entry, asking.topology.partitions)
+        return await self._holder(group, lookup, names, plan, asking.deadline)
+
+    async def as_match(self, key: bytes, row: bytes, spec: QuerySpec) -> bytes | None:
+        """The row cut to the chosen fields. None unless the record passes the test."""
+        test, result = spec.test, spec.result
+        try:
+            if not key.startswith(test.key_prefixes or b"") or (test.where and not meets(0, row, test.where)):
+                return None
+        except RowsDamaged as error:  # a row that another node has sent
+            raise unreadable("the record", error) from error
+        needs_memory = (test.filter is not None or result.fields) and has_many_values(row)
+        async with self._large_turn if needs_memory else nullcontext():  # one at a time (P12)
+            if test.filter is not None and not await row_matches(test.filter, row):
+                return None
+            if result.fields and result.with_records:
+                ((_, row),) = await with_pauses(projected([(key, row)], result.fields))
+        return row
 
     async def _holder(
         self, group: int, lookup: Lookup, names: Sequence[str], plan: Plan, deadline: float
@@ -174,6 +187,6 @@ class UniqueLookups:
         return Holder(found.key, found.row, found.partitions, found.catalog_version) if found.partitions else None
 
 
-def stored_value(plan: Plan) -> bytes:
-    """The one value of a query as a pair begins with it. The range of a compound one is that of a prefix."""
-    return plan.spec.source.bounds.start.partition(END)[0] + END
+def stored_value(bounds: Bounds, fields: int) -> bytes:
+    """The one value within the bounds, as a pair begins with it. The range of a compound one is that of a prefix."""
+    return (leading_fields(bounds.start, fields) if fields > 1 else bounds.start.partition(END)[0]) + END
