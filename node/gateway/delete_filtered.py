@@ -5,21 +5,24 @@ and commands are those of key_pages.py. The walk misses no record that matches a
 """
 
 from functools import partial
+from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from ...api._internal.access_rules import Permissions
 from ...api._internal.filters.parsing import Filter, invalid_filter, parse_filter
 from ...api._internal.indexes.selections import WALKS_LEVEL
 from ...api._internal.wire.page_token import query_checksum
-from ...api._internal.wire.positions import position_in, token_of
+from ...api._internal.wire.positions import Cursor, edge_after, position_in, token_of
 from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...ring.topology import Topology
 from ..statemachine.levels import not_enabled
-from ..storage.keyspace import Bounds
+from ..statemachine.query_spec import PageLimits
+from ..storage.keyspace import END, Bounds, bounds_from
 from .key_pages import KeyPages, PendingKeys, Recheck
-from .queries.coverage import Coverage
-from .queries.criteria_plans import check_criteria
+from .queries.coverage import Coverage, Reading
+from .queries.criteria_plans import QueryPlan, check_criteria
 from .queries.key_walk import KeyWalk, walk_criteria
 from .queries.planner import Planner
 from .queries.scan import scanned
@@ -28,10 +31,20 @@ from .queries.walk_positions import WalkPosition
 
 
 class DeletePage(msgspec.Struct, array_like=True, frozen=True):
-    """The content of a token of DeleteByCriteria. `following` is None after the last keys."""
+    """The content of a token of DeleteByCriteria. `following` is None after the last keys.
+
+    While there is a `cursor`, the deletion follows the order of its index, and the walk has not begun.
+    """
 
     pending: PendingKeys
     following: WalkPosition | None
+    cursor: Cursor | None = None
+
+
+class NextKeys(NamedTuple):
+    keys: list[bytes]
+    following: WalkPosition | None
+    cursor: Cursor | None = None
 
 
 class FilteredDeletes:
@@ -92,20 +105,46 @@ class FilteredDeletes:
         identity = [wanted.text.encode(), criteria.prefix, criteria.hash_tag, b"%d" % topology.partitions]
         checksum = query_checksum("", "delete by criteria", identity, descending=False)
         response = queries_pb2.DeleteByCriteriaResponse()
-        start = None
+        page = None
         if request.page_token:
             page = position_in(request.page_token, checksum, DeletePage)
             self._deletes.check_keys(page.pending, partial(is_selected_key, criteria))
             response.count = await self._deletes.delete(page.pending, recheck, topology, deadline, user)
-            if (start := page.following) is None:
+            if page.following is None:
                 return response
-        find = partial(walk_criteria, self._coverage, criteria, recheck.page_limits(limits), start, deadline)
-        found, following = await self._planner.run_criteria(criteria, topology, deadline, user, find)
+        find = partial(self._next_keys, criteria, recheck.page_limits(limits), page, deadline)
+        found, following, cursor = await self._planner.run_criteria(criteria, topology, deadline, user, find)
         if found or following is not None:
             keys = await self._deletes.anchored(found, topology, deadline)
             pending = PendingKeys(self._deletes.new_request_id(), keys, b"")
-            response.next_page_token = token_of(DeletePage(pending, following), checksum)
+            response.next_page_token = token_of(DeletePage(pending, following, cursor), checksum)
         return response
+
+    async def _next_keys(
+        self,
+        criteria: queries_pb2.Criteria,
+        limits: PageLimits,
+        before: DeletePage | None,
+        deadline: float,
+        planned: QueryPlan,
+    ) -> NextKeys:
+        """The walk scans each partition that has many matches. So these are first deleted in the order of the index."""
+        cursor = Cursor(planned.choice) if before is None else before.cursor
+        spec, groups = replace(planned.plan.spec, limits=limits), planned.plan.groups
+        is_by_key = spec.source.before_keys is not None
+        if cursor is None or cursor.choice != planned.choice or is_by_key or planned.hides_keys:
+            start = None if before is None else before.following
+            return NextKeys(*await walk_criteria(self._coverage, criteria, limits, start, deadline, planned))
+        spec = spec.with_source(bounds=bounds_from(spec.source.bounds, cursor.edge, descending=False))
+        gathered = await self._coverage.gather(groups, spec, Reading(), deadline)
+        page = gathered.merge(spec, groups)
+        keys = list(dict.fromkeys([pair.partition(END)[2] for pair, _ in page.matches]))
+        if not page.more and not cursor.edge:  # each partition was read at one moment, so no record has moved past
+            return NextKeys(keys, None)
+        # If so many entries don't match, they stay in the index, and the walk scans anyway.
+        goes_on = page.more and all(each.examined < limits.examined_max for each in gathered.answers)
+        onward = Cursor(planned.choice, edge_after(page, descending=False)) if goes_on else None
+        return NextKeys(keys, WalkPosition(0, len(groups)), onward)
 
 
 def scan_of(request: kv_pb2.DeleteRangeRequest) -> kv_pb2.ScanRequest:

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import count
 
 import pytest
 from model.cluster import client_of
@@ -9,7 +10,8 @@ from model.test_collections_under_writes import ACCOUNTS, between_requests, rank
 from model.test_counts_under_writes import JOBS, jobs
 from support.virtual_time import virtual_time
 
-from ringhold import InvalidRequest, KeyNotFound
+from ringhold import InvalidRequest, KeyNotFound, Set
+from ringhold.node.gateway.queries.key_walk import KeyWalk
 
 
 @virtual_time
@@ -27,6 +29,24 @@ async def test_a_record_that_moves_is_deleted_and_one_that_has_stopped_matching_
         assert await client.query({"state": "open"}, prefix="job/", hash_tag="0").delete() == JOBS // 2 - 1
         assert await client.namespace("job/").query({"state": "open"}).delete() == JOBS // 2
         assert [each.key async for each in client.scan()] == [b"job/{0}/0", b"job/{0}/done"]
+
+
+@virtual_time
+async def test_a_delete_of_many_matches_scans_no_partition(monkeypatch):
+    """That would cost as much as the partition has records. One that moves behind the deleted ones is found anyway."""
+    monkeypatch.setattr(KeyWalk, "_scan", lambda *_: pytest.fail("a scan"))
+    async with client_of(nodes=3, page_items_max=4, page_examined_max=12) as client:
+        await client.create_index("by_rank", prefix="job/", fields=["rank"])
+        await client.batch(Set(f"job/{{0}}/{rank}", f'{{"rank": {rank}}}') for rank in range(60))
+        requests = count()
+
+        async def move():
+            if next(requests) == 4:
+                await client.set("job/{0}/59", '{"rank": 10}')
+
+        between_requests(client, move)
+        assert await client.query({"rank": {"$gte": 10}}, prefix="job/").delete() == 50
+        assert await client.count() == 10
 
 
 @dataclass
