@@ -25,7 +25,7 @@ from ..statemachine.query_spec import QuerySpec, selected_entries
 from ..statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
 from ..storage.keyspace import END, NOTHING
 from .key_pages import KeyPages, PendingKeys, Recheck
-from .queries.counts import counts_pages
+from .queries.counts import can_move, counts_pages
 from .queries.coverage import Reading
 from .queries.index_query import page_spec
 from .queries.key_walk import KeyWalk, is_walk
@@ -112,11 +112,15 @@ class MatchDeletes:
             spec = page_spec(plan, self._coverage.limits.page_items_max, token, checksum)
             page = (await self._pipeline.page(selection, spec, asking)).page
             return kv_pb2.DeleteMatchesResponse(
-                count=len(page.matches), next_page_token=page_token.after_page(page, checksum)
+                count=len(page.matches),
+                next_page_token=page_token.after_page(page, checksum),
+                inexact=can_move(plan.spec) and (page.more or bool(token) or selection.hides_keys),
             )
         counted = replace(selection, plan=plan, hides_keys=not asking.sees_all)
         found = await self._pipeline.count(counted, asking, token, checksum)
-        return kv_pb2.DeleteMatchesResponse(count=found.count, next_page_token=found.count_token)
+        return kv_pb2.DeleteMatchesResponse(
+            count=found.count, next_page_token=found.count_token, inexact=found.is_inexact
+        )
 
     async def _page(
         self, request: kv_pb2.DeleteMatchesRequest, selection: Selection, asking: Asking

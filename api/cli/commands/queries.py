@@ -338,5 +338,5 @@ def list_indexes(options: ClientOptions) -> None:
 
     The nodes count every entry, so this takes longer the more there are. `ringhold index list` shows definitions.
     """
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         options.show(indexes_view(client.index_sizes()))

@@ -61,9 +61,14 @@ class Begun(msgspec.Struct, array_like=True, frozen=True):
     padding: bytes = b""
 
 
+def can_move(spec: QuerySpec) -> bool:
+    """Whether a write can change the place of a record among the matches."""
+    return spec.source.before_keys is None
+
+
 def must_be_continued(spec: QuerySpec, topology: Topology) -> bool:
     """Whether a count that ends within a group needs a `Begun`. Below the level, not all nodes would understand it."""
-    return spec.source.before_keys is None and topology.feature_level >= WALKS_LEVEL
+    return can_move(spec) and topology.feature_level >= WALKS_LEVEL
 
 
 def counts_pages(selection: Selection, topology: Topology, token: bytes, checksum: bytes) -> bool:
@@ -83,6 +88,7 @@ async def count_page(
         if (spec.source.index or spec.source.all_indexes) and _is_begun(position):
             return await _continued(coverage, selection, spec, asking, position_in(token, checksum, Begun), checksum)
         groups, after = decode_count_position(position, groups)
+    until = b""
     if after:
         spec = spec.with_source(bounds=bounds_after(spec.source.bounds, after, descending=False))
     asked = groups[:1] if after else groups  # the narrowed bounds hold only for this group
@@ -104,10 +110,12 @@ async def count_page(
     elif end.mark and not after and (may_be_hidden or must_be_continued(spec, asking.topology)):
         token = token_of(_holding(counts.pop(), selection, beginnings=1, is_large=False), checksum)
     else:
-        token = page_token.encode(page_token.count_position(end.group, end.last), checksum)
+        until = end.last
+        token = page_token.encode(page_token.count_position(end.group, until), checksum)
     gathered.missing = [count.group for count in counts if count.group in missing]
     found = Found(examined=gathered.examined, gathered=gathered, count_token=token)
     found.count, found.values, found.indexes = _sums(counts)
+    found.is_inexact = can_move(selection.plan.spec) and bool(after or until)
     return found
 
 
@@ -118,6 +126,7 @@ async def visible_count(
     stop_at = skipping_until(coverage.router.clock, asking.deadline)
     whole = GatheredPage(asking.reading.is_stale)
     total = 0
+    has_inexact = False
     values: Counter[bytes] = Counter()
     while True:
         found = await count_page(coverage, selection, spec, asking, token, checksum)
@@ -125,13 +134,14 @@ async def visible_count(
         whole.behind_ms = max_behind_ms((whole.behind_ms, found.gathered.behind_ms))
         total, token = total + found.count, found.count_token
         values.update(found.values)
+        has_inexact |= found.is_inexact
         whole.missing += found.gathered.missing
         if not token or len(values) >= INDEX_NAMES_PER_PAGE_MAX or coverage.router.clock.now() >= stop_at:
             break
     if token and _is_begun(page_token.decode_position(token, checksum)):
         begun = position_in(token, checksum, Begun)
         token = token_of(replace(begun, padding=bytes(-len(token) % PADDED_BYTES)), checksum)
-    return Found(gathered=whole, count=total, values=values, count_token=token)
+    return Found(gathered=whole, count=total, values=values, count_token=token, is_inexact=has_inexact)
 
 
 def _is_begun(position: bytes) -> bool:

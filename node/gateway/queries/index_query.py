@@ -199,7 +199,7 @@ async def index_sizes(
     plan = Plan(QuerySpec(source, limits, result=Output(count_only=True)), groups_of(topology), None, {})
     asking, checksum = Asking(topology, deadline, None, Reading()), plan_checksum(plan, "indexes")
     found = await count_page(coverage, Selection(plan), plan.spec, asking, request.page_token, checksum)
-    response = kv_pb2.ListIndexesResponse(next_page_token=found.count_token)
+    response = kv_pb2.ListIndexesResponse(next_page_token=found.count_token, inexact=found.is_inexact)
     for name, entries, size in found.indexes:
         response.indexes.add(name=name, entries=entries, bytes=size)
     return response

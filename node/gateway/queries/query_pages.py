@@ -33,7 +33,7 @@ from ...statemachine.projection import PATHS_MAX
 from ...statemachine.query_spec import Output, QuerySpec
 from ...storage.keyspace import END, Bounds, bounds_from
 from ..records import fill_record, is_stale
-from .counts import counts_pages
+from .counts import can_move, counts_pages
 from .coverage import Reading
 from .criteria_plans import Preferences, QueryPlan
 from .explanations import explain_choice
@@ -156,6 +156,7 @@ class QueryPages:
         if selection.hides_keys and counts_pages(selection, asking.topology, edge, checksum):
             found = await self._pipeline.page(selection, self._spec_of(call, selection.plan), asking)
             found.count, edge = len(found.page.matches), edge_after(found.page, descending=False)
+            found.is_inexact = can_move(selection.plan.spec)  # also one page can consist of several reads
         else:
             found = await self._pipeline.count(selection, asking, edge, checksum)
             edge = found.count_token

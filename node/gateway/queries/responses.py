@@ -25,6 +25,9 @@ def describe(response: PageResponse, found: Found, plan: Plan, topology: Topolog
     response.examined = found.examined
     if found.count:
         response.count = found.count
+    if found.is_inexact:
+        assert not isinstance(response, kv_pb2.ScanResponse), "a key can't move"
+        response.inexact = True
     if found.share is not None:
         share = response.share
         share.MergeFrom(found.share)

@@ -79,6 +79,8 @@ class Found(Struct):
     values: Mapping[bytes, int] = MappingProxyType({})
     indexes: Sequence[IndexCount] = ()
     count_token: bytes = b""
+    is_inexact: bool = False
+    """A record can move across the position at which this page of a count begins or ends."""
 
     @property
     def is_narrowed(self) -> bool:

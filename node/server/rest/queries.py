@@ -88,11 +88,23 @@ def page_fields(page: kv_pb2.ScanResponse | kv_pb2.GetByIndexResponse) -> Fields
     return {"missing_partitions": list(page.missing_partitions), "next_page_token": token, **models.age_fields(page)}
 
 
+Inexact: TypeAlias = Annotated[
+    bool,
+    Meta(description="Below feature level 4: a record that has moved in the index may count twice, or not at all."),
+]
+
+
+def is_inexact(page: Message) -> bool:
+    """Counts in the order of keys have no such field."""
+    return getattr(page, "inexact", False)
+
+
 class CountJson(models.ReadModel, kw_only=True):
     """A number of records. Unless `next_page_token` is null, continue with it and add the numbers."""
 
     count: int
     next_page_token: models.Token | None
+    inexact: Inexact = False
 
 
 def range_of(start: bytes | None, end: bytes | None) -> kv_pb2.Range | None:
@@ -119,7 +131,8 @@ async def count_pages(call: RestCall, request: Message) -> CountJson:
     counted = [page async for page in pages(call, request)]
     token = token_text(counted[-1].next_page_token) or None
     oldest = max(counted, key=lambda page: (not page.HasField("behind_ms"), page.behind_ms))
-    return CountJson(count=sum(page.count for page in counted), next_page_token=token, **models.age_fields(oldest))
+    count, inexact = sum(page.count for page in counted), any(map(is_inexact, counted))
+    return CountJson(count=count, next_page_token=token, inexact=inexact, **models.age_fields(oldest))
 
 
 # By keys
@@ -195,16 +208,18 @@ async def delete_range(call: RestCall, given: DeleteRangeParameters) -> CountJso
 
 async def delete_pages(call: RestCall, request: kv_pb2.DeleteRangeRequest | kv_pb2.DeleteMatchesRequest) -> CountJson:
     deleted = 0
+    inexact = False
     try:
         async for page in pages(call, request):
             deleted += page.count
+            inexact |= is_inexact(page)
     except TRANSIENT_ERRORS as error:
         if request.dry_run or not request.page_token:
             raise
         message = f"{deleted} records were deleted before {error.reason}; continue with the page_token in the metadata"
         progress = {"count": str(deleted), "page_token": token_text(request.page_token)}
         raise error_for(Reason.INCOMPLETE, message, {**error.details, **progress}) from error
-    return CountJson(count=deleted, next_page_token=token_text(request.page_token) or None)
+    return CountJson(count=deleted, next_page_token=token_text(request.page_token) or None, inexact=inexact)
 
 
 # By an index
@@ -325,6 +340,7 @@ class ValueCountsJson(PageModel, kw_only=True):
     """Counts by value. Unless `next_page_token` is null, continue with it and add the numbers."""
 
     counts: list[ValueCountJson]
+    inexact: Inexact = False
 
 
 async def count_by_value(call: RestCall, given: MatchParameters) -> ValueCountsJson:
@@ -333,7 +349,9 @@ async def count_by_value(call: RestCall, given: MatchParameters) -> ValueCountsJ
     request.count_by_value = True
     require_select(request)
     sums: dict[tuple[bool, bytes], int] = {}
+    inexact = False
     async for page in pages(call, request):
+        inexact |= page.inexact
         for each in page.value_counts:
             found = each.HasField("value"), each.value
             sums[found] = sums.get(found, 0) + each.count
@@ -343,7 +361,7 @@ async def count_by_value(call: RestCall, given: MatchParameters) -> ValueCountsJ
         ValueCountJson(value=found_value_json(value) if is_set else None, count=count)
         for (is_set, value), count in sorted(sums.items())
     ]
-    return ValueCountsJson(counts=counts, **page_fields(page))
+    return ValueCountsJson(counts=counts, inexact=inexact, **page_fields(page))
 
 
 async def count_matches(call: RestCall, given: MatchParameters) -> CountJson:
@@ -477,13 +495,16 @@ class IndexesJson(models.AnswerModel, kw_only=True):
 
     indexes: list[IndexSizeJson]
     next_page_token: models.Token | None
+    inexact: Inexact = False
 
 
 async def list_indexes(call: RestCall, given: PageParameters) -> IndexesJson:
     """List the indexes with their sizes."""
     request = kv_pb2.ListIndexesRequest(page_token=parse_token(given.page_token, Reason.BAD_PAGE_TOKEN))
     sizes: dict[str, IndexSizeJson] = {}
+    inexact = False
     async for page in pages(call, request):
+        inexact |= page.inexact
         for index in page.indexes:
             size = sizes.setdefault(index.name, IndexSizeJson(name=index.name, entries=0, bytes=0))
             size.entries += index.entries
@@ -491,7 +512,7 @@ async def list_indexes(call: RestCall, given: PageParameters) -> IndexesJson:
         if len(sizes) >= call.limits.page_items_max:
             break
     token = token_text(request.page_token) or None
-    return IndexesJson(indexes=[sizes[name] for name in sorted(sizes)], next_page_token=token)
+    return IndexesJson(indexes=[sizes[name] for name in sorted(sizes)], next_page_token=token, inexact=inexact)
 
 
 ROUTES: Final = (

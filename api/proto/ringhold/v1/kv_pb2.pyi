@@ -479,7 +479,7 @@ class ValueCount(_message.Message):
     def __init__(self, value: _Optional[bytes] = ..., count: _Optional[int] = ...) -> None: ...
 
 class GetByIndexResponse(_message.Message):
-    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "is_compound", "stored", "offers_shares", "share", "claims", "walked", "is_within_prefix", "join_offer")
+    __slots__ = ("matches", "next_page_token", "missing_partitions", "topology_epoch", "stale", "behind_ms", "count", "examined", "value_counts", "explanation", "is_compound", "stored", "offers_shares", "share", "claims", "walked", "is_within_prefix", "inexact", "join_offer")
     MATCHES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     MISSING_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -497,6 +497,7 @@ class GetByIndexResponse(_message.Message):
     CLAIMS_FIELD_NUMBER: _ClassVar[int]
     WALKED_FIELD_NUMBER: _ClassVar[int]
     IS_WITHIN_PREFIX_FIELD_NUMBER: _ClassVar[int]
+    INEXACT_FIELD_NUMBER: _ClassVar[int]
     JOIN_OFFER_FIELD_NUMBER: _ClassVar[int]
     matches: _containers.RepeatedCompositeFieldContainer[Match]
     next_page_token: bytes
@@ -515,8 +516,9 @@ class GetByIndexResponse(_message.Message):
     claims: IndexClaims
     walked: WalkedKeys
     is_within_prefix: bool
+    inexact: bool
     join_offer: bytes
-    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ..., is_within_prefix: bool = ..., join_offer: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, matches: _Optional[_Iterable[_Union[Match, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., missing_partitions: _Optional[_Iterable[int]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., count: _Optional[int] = ..., examined: _Optional[int] = ..., value_counts: _Optional[_Iterable[_Union[ValueCount, _Mapping]]] = ..., explanation: _Optional[_Union[QueryExplanation, _Mapping]] = ..., is_compound: bool = ..., stored: _Optional[_Union[StoredMatches, _Mapping]] = ..., offers_shares: bool = ..., share: _Optional[_Union[PageShare, _Mapping]] = ..., claims: _Optional[_Union[IndexClaims, _Mapping]] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ..., is_within_prefix: bool = ..., inexact: bool = ..., join_offer: _Optional[bytes] = ...) -> None: ...
 
 class IndexClaims(_message.Message):
     __slots__ = ("name", "fields", "paths")
@@ -592,14 +594,16 @@ class DeleteMatchesRequest(_message.Message):
     def __init__(self, query: _Optional[_Union[GetByIndexRequest, _Mapping]] = ..., key_prefix: _Optional[bytes] = ..., page_token: _Optional[bytes] = ..., dry_run: bool = ..., whole_index: bool = ..., walk: bool = ...) -> None: ...
 
 class DeleteMatchesResponse(_message.Message):
-    __slots__ = ("count", "next_page_token", "walked")
+    __slots__ = ("count", "next_page_token", "inexact", "walked")
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    INEXACT_FIELD_NUMBER: _ClassVar[int]
     WALKED_FIELD_NUMBER: _ClassVar[int]
     count: int
     next_page_token: bytes
+    inexact: bool
     walked: WalkedKeys
-    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ...) -> None: ...
+    def __init__(self, count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., inexact: bool = ..., walked: _Optional[_Union[WalkedKeys, _Mapping]] = ...) -> None: ...
 
 class WalkedKeys(_message.Message):
     __slots__ = ("keys", "values")
@@ -726,12 +730,14 @@ class IndexSize(_message.Message):
     def __init__(self, name: _Optional[str] = ..., entries: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
 
 class ListIndexesResponse(_message.Message):
-    __slots__ = ("indexes", "next_page_token")
+    __slots__ = ("indexes", "next_page_token", "inexact")
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    INEXACT_FIELD_NUMBER: _ClassVar[int]
     indexes: _containers.RepeatedCompositeFieldContainer[IndexSize]
     next_page_token: bytes
-    def __init__(self, indexes: _Optional[_Iterable[_Union[IndexSize, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ...) -> None: ...
+    inexact: bool
+    def __init__(self, indexes: _Optional[_Iterable[_Union[IndexSize, _Mapping]]] = ..., next_page_token: _Optional[bytes] = ..., inexact: bool = ...) -> None: ...
 
 class WatchRequest(_message.Message):
     __slots__ = ("key", "prefix", "index", "token", "with_previous", "watch_id", "cancel", "infer_types", "floats")

@@ -24,17 +24,19 @@ def typed_criteria(visit: Visit) -> queries_pb2.Criteria:
     )
 
 
-async def counted(visit: Visit) -> tuple[int, bool]:
-    """The number of matches, and whether these are all."""
+async def counted(visit: Visit) -> tuple[int, str]:
+    """The number of matches, and the words before it if it is not exact."""
     request = queries_pb2.QueryRequest(criteria=typed_criteria(visit), count_only=True)
     count = 0
+    caveat = ""
     for _ in range(COUNTED_PAGES_MAX):
         answer = await visit.run(request)
         count += answer.count
+        caveat = "about " if answer.inexact else caveat
         request.page_token = answer.next_page_token
         if not answer.next_page_token or visit.call.caller.has_gone():
             break
-    return count, not request.page_token
+    return count, "at least " if request.page_token else caveat
 
 
 async def page_with_matches(visit: Visit, request: queries_pb2.QueryRequest) -> queries_pb2.QueryResponse:
