@@ -48,6 +48,7 @@ from .._core.model_checks import RecordProblem, SelectedEntries, has_several_ent
 from .._core.model_descriptors import descriptor_at
 from .._core.model_indexes import ModelIndex, ModelSelection
 from .._core.model_keys import bound_text, warn_of_text_order
+from .._core.model_loading import load_model
 from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
 from .._core.model_operands import warn_of_entries
 from .._core.model_options import (
@@ -65,7 +66,7 @@ from .._core.model_selections import ModelFilter, PlannedSelection
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
 from .._core.model_times import ordering_times, selection_test, warn_of_order
 from .._core.model_writes import ModelWriter, OnLoss
-from .._core.models import ModelMismatch, check_is_object, is_model, load_model
+from .._core.models import ModelMismatch, check_is_object, is_model
 from .._core.query_pages import criteria_of
 from .._core.value_codecs import Codec, Model, decoded_results
 from .._transport.channels import now_s

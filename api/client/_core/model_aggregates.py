@@ -27,8 +27,9 @@ from .clock_gaps import gap_at, has_gaps
 from .model_conditions import as_json, shown_at
 from .model_descriptors import FieldDescriptor, Written, descriptor_at, is_opaque
 from .model_indexes import NUMBERS, ModelIndexField
+from .model_loading import load_model
 from .model_times import ZonedField
-from .models import ModelMismatch, load_model
+from .models import ModelMismatch
 from .plain_models import loaded_as
 
 _WRITTEN = re.compile(rf"((?:[^:\\]|\\.)*)(?::({'|'.join(Period)})|(:caseless))?(?::zone=(.*))?", re.DOTALL)

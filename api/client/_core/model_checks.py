@@ -19,15 +19,15 @@ from ..results import Record
 from .clock_gaps import gap_at
 from .declared_indexes import DeclaredIndex
 from .hints import warn_program
-from .model_computed import outdated_computed, written_json
 from .model_conditions import ObjectTests, decoded_filter
 from .model_descriptors import descriptor_at, is_naive
 from .model_indexes import REBUILD, ModelIndex, ModelIndexField
+from .model_loading import load_model, outdated_computed, written_json
 from .model_objects import values_at
 from .model_selections import LOAD_ERRORS, ModelFilter, indexed_fields, is_in_doubt
 from .model_shards import MOVE, CollectionKeys, ShardedKeys
 from .model_writes import has_json_form
-from .models import ModelMismatch, load_model
+from .models import ModelMismatch
 
 OUTDATED = (
     "the record lacks the value that the model shows, as with a default that is computed, or a validator. "

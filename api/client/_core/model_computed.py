@@ -1,4 +1,4 @@
-"""Stores the computed fields of pydantic that the indexes of a model need. See docs/guide/models.md.
+"""The computed fields of pydantic that are stored, because an index needs them. See docs/guide/models.md.
 
 They are derived data: the model never reads them, and each write of a record computes them anew. Other computed fields
 are not stored, so they may read a clock, and cost a write nothing. Functions raise ModelMismatch.
@@ -8,6 +8,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import lru_cache
 from types import NoneType
 from typing import Any, get_origin
 
@@ -15,9 +16,9 @@ import msgspec
 
 from ..._internal.values.paths import names_of, path_text, position_of
 from ...errors import InvalidRequest
-from .model_objects import SEQUENCES, is_same, key_text, members
-from .model_records import parsed
+from .model_objects import SEQUENCES, key_text, members
 from .models import (
+    MODELS_CACHED_MAX,
     ModelField,
     ModelMismatch,
     alternatives,
@@ -26,12 +27,9 @@ from .models import (
     has_serializer,
     is_array,
     is_root_model,
-    load_model,
     model_fields,
+    parsed,
     path_choices,
-    stored_computed,
-    unchecked_json,
-    unfit,
 )
 
 
@@ -88,6 +86,11 @@ class StoredComputed:
 
     def shown_in(self, document: Any, value: Any) -> list[Any]:
         return [getattr(owner, self.field.name) for _, owner in _places(document, value, self.parents)]
+
+
+@lru_cache(MODELS_CACHED_MAX)
+def stored_computed(model: type) -> tuple[StoredComputed, ...]:
+    return declared_computed(model)
 
 
 def declared_computed(model: type) -> tuple[StoredComputed, ...]:
@@ -184,37 +187,3 @@ def _places(document: Any, value: Any, steps: Sequence[ModelField]) -> Iterator[
     else:
         member = next((it for name, it in (members(value) or {}).items() if key_text(name) == steps[0].name), None)
         yield from _places(document.get(steps[0].stored_name), member, steps[1:])
-
-
-def with_computed(model: type, text: bytes) -> bytes:
-    """Completes what the model has written. The program's own object may have cached an outdated value."""
-    if not (fields := stored_computed(model)):
-        return text
-    document = parsed(text)
-    value, again = (load_model(model, text) for _ in range(2))
-    for each in fields:
-        try:
-            each.add_to(document, value)
-            is_stable = is_same(each.shown_in(document, value), each.shown_in(document, again))
-        except Exception as error:  # the code of the program can fail in any way
-            raise unfit(model, each.path, f"it can't be computed and stored: {error}") from error
-        if not is_stable:
-            raise unfit(model, each.path, "it has a new value at each read, so no index can have it")
-    return msgspec.json.encode(document)
-
-
-def written_json(value: Any) -> bytes:
-    """Like `unchecked_json`, with the computed fields that a write would store."""
-    return with_computed(type(value), unchecked_json(value))
-
-
-def outdated_computed(model: type, stored: bytes, value: Any) -> list[StoredComputed]:
-    """The fields that a record lacks, or has with another value than its object."""
-    if not (fields := stored_computed(model)):
-        return []
-    try:
-        expected = parsed(written_json(value))
-    except ModelMismatch as error:
-        return [each for each in fields if each.path == error.field] or list(fields)
-    document = parsed(stored)
-    return [each for each in fields if each.stored_in(document) != each.stored_in(expected)]

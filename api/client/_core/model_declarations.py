@@ -1,11 +1,11 @@
 """Reads the `__indexes__` of a model, and translates their fields and filters into those of stored records."""
 
 from .hints import warn_program
-from .model_computed import declared_computed
+from .model_computed import declared_computed, stored_computed
 from .model_descriptors import NotStored
 from .model_filters import earlier_filter, stored_filter
 from .model_indexes import Index, ModelIndex
-from .models import ModelMismatch, stored_computed
+from .models import ModelMismatch
 
 
 def indexes_of_model(model: type, prefix: bytes, index_prefix: str) -> dict[str, ModelIndex]:

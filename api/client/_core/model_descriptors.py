@@ -26,6 +26,7 @@ from ..._internal.indexes.index_fields import parse_zone
 from ..._internal.indexes.time_zones import TimeZone, are_alike
 from ..._internal.values.comparisons import as_number, as_number_or_its_text, converted
 from ..._internal.values.paths import MISSING, Path, escaped_name, path_text, position_of
+from .model_computed import stored_computed
 from .model_encodings import is_read_by_code, is_written_by_code, loaded_for, written_for
 from .model_indexes import INDEXED_AS_THEY_ARE, NUMBERS, is_number, kinds_of, may_omit_default
 from .model_objects import members
@@ -55,7 +56,6 @@ from .models import (
     is_root_model,
     model_fields,
     path_choices,
-    stored_computed,
 )
 from .plain_models import json_form
 

@@ -13,10 +13,10 @@ from ...limits import KIB
 from ..operations import Compare, Delete, Set
 from ..results import Record
 from .model_checks import RecordProblem, misplacement
-from .model_records import parsed
+from .model_loading import load_model
 from .model_shards import CollectionKeys, ShardedKeys
 from .model_writes import ModelWriter, never_meant
-from .models import ModelMismatch, encoded_by_hook, load_model, mismatch, unfit
+from .models import ModelMismatch, encoded_by_hook, mismatch, parsed, unfit
 
 MigrationFunction: TypeAlias = Callable[[dict[str, Any]], object]
 """Gets the JSON object of a record. Returns another one, an object of the model, or None to take the one it got."""

@@ -20,9 +20,10 @@ from ..._internal.values.paths import has_escaped_dot, member_named, next_member
 from ...errors import InvalidRequest
 from ...proto.ringhold.v1 import kv_pb2
 from ..operations import Patch
+from .model_computed import stored_computed
 from .model_edits import ModelEdit, amount_for_cluster, default_of, without_none
 from .model_objects import Path, argument_name, assigned, changed, constructed, is_same, key_text, members
-from .model_records import LoadedRecord, parsed, set_field
+from .model_records import LoadedRecord, set_field
 from .model_writes import ModelWriter, has_json_form
 from .models import (
     ModelField,
@@ -31,8 +32,8 @@ from .models import (
     element_types,
     is_mapping,
     is_model,
+    parsed,
     path_choices,
-    stored_computed,
     unchecked_json,
 )
 from .plain_models import is_plain_path, is_plain_sum, omitted_json, plain_json

@@ -4,21 +4,15 @@ Three documents are compared: the stored one, what the model writes for the obje
 writes for the new one. What only the first has is unknown to the model. See docs/guide/models.md.
 """
 
-import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
-from msgspec import Raw
 
+from .model_loading import load_model
 from .model_objects import fields_of, members
-from .models import ModelField, ModelMismatch, is_model, is_root_model, load_model, model_fields, unchecked_json
-
-
-def parsed(text: bytes) -> Any:
-    """A JSON document whose numbers keep their digits. Raises ValueError and RecursionError."""
-    return json.loads(text, parse_int=Raw, parse_float=Raw, parse_constant=Raw)
+from .models import ModelField, ModelMismatch, is_model, is_root_model, model_fields, parsed, unchecked_json
 
 
 @dataclass(frozen=True, slots=True)

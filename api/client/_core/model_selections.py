@@ -23,7 +23,6 @@ from ..results import Record
 from .clock_gaps import warn_of_bound
 from .declared_indexes import DeclaredIndex
 from .hints import warn_program
-from .model_computed import written_json
 from .model_conditions import (
     ORDERS,
     ObjectTests,
@@ -39,6 +38,7 @@ from .model_conditions import (
 from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
 from .model_indexes import CASELESS
+from .model_loading import load_model, written_json
 from .model_operands import (
     Serialized,
     is_form_unknown,
@@ -51,7 +51,7 @@ from .model_operands import (
 from .model_orders import ModelOrder
 from .model_shards import CollectionKeys, ShardedKeys, tagged
 from .model_stored_forms import Form
-from .models import ModelMismatch, load_model
+from .models import ModelMismatch
 
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """pydantic passes the last three on from a validator."""

@@ -22,8 +22,9 @@ from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest, Reason, format_key
 from ..operations import AnyKey, AnyOf
 from .model_keys import KeyType, key_bytes
+from .model_loading import load_model
 from .model_objects import values_at
-from .models import ModelMismatch, alternatives, has_serializer, is_model, load_model, path_choices
+from .models import ModelMismatch, alternatives, has_serializer, is_model, path_choices
 
 ShardValue: TypeAlias = str | int | UUID | date | Enum
 

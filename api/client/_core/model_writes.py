@@ -12,7 +12,7 @@ import msgspec
 from ..._internal.arguments import check_str
 from ...errors import InvalidRequest, Reason
 from .hints import warn_program
-from .model_computed import with_computed
+from .model_loading import load_model, with_computed
 from .model_objects import SEQUENCES, Difference, Path, changed, differences, dotted, fields_of, is_same, members
 from .model_records import LoadedRecord
 from .models import (
@@ -21,7 +21,6 @@ from .models import (
     has_serializer,
     is_model,
     is_pydantic,
-    load_model,
     mismatch,
     model_fields,
     unchecked_json,

@@ -6,26 +6,23 @@ model that needs it, and then the program has already loaded it.
 """
 
 import dataclasses
+import json
 import re
-from codecs import BOM_UTF8
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from types import NoneType, UnionType
-from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
 import msgspec
+from msgspec import Raw
 from typing_extensions import is_typeddict
 
 from ..._internal.documents.json_values import dumped_model
 from ..._internal.values.paths import names_of
 from ...errors import format_key
-from .nanoseconds import json_to_microseconds, rounds_up
 from .value_codecs import validated_model
-
-if TYPE_CHECKING:
-    from .model_computed import StoredComputed
 
 MODELS_CACHED_MAX = 1_024
 NO_DEFAULT = object()
@@ -300,40 +297,9 @@ def suggestion(wrong: str, known: Iterable[str], meant: Iterable[str] = ()) -> s
     return f"; did you mean {nearest[0]!r}?" if nearest else f"; it has {', '.join(names) or 'none'}"
 
 
-@lru_cache(MODELS_CACHED_MAX)
-def stored_computed(model: type) -> tuple["StoredComputed", ...]:
-    """The computed fields that the records of a model have. Raises ModelMismatch."""
-    from .model_computed import declared_computed  # it builds on this module
-
-    return declared_computed(model)
-
-
-def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
-    """The object in a JSON text, which is that of the record `key` if one is given. Raises ModelMismatch."""
-    text = text.removeprefix(BOM_UTF8)  # an index finds such a record
-    try:
-        for computed in stored_computed(model):
-            text = computed.hidden_in(text)
-        if is_pydantic(model):
-            return model.model_validate_json(text, by_alias=True, by_name=True)
-        if rounds_up(text):
-            text = json_to_microseconds(text, model)
-        loaded = msgspec.json.decode(text, type=model, dec_hook=decoded_by_hook)
-        if is_pydantic_dataclass(model):
-            fill_defaults(loaded)
-    except (ValueError, RecursionError) as error:
-        raise mismatch(model, error, key=key) from error
-    return loaded
-
-
-def fill_defaults(value: Any) -> None:
-    """msgspec takes the `Field(…)` of a pydantic dataclass for the default itself. Raises ValueError."""
-    for name, field in value.__pydantic_fields__.items():
-        if isinstance(getattr(value, name, None), type(field)):
-            if field.is_required():
-                raise ValueError(f"Object missing required field `{name}`")
-            others = {each: getattr(value, each) for each in model_fields(type(value))}
-            object.__setattr__(value, name, field.get_default(call_default_factory=True, validated_data=others))
+def parsed(text: bytes) -> Any:
+    """A JSON document whose numbers keep their digits. Raises ValueError and RecursionError."""
+    return json.loads(text, parse_int=Raw, parse_float=Raw, parse_constant=Raw)
 
 
 def decoded_by_hook(kind: Any, value: object) -> Any:

@@ -28,7 +28,7 @@ from ringhold import Index
 from ringhold.api._internal.indexes.index_derivation import Deriver
 from ringhold.api._internal.indexes.index_values import encode_index_value
 from ringhold.api.client._core.model_indexes import ModelIndex
-from ringhold.api.client._core.models import load_model
+from ringhold.api.client._core.model_loading import load_model
 
 Size = IntEnum("Size", ["SMALL", "LARGE"])
 VALUES = {

@@ -1,0 +1,86 @@
+"""Loads a record as an object, and gives what the model has written its computed fields. See docs/internals/models.md.
+
+Functions raise ModelMismatch.
+"""
+
+from codecs import BOM_UTF8
+from typing import Any
+
+import msgspec
+
+from .model_computed import StoredComputed, stored_computed
+from .model_objects import is_same
+from .models import (
+    ModelMismatch,
+    decoded_by_hook,
+    is_pydantic,
+    is_pydantic_dataclass,
+    mismatch,
+    model_fields,
+    parsed,
+    unchecked_json,
+    unfit,
+)
+from .nanoseconds import json_to_microseconds, rounds_up
+
+
+def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
+    """The object in a JSON text, which is that of the record `key` if one is given. Raises ModelMismatch."""
+    text = text.removeprefix(BOM_UTF8)  # an index finds such a record
+    try:
+        for computed in stored_computed(model):
+            text = computed.hidden_in(text)
+        if is_pydantic(model):
+            return model.model_validate_json(text, by_alias=True, by_name=True)
+        if rounds_up(text):
+            text = json_to_microseconds(text, model)
+        loaded = msgspec.json.decode(text, type=model, dec_hook=decoded_by_hook)
+        if is_pydantic_dataclass(model):
+            fill_defaults(loaded)
+    except (ValueError, RecursionError) as error:
+        raise mismatch(model, error, key=key) from error
+    return loaded
+
+
+def fill_defaults(value: Any) -> None:
+    """msgspec takes the `Field(…)` of a pydantic dataclass for the default itself. Raises ValueError."""
+    for name, field in value.__pydantic_fields__.items():
+        if isinstance(getattr(value, name, None), type(field)):
+            if field.is_required():
+                raise ValueError(f"Object missing required field `{name}`")
+            others = {each: getattr(value, each) for each in model_fields(type(value))}
+            object.__setattr__(value, name, field.get_default(call_default_factory=True, validated_data=others))
+
+
+def with_computed(model: type, text: bytes) -> bytes:
+    """Completes what the model has written. The program's own object may have cached an outdated value."""
+    if not (fields := stored_computed(model)):
+        return text
+    document = parsed(text)
+    value, again = (load_model(model, text) for _ in range(2))
+    for each in fields:
+        try:
+            each.add_to(document, value)
+            is_stable = is_same(each.shown_in(document, value), each.shown_in(document, again))
+        except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError) as error:
+            raise unfit(model, each.path, f"it can't be computed and stored: {error}") from error
+        if not is_stable:
+            raise unfit(model, each.path, "it has a new value at each read, so no index can have it")
+    return msgspec.json.encode(document)
+
+
+def written_json(value: Any) -> bytes:
+    """Like `unchecked_json`, with the computed fields that a write would store."""
+    return with_computed(type(value), unchecked_json(value))
+
+
+def outdated_computed(model: type, stored: bytes, value: Any) -> list[StoredComputed]:
+    """The fields that a record lacks, or has with another value than its object."""
+    if not (fields := stored_computed(model)):
+        return []
+    try:
+        expected = parsed(written_json(value))
+    except ModelMismatch as error:
+        return [each for each in fields if each.path == error.field] or list(fields)
+    document = parsed(stored)
+    return [each for each in fields if each.stored_in(document) != each.stored_in(expected)]
