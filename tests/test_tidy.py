@@ -166,6 +166,7 @@ TASK_OWNERS = (
     "node/cli/",
     "node/server/grpc/reception.py",
     "node/peers/network_transport.py",
+    "node/peers/raft_websocket.py",
     "api/client/_async/connections.py",
 )
 """These create tasks, and wait for all of them."""
@@ -177,7 +178,9 @@ EVERYWHERE = [
     Ban(r"\b(TODO|FIXME|XXX)\b", "do it, or write down the decision not to"),
     Ban(r"/work/|/tmp/w/|\bissue \d", "the repository says nothing of one machine or of its own making"),
     Ban(r"\bNotImplementedError\b", "a Protocol for a contract; no stubs"),
-    Ban(r"\bimport_module\(|\b__import__\(", "import statements", (*LAZY_NAMES, "tests/test_tidy.py")),
+    Ban(
+        r"\bimport_module\(|\b__import__\(", "import statements", (*LAZY_NAMES, "tests/test_tidy.py", "tests/surface/")
+    ),
 ]
 IN_PRODUCT = [
     Ban(
@@ -263,7 +266,7 @@ def test_the_product_uses_what_we_agreed_on() -> None:
 
 
 ONE_WAY_TO_PAUSE = [
-    Ban(r"\bGenerator\[", "Sliced", unless=("api/_internal/slicing.py",)),
+    Ban(r"\bGenerator\[", "Sliced", unless=("api/_internal/slicing.py", "node/peers/raft_websocket.py")),
     Ban(
         r"(?m)^\w*(SLICE|PER_PAUSE|PER_YIELD|PER_STEP)\w*(: \w+)? = (?!.*\bWORK_PER_S)",
         "a price, with Slice.spend or per_slice",

@@ -25,6 +25,7 @@ from aiohttp import (
 )
 
 from ...gossip.http import HttpTls
+from ..runtime.eager_task import raise_failure
 from ..tls.credentials import uris_in
 
 RAFT_PATH = "/raft/v1"
@@ -112,6 +113,7 @@ class RaftWebSocket:
         self._opening_limit = opening_limit
         self._unfinished_write: asyncio.Task[None] | None = None
         """What is left of a `write_now` that has had to wait."""
+        self._write_has_finished = asyncio.Event()
 
     def peer(self) -> str:
         return self._peer
@@ -126,7 +128,7 @@ class RaftWebSocket:
 
     async def write(self, message: bytes, /) -> None:
         if self._unfinished_write is not None:
-            await asyncio.wait([self._unfinished_write])
+            await self._write_has_finished.wait()
         await self._socket.send_bytes(message)
 
     @property
@@ -147,15 +149,20 @@ class RaftWebSocket:
             awaited = sending.send(None)
         except StopIteration:
             return
+        self._write_has_finished.clear()
         self._unfinished_write = asyncio.create_task(self._finish_write(continued(sending, awaited)))
+        self._unfinished_write.add_done_callback(self._forget_write)
 
     async def _finish_write(self, rest: Awaitable[None]) -> None:
         try:
             await rest
         except ConnectionError:  # the reader sees the end of the stream
             self._transport.abort()
-        finally:
-            self._unfinished_write = None
+
+    def _forget_write(self, task: asyncio.Task[None]) -> None:
+        self._unfinished_write = None
+        self._write_has_finished.set()
+        raise_failure(task)
 
     async def read(self) -> bytes | None:
         """The next message; None at the end. Raises WebSocketFailed if the peer has refused the stream."""

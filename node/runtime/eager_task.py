@@ -76,6 +76,7 @@ class OwnEagerTask:
 
 
 def raise_failure(task: asyncio.Task[None]) -> None:
+    """As the callback of a task that has ended, it takes an exception to the handler of the loop."""
     if not task.cancelled():
         task.result()
 
