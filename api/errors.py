@@ -87,7 +87,7 @@ class Reason(StrEnum):
     FILTER_INVALID = "FILTER_INVALID"
     """A filter is not valid JSON, has an unknown operator, or is too large; correct it as the message says."""
     INDEX_NEEDED = "INDEX_NEEDED"
-    """No index serves the filter or the order of a query; create the one with these `fields`, or allow a scan."""
+    """No index serves a filter, or a sort is beyond its `limit`; create one with these `fields`, or allow a scan."""
     CONSISTENCY_INVALID = "CONSISTENCY_INVALID"
     """The node does not know the consistency level of a read; ask for a linearizable or a stale read."""
     MESSAGE_TOO_LARGE = "MESSAGE_TOO_LARGE"
@@ -140,6 +140,8 @@ class Reason(StrEnum):
     """The patches of a request are too much for one partition, and this one changed nothing; send fewer at a time."""
     RECORD_NOT_AGGREGATABLE = "RECORD_NOT_AGGREGATABLE"
     """The record with `key` has a value that the aggregate can't use; convert it, filter it out, or skip it."""
+    RECORD_NOT_SORTABLE = "RECORD_NOT_SORTABLE"
+    """The record with `key` has a value in the order that no index could have; correct it, or filter it out."""
     TOO_MANY_GROUPS = "TOO_MANY_GROUPS"
     """The aggregate has more groups than `limit`; narrow its filter, group by less, or raise `groups_max`."""
     COMPACTED = "COMPACTED"
@@ -567,6 +569,7 @@ CLASS_BY_REASON: Mapping[str, type[RingholdError]] = {
     Reason.PATCHES_TOO_LARGE: InvalidRequest,
     Reason.NUMBER_OUT_OF_RANGE: Conflict,
     Reason.RECORD_NOT_AGGREGATABLE: Conflict,
+    Reason.RECORD_NOT_SORTABLE: Conflict,
     Reason.TOO_MANY_GROUPS: InvalidRequest,
     Reason.COMPACTED: Compacted,
     Reason.LOCK_LOST: Conflict,

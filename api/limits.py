@@ -76,6 +76,8 @@ class Limits:
     gathered_bytes_max: int = limit(64 * MIB)
     """Size of the records that the node has read for answers which are not complete yet: for pages, for batches, and
     for watchers that are behind. Further requests wait for a second, and are then refused as `OVERLOADED`."""
+    sort_examined_max: int = limit(20_000)
+    """Records that all nodes together examine for a query whose order no index gives. With more, it is refused."""
 
     def check_key(self, key: bytes) -> None:
         if not key:

@@ -707,6 +707,7 @@ class PlannedOptions(TypedDict, total=False):
     """The options of `Client.query` that a collection has, too."""
 
     limit: int | None
+    offset: int
     allow_scan: bool
     page_size: int
     page_token: str | None

@@ -148,6 +148,7 @@ class QueryExplanation:
 
     `index` is the one that `query` has chosen, and empty if it scans. If the branches of an `$or` have their own,
     `indexes` has all of them. `advice` may say how it could read less, and why it uses no index.
+    `sorted_by` is the order if the nodes have sorted, and `skipped` the number of matches before the offset.
     """
 
     fields: tuple[str, ...]
@@ -162,6 +163,8 @@ class QueryExplanation:
     index: str = ""
     advice: str = ""
     indexes: tuple[str, ...] = ()
+    sorted_by: tuple[str, ...] = ()
+    skipped: int = 0
 
 
 class RequestOutcome(Enum):

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ...api._internal.aggregates.aggregations import Aggregation
 from ...api._internal.filters.parsing import Filter
+from ...api._internal.indexes.index_fields import IndexField
 from ...api._internal.slicing import Sliced
 from ..storage.engine import KeyRange
 from ..storage.keyspace import (
@@ -146,6 +147,20 @@ class CountProgress(NamedTuple):
     prefix: bytes
 
 
+class Sorting(Struct, frozen=True):
+    """The matches get pairs of these fields, and come in their order (gateway/leader/sorting.py).
+
+    `descending` is the direction of the first field, and those at the `inverted` places have the other. The source
+    gives the direction of the page, which differs for a previous one.
+    """
+
+    fields: tuple[IndexField, ...]
+    inverted: frozenset[int]
+    descending: bool
+    examined_max: int
+    bounds: Bounds = Bounds(b"", b"")
+
+
 class Output(Struct, frozen=True):
     """What is returned of the matches: their pairs, also their records, their number, or an aggregate."""
 
@@ -157,6 +172,7 @@ class Output(Struct, frozen=True):
     """Makes a count by that many leading fields, by the WHOLE_VALUE, or in the order of keys by the WHOLE_PAIR."""
     progress: CountProgress | None = None
     aggregate: AggregateSpec | None = None
+    sorting: Sorting | None = None
 
 
 class PageLimits(Struct, frozen=True):
@@ -189,6 +205,16 @@ class QuerySpec(Struct, frozen=True):
 
     def with_result(self, **changes: object) -> "QuerySpec":
         return replace(self, result=replace(self.result, **changes))
+
+    @property
+    def page_bounds(self) -> Bounds:
+        """Those of the pairs in the answer. A sort reads its whole source for each page."""
+        return (self.result.sorting or self.source).bounds
+
+    def with_page_bounds(self, bounds: Bounds) -> "QuerySpec":
+        if (sorting := self.result.sorting) is None:
+            return self.with_source(bounds=bounds)
+        return self.with_result(sorting=replace(sorting, bounds=bounds))
 
     def parts(self) -> list["QuerySpec"]:
         """One query for each of the ranges that are within the bounds, in the order of the matches."""

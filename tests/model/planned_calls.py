@@ -2,12 +2,15 @@
 
 import json
 from dataclasses import dataclass
+from random import Random
 from typing import Any, Self
+
+from simulation.index_model import Definition
 
 from . import filters
 from .calls import Session
 from .query_calls import QuietQuery
-from .reference import Model, Refused, rank
+from .reference import Model, Refused, derived, rank
 from .worlds import PREFIXES, Palette, World
 
 INDEXED_CONDITIONS = (
@@ -72,16 +75,21 @@ class PlannedQuery(QuietQuery):
 
 @dataclass(frozen=True, repr=False)
 class OrderedQuery(QuietQuery):
-    """Several values of `u` in the order of `n`, which only an index on both gives."""
+    """Several values of `u` in the order of `n`, which an index on both gives, or else a sort."""
 
     values: tuple[str, ...]
     order: str
     size: int
+    offset: int = 0
+    is_mixed: bool = False
+    """Then `u` follows in the other direction."""
 
     @classmethod
     def draw(cls, palette: Palette) -> Self:
         dice = palette.dice
-        return cls(tuple(dice.few(("a", "ab", "b"), 1, 3)), dice.choice(("n", "-n")), dice.choice((1, 2, 20)))
+        drawn = tuple(dice.few(("a", "ab", "b"), 1, 3)), dice.choice(("n", "-n")), dice.choice((1, 2, 20))
+        own = Random(repr(drawn))  # so that recorded seeds keep their draws
+        return cls(*drawn, offset=own.choice((0, 0, 1, 2)), is_mixed=own.random() < 0.3)
 
     @property
     def filter(self) -> dict[str, Any]:
@@ -89,18 +97,21 @@ class OrderedQuery(QuietQuery):
 
     async def send(self, session: Session) -> Any:
         def query(**paging: Any) -> Any:
-            return session.client.query(self.filter, prefix="r/", order_by=self.order, **paging)
+            order = [self.order, *["u" if self.order == "-n" else "-u"] * self.is_mixed]
+            options = {"prefix": "r/", "order_by": order, "offset": self.offset, "allow_scan": True}
+            return session.client.query(self.filter, **options, **paging)
 
         return await read_pages(query, self.size)
 
     def expect(self, model: Model, world: World) -> Any:
-        names = [name for name, each in model.definitions.items() if each.fields == ("u", "n")]
-        if not names:
-            raise Refused("INDEX_NEEDED")
-        wanted = set(map(rank, self.values))
-        places = [(n, key) for (u, n), key in model.index(names[0]) if u in wanted and key.startswith(b"r/")]
-        keys = dict.fromkeys(key for _, key in sorted(places, reverse=self.order == "-n"))
-        return tuple((key, model.get(key)) for key in keys if filters.matches(self.filter, model.records[key].value))
+        wanted, places = set(map(rank, self.values)), []
+        for key, record in model.records.items():
+            if key.startswith(b"r/") and filters.matches(self.filter, record.value):
+                if (rows := derived(Definition(b"", ("u", "n")), key, record.value)) is None:
+                    raise Refused("RECORD_NOT_SORTABLE")
+                places += [(n, -sorted(wanted).index(u) * self.is_mixed, key) for u, n in rows if u in wanted]
+        keys = list(dict.fromkeys(key for *_, key in sorted(places, reverse=self.order == "-n")))
+        return tuple((key, model.get(key)) for key in keys[self.offset :])
 
 
 PLANNED_CALLS = (PlannedQuery, OrderedQuery)

@@ -212,7 +212,8 @@ async def test_a_refusal_and_a_scan_give_the_reason_why_an_index_is_not_used():
             ({"deep": 1}, None, "only the keys under 'u/1'"),
             ({"$or": [{"a": 1}, {"due": 1}]}, None, "the one on due has none. Index 'open' is partial"),
         ):
-            with pytest.raises(InvalidRequest, match=reason):
-                await keys_of(client.query(wanted, prefix="u/", order_by=order))
-            if order is None:
-                assert re.search(reason, (await client.query(wanted, prefix="u/", allow_scan=True).explain()).advice)
+            if order is None:  # else the nodes sort
+                with pytest.raises(InvalidRequest, match=reason):
+                    await keys_of(client.query(wanted, prefix="u/"))
+            how = await client.query(wanted, prefix="u/", order_by=order, allow_scan=True).explain()
+            assert re.search(reason, how.advice)

@@ -259,11 +259,11 @@ def test_what_is_no_filter_is_refused_as_without_a_model(wanted):
 
 @virtual_time
 async def test_the_indexes_of_a_model_serve_its_defaults_ranges_and_orders():
-    async with client_of() as client:
+    async with client_of(sort_examined_max=2) as client:
         orders = client.collection(Order, prefix="o/")
         with pytest.raises(InvalidRequest) as refused:
             await orders.query({"status": Status.PAID}).count()
-        assert "call ensure_indexes() first" in refused.value.__notes__[0]
+        assert "call ensure_indexes() first" in refused.value.message
         await orders.ensure_indexes()
         await client.set("o/old", '{"client": "ann", "address": {"city": "Ulm"}}')
         for number in range(1, 10):
@@ -286,7 +286,7 @@ async def test_the_indexes_of_a_model_serve_its_defaults_ranges_and_orders():
             await served(order_by="note")
         with pytest.raises(InvalidRequest) as refused:
             await served({"status": "paid"}, order_by="-created")
-        assert 'Index("by_status_created", "status", "created")' in refused.value.__notes__[0]
+        assert 'Index("by_status_created", "status", "created")' in refused.value.message
         assert (await anext(orders.query({"status": "new"}))).value.customer == "ann"
         view = client.namespace("o/").with_codec("json")
         with pytest.warns(UserWarning, match="numbers are stored as text"):

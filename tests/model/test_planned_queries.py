@@ -23,6 +23,7 @@ from ringhold.api._internal.indexes.index_values import UntypedText
 pytestmark = pytest.mark.filterwarnings("ignore:numbers are stored as text")
 
 KEYS = [f"{table}/{tag}{number}".encode() for table in "rs" for tag in ("", "{a}", "{b}") for number in range(7)]
+NO_ORDER = ("INDEX_NEEDED", "RECORD_NOT_SORTABLE")
 
 
 async def keys_of(results):
@@ -93,16 +94,18 @@ async def check_seed(seed, seen):
 
             try:
                 found = await keys_of(query())
-            except InvalidRequest as error:
+            except (InvalidRequest, Conflict) as error:
                 is_ambiguous = "in different ways" in error.message
-                assert field and (error.reason == "INDEX_NEEDED" or is_ambiguous)  # noqa: PT017, PT018
+                assert field and (error.reason in NO_ORDER or is_ambiguous)  # noqa: PT017, PT018
                 continue
             scanned = await keys_of(client.scan(prefix=prefix, filter=wanted))
             assert sorted(found) == [key for key in scanned if not tag or b"{a}" in key], (wanted, options)
             if not field:
                 assert await query().count() == len(found)
             explained = await query().explain()
-            if field and (used := definitions[int(explained.index[1:])]) is definition:
+            if explained.sorted_by:
+                seen["sorted"] += 1
+            elif field and explained.index and (used := definitions[int(explained.index[1:])]) is definition:
                 assert_sorted(found, replace(used, fields=(field,)), documents, descending=sign == "-")
             if len(found) > 1:
                 assert await by_pages(query, dice.choice((2, 5))) == (found, found)
@@ -121,7 +124,7 @@ def test_random_queries_give_what_a_scan_gives(seeds):
     seen = Counter()
     for seed in seeds:
         simulate(check_seed(seed, seen))
-    assert seen.keys() == {"scan", "index", "ordered"}
+    assert seen.keys() == {"scan", "index", "ordered", "sorted"}
 
 
 @pytest.mark.parametrize("limits", [{}, {"page_examined_max": 2, "page_bytes_max": 300}])
@@ -278,9 +281,10 @@ async def test_the_partial_index_of_a_model_serves_a_client_without_the_model():
 
 @virtual_time
 async def test_a_refusal_says_what_to_do():
-    async with client_of() as client:
+    async with client_of(sort_examined_max=1) as client:
         await client.create_index("old", prefix="u/", fields=["old"], rules=1)
         await client.create_index("by_age", prefix="u/", fields=["age"])
+        await store(client, {f"u/too many to sort/{number}": {"age": 1, "genre": "A"} for number in range(2)})
         await client.create_index("plain", prefix="u/", fields=["city", "total"])
         await client.create_index("converted", prefix="u/", fields=["city", "total:number"])
         await client.create_index("by_time", prefix="u/", fields=["seen:datetime"])
@@ -302,7 +306,6 @@ async def test_a_refusal_says_what_to_do():
             ({"age": 1}, {"prefix": ""}, "only the keys under 'u/': give that prefix"),
             ({"old": 1}, {}, "ringhold index rebuild"),
             ({"city": "A"}, {"order_by": "total"}, "name one: total or total:number"),
-            ({"age": 1}, {"order_by": ["age", "-city"]}, "both ascending and descending"),
             ({"age": 1}, {"order_by": "a..b"}, "in the order, the path"),
         ):
             with pytest.raises(InvalidRequest, match=message):

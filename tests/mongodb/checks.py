@@ -133,6 +133,22 @@ def test_orders(views, mongodb, random):
         assert [expected[each] for each in found] == list(expected.values()), (drawn, order_by)
 
 
+def test_sorts(views, mongodb, random):
+    """Without an index, in any directions, with an offset. MongoDB has another order of types, so none are mixed."""
+    fields = {"number": "", "text": "", "price": ":number", "time": ":datetime", "uuid": ":uuid", "inner.number": ""}
+    for _ in range(ORDERS):
+        drawn = any_filter(random, 1)
+        signs = {field: random.choice("+-") for field in random.sample(sorted(fields), random.randint(1, 3))}
+        offset, limit = random.choice((0, 1, 10)), random.choice((3, DOCUMENTS))
+        in_order = mongodb.read.find(as_bson(drawn)).sort([(field, int(f"{sign}1")) for field, sign in signs.items()])
+        values = {each["_id"]: [comparable(field_of(each, field)) for field in signs] for each in in_order}
+        order_by = [sign + field + fields[field] for field, sign in signs.items()]
+        options = {"order_by": order_by, "offset": offset, "limit": limit, "page_size": random.choice((20, 100))}
+        found = numbers_of(random.choice(views).query(drawn, allow_scan=True, **options))
+        assert len(set(found)) == len(found), (drawn, options)
+        assert [values[each] for each in found] == list(values.values())[offset:][:limit], (drawn, options)
+
+
 def field_of(document, path):
     for name in path.split("."):
         document = (document or {}).get(name)

@@ -232,6 +232,7 @@ class DocumentClient(WorkloadClient):
             (self._find, 16, "documents"),
             (self._find_together, 3, "joined_queries"),
             (self._query, 14, "planned_queries"),
+            (self._sorted_query, 8, "sorts"),
             (self._look_up, 12, "unique_indexes"),
             (self._count_by_value, 4, "plain_indexes"),
             (self._write_batch, 24, "batches"),
@@ -665,7 +666,14 @@ class DocumentClient(WorkloadClient):
         self._trace.count("joined equalities", any(each.was_joined for each in self._traffic.shapes.values()))
 
     async def _query(self) -> None:
+        await self._read_explained(PlannedQuery.draw(self._rng, TEXTS, self._address()))
+
+    async def _sorted_query(self) -> None:
         query = PlannedQuery.draw(self._rng, TEXTS, self._address())
+        order = self._rng.choice((("n", "-write"), ("-n", "write"), ("write",), ("-write", "-n")))
+        await self._read_explained(query._replace(order_by=order, offset=self._rng.choice((0, 0, 1, 3))))
+
+    async def _read_explained(self, query: PlannedQuery) -> None:
         pages, began, records = query.pages(self._rng.choice([4, 12, 200])), self._now, []
         while (request := pages.next_request()) is not None:
             matches = await self._outcome(b"query", self._core.query(request, self._settings.timeout_s, pages.accept))
@@ -679,6 +687,7 @@ class DocumentClient(WorkloadClient):
         is_lookup = pages.explanation.route == "CLAIM"
         self._report(query, query.problems(self._ledger, began, records, is_lookup=is_lookup))
         self._trace.count("found by a chosen index" if pages.explanation.index else "found by a scan", len(records))
+        self._trace.count("sorted by the nodes", len(records) * bool(pages.explanation.sorted_by))
 
     async def _criteria_page(self, request: queries_pb2.QueryRequest, accept: Callable[..., Any]) -> Any:
         """None after a failure. Without an explanation it is unknown which index may have been dropped."""

@@ -16,12 +16,13 @@ from .transaction_ledger import USER_PREFIX
 
 
 class PlannedQuery(NamedTuple):
-    """Without an order it may scan. Its filter matches no record of another workload."""
+    """It may scan. Its filter matches no record of another workload."""
 
     filter: dict[str, Any]
     prefix: bytes
-    order_by: str | None
+    order_by: tuple[str, ...] | None
     hash_tag: str | None
+    offset: int = 0
 
     @classmethod
     def draw(cls, rng: random.Random, texts: Sequence[str], address: str) -> Self:
@@ -29,7 +30,7 @@ class PlannedQuery(NamedTuple):
         start, end = sorted(rng.sample(texts, 2))
         own = {"write": {"$prefix": "#"}}
         if rng.random() < 0.2:
-            return cls({"city": some, **own}, b"order/", rng.choice(("n", "-n")), None)
+            return cls({"city": some, **own}, b"order/", (rng.choice(("n", "-n")),), None)
         if rng.random() < 0.2:
             return cls({"email": address, **own}, USER_PREFIX, None, None)
         paths = rng.sample(("city", "tags", "address.zip", "items.sku"), rng.choice((1, 1, 2)))
@@ -39,7 +40,8 @@ class PlannedQuery(NamedTuple):
 
     def pages(self, page_size: int, *, explain: bool = True) -> QueryPages:
         criteria = criteria_of(self.filter, self.prefix, self.hash_tag, allow_scan=True)
-        return QueryPages(query=query_request(criteria, self.order_by, None), page_size=page_size, explain=explain)
+        request = query_request(criteria, self.order_by, None)
+        return QueryPages(query=request, page_size=page_size, offset=self.offset, explain=explain)
 
     def selects(self, key: bytes, value: bytes | None) -> bool:
         has_tag = not self.hash_tag or f"{{{self.hash_tag}}}".encode() in key
@@ -63,14 +65,31 @@ class PlannedQuery(NamedTuple):
             if (record.value, record.version) not in states or not self.selects(record.key, record.value):
                 yield f"{record} is no match during the call"
         found = Counter(record.key for record in records)
+        missed = []
         for key in KEYS:
             states = ledger.records_since(key, began)
             # Through a claim, a query may see that a transaction has taken the value from a record that it has locked.
             may_leave = any(each.may_expire for each in states) or (is_lookup and ledger.is_write_locked(key))
             stays = len({each.value for each in states}) == 1 and not may_leave
             if stays and self.selects(key, states[0].value) and found[key] != 1:
+                missed.append((key, states[0].value))
+        for place, (key, value) in enumerate(missed):
+            is_skipped = place < self.offset and self._are_in_order([value, *(each.value for each in records[:1])])
+            if found[key] or not is_skipped:
                 yield f"{key!r} is found {found[key]} times"
-        if self.order_by:
-            numbers = [json.loads(record.value).get("n", 0) for record in records]
-            if numbers != sorted(numbers, reverse=self.order_by.startswith("-")):
-                yield f"the order is {numbers}"
+        if self.offset and records and self._was_quiet(ledger, began) and len(missed) != self.offset:
+            yield f"the offset has skipped {len(missed)}"
+        if not self._are_in_order([record.value for record in records]):
+            yield f"the order is {[record.value for record in records]}"
+
+    def _was_quiet(self, ledger: Ledger, began: float) -> bool:
+        """Whether no match can have changed. One that moves may be skipped twice, or be skipped and then found."""
+        histories = [ledger.records_since(key, began) for key in self.matching_keys(ledger, began)[1]]
+        return "email" not in self.filter and all(len(each) == 1 and not each[0].may_expire for each in histories)
+
+    def _are_in_order(self, values: Sequence[bytes]) -> bool:
+        documents = ordered = list(map(json.loads, values))
+        for text in reversed(self.order_by or ()):
+            name = text.lstrip("-")
+            ordered = sorted(ordered, key=lambda it, name=name: (name in it, it.get(name)), reverse=text != name)
+        return ordered == documents

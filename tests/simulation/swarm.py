@@ -16,7 +16,7 @@ from ringhold.api._internal.documents import json_texts
 from ringhold.api._internal.wire import commands
 from ringhold.node.backups import restoring
 from ringhold.node.gateway import batches, gateway, key_pages
-from ringhold.node.gateway.leader import kept_views, local_query, service
+from ringhold.node.gateway.leader import kept_views, local_query, service, sorting
 from ringhold.node.gateway.queries import counts
 from ringhold.node.gateway.routing import ordered_commands, router
 from ringhold.node.gateway.transactions import claims, coordinator, resolver, shared_claims
@@ -85,6 +85,7 @@ FEATURES: Mapping[str, Feature] = {
     # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
     "first_level": Feature(0.08),
     "joined_queries": Feature(0.4, needs=("documents",)),
+    "sorts": Feature(0.5, needs=("planned_queries",)),  # and offsets
 }
 """Each row comes after those that it names."""
 
@@ -206,6 +207,7 @@ LIMITS: Mapping[str, Limit] = {
     "count_pages": Limit(
         0.4, constants("SORTED_ENTRIES_MAX", 4, continued_counts), {"page_counted_max": 2, "page_examined_max": 2}
     ),
+    "sorted_chunks": Limit(0.6, constants("CHUNK_MATCHES_MAX", 2, sorting)),
     "kept_views": Limit(0.4, [*constants("KEPT_VIEWS_MAX", 0, kept_views), *constants("BEGINNINGS_MAX", 1, counts)]),
     "filter_work": Limit(
         0.5,

@@ -88,7 +88,7 @@ async def test_counts_and_walks_have_each_readable_record_once_although_it_moves
 async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records_of_others(monkeypatch):
     async with cluster(1) as made:
         node = made.node(0)
-        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_examined_max=3))
+        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_examined_max=3, sort_examined_max=3))
         query = with_encrypted_tokens(node.gateway.query, ClusterSecrets([b"secret"]))
 
         async def store(owner, count):
@@ -116,6 +116,11 @@ async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records
         assert alone == [(False, [b"ann/2", b"ann/1"], 0, 0), (False, [b"ann/0"], 0, 0), (True, [], 3, 0)]
         await store(b"bob", 40)
         assert await seen() == alone
+        sort = request({"tag": {"$in": ["a", "b"]}}, order_by=["secret", "-n"], offset=1, explain=True)
+        page = await query(sort, soon(node), ANN)
+        assert ([each.key for each in page.records], page.examined, page.skipped) == ([b"ann/1", b"ann/0"], 0, 1)
+        assert (page.explanation.nodes, page.next_page_token) == ([], b"")
+        assert b"private" not in page.SerializeToString()
         own = kv_pb2.GetByIndexRequest(index="shared", select={}, count_by_value=True, counted_prefix=b"ann/")
         page = await node.gateway.get_by_index(own, soon(node), ANN)
         assert ([each.count for each in page.value_counts], page.examined, page.next_page_token) == ([2, 1], 0, b"")

@@ -87,6 +87,9 @@ class Lookup(NamedTuple):
 class IndexPaths:
     """The paths of one definition, prepared for all records. `outermost` reads the record itself."""
 
+    keeps_nulls = False
+    """Whether a row without a first value counts, as it does for a sort."""
+
     def __init__(self, definition: IndexDefinition, outermost: MemberReader) -> None:
         self.definition = definition
         fields = definition.fields
@@ -141,7 +144,7 @@ class IndexPaths:
     def folding_work(self, text: bytes) -> int:
         return len(text) * FOLDING_WORK_FACTOR if self._folds and (b"\\" in text or not text.isascii()) else 0
 
-    def refusal(self, places: Iterable[int], problem: str) -> NotIndexable:
+    def refusal(self, places: Sequence[int], problem: str) -> NotIndexable:
         fields = ", ".join(repr(str(self.definition.fields[place])) for place in places)
         return NotIndexable(f"index {self.definition.name!r}, field {abbreviated(fields)}: {problem}")
 
@@ -211,7 +214,7 @@ class PathWalk:
                 encoded.add(text)
                 rows[self._row_at_end(text, places, depth)] = None
                 yield (len(text) + VALUE_WORK_BYTES) * len(places) + paths.folding_work(text)
-        if places[0] == 0:  # a row without a first value has no entry, so it must not count for a limit
+        if places[0] == 0 and not paths.keeps_nulls:  # such a row has no entry, so it must not count for a limit
             return [row for row in rows if row[0] is not None]
         return list(rows) or [(None,) * len(places)]
 

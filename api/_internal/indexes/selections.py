@@ -68,4 +68,4 @@ def has_shares(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest | queries_
         return not (request.allow_partial or request.hash_tag or request.count_by_value or request.explain)
     if isinstance(request, kv_pb2.ScanRequest):
         return not (request.allow_partial or request.HasField("segment"))
-    return not (request.criteria.hash_tag or request.explain or request.walk)
+    return not (request.criteria.hash_tag or request.explain or request.walk or request.offset)

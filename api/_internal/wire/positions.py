@@ -18,6 +18,12 @@ Natural: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 Choice: TypeAlias = Natural | Annotated[tuple[Natural, ...], msgspec.Meta(min_length=1, max_length=128)]
 """Identifies the index of a Query, or that of each branch of an `$or`. It is 0 for a scan."""
 
+SORT_LEVEL = 4
+"""From this feature level on every leader can sort, and every gateway heeds an offset."""
+
+OFFSET_MAX = 10_000
+"""The matches before an offset are read each time. Page tokens go further, at no cost."""
+
 POSITION_BYTES_MAX = 1024 * 1024
 """Room for an aggregate's longest key from each of 250 nodes. A larger position is not decoded (P8)."""
 
@@ -26,12 +32,15 @@ class Cursor(msgspec.Struct, array_like=True, frozen=True):
     """The position of a Query.
 
     `edge` is the index position at which the next page begins, and empty at the beginning of the query. For a count,
-    it holds the count's page token.
+    it holds the count's page token. `skip` is what is left of an offset. Only a sorted query has `read_by`: for each
+    field of its order, the index that it is read like.
     """
 
     choice: Choice | None = None
     edge: bytes = b""
     is_backward: bool = False
+    skip: Natural = 0
+    read_by: tuple[Natural, ...] = ()
 
 
 def choice_in(share: PageShare) -> Choice:
@@ -55,7 +64,7 @@ def criteria_checksum(
 
 
 def is_descending(request: QueryRequest) -> bool:
-    """All fields of an order have one direction."""
+    """The pairs of an order have the direction of its first field."""
     order = request.order_by
     return bool(order and order[0].startswith("-")) != request.reversed
 

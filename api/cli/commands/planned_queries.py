@@ -47,6 +47,7 @@ class QueryOutput(NamedTuple):
         list[str] | None, option("--order-by FIELD", "Sort by a field, such as `created` or `-created`. Repeatable.")
     ] = None
     limit: Limit = None
+    offset: Annotated[int | None, option("--offset N", "Skip this many matches, at most 10,000.", min=0)] = None
     page_token: PageToken = None
     fields: Annotated[list[str] | None, option("--field PATH", "Show only this field of the values. Repeatable.")] = (
         None
@@ -74,10 +75,12 @@ def query_records(
 ) -> None:
     """Find JSON records by a filter.
 
-    The cluster chooses a declared index. If none serves the filter or gives the order, the error says which to create.
+    The cluster chooses a declared index. The nodes sort if none gives the order. An error says which to create.
     """
     if count and (explain or any(shown)):
-        raise UsageError("--count can't be combined with --order-by, --limit, --page-token, --field or --explain")
+        raise UsageError(
+            "--count can't be combined with --order-by, --limit, --offset, --page-token, --field or --explain"
+        )
     if deleting.delete and (count or explain or stale or any(each is not None for each in shown)):
         raise UsageError("--delete goes only with --prefix, --hash-tag, --allow-scan, --dry-run and --yes")
     if deleting.delete and not wanted:
@@ -92,6 +95,7 @@ def query_records(
             **keys.arguments(),
             order_by=shown.order_by,
             limit=shown.limit,
+            offset=shown.offset or 0,
             page_token=shown.page_token,
             fields=shown.fields or None,
             consistency=consistency_of(stale),

@@ -256,6 +256,10 @@ def query_explanation_view(explained: "QueryExplanation", *, is_chosen: bool = F
         ("asked", f"{count_text(explained.partitions, 'partition')}, {count_text(explained.ranges, 'range')} in each"),
         ("matches", f"{explained.matches:,}"),
     ]
+    if explained.sorted_by:
+        rows.append(("sorted by", printable(", ".join(explained.sorted_by).encode())))
+    if explained.skipped:
+        rows.append(("skipped", f"{explained.skipped:,}"))
     if explained.nodes or explained.examined:
         rows.append(("examined", f"{explained.examined:,}"))
     if explained.nodes:

@@ -752,6 +752,7 @@ class AsyncClient:
         prefix: Text = b"",
         order_by: OrderBy | None = None,
         limit: int | None = None,
+        offset: int = 0,
         allow_scan: bool = False,
         hash_tag: Text | None = None,
         fields: Iterable[str] | None = None,
@@ -763,15 +764,18 @@ class AsyncClient:
         """Returns the records under `prefix` that match `filter`, each once. The cluster chooses a declared index.
 
         `order_by` is a field such as "name", "-created" for a descending order, or a list of these. Without it the
-        order depends on the index. If no index serves the filter or gives the order, the iterator raises InvalidRequest
-        (INDEX_NEEDED), which says what to create. With `allow_scan` and without an order, all records are read instead.
+        order depends on the index. If no index gives it, the nodes sort up to 20,000 records. Beyond that, or if no
+        index serves the filter, the iterator raises InvalidRequest (INDEX_NEEDED), which says what to create. With
+        `allow_scan`, such a filter reads all records instead. `offset` skips up to 10,000, unless a `page_token` has.
 
         The result can also count, patch, delete and aggregate the matches. See `find` for the other options.
         """
         queries = query_pages_module()
         self._connections.check_usable()
         request = queries.query_request(queries.criteria_of(filter, prefix, hash_tag, allow_scan), order_by, fields)
-        pages = queries.QueryPages(query=request, page_size=page_size, limit=limit, consistency=consistency)
+        pages = queries.QueryPages(
+            query=request, page_size=page_size, limit=limit, offset=offset, consistency=consistency
+        )
         timeout_s = self._core.call_timeout_s(timeout)
         results: AsyncQuery[Record] = AsyncQuery(
             pages=pages,

@@ -52,9 +52,9 @@ COMPARED_AS_STORED = "the index of this call compares what is stored, so it can 
 
 
 def _with_advice(error: InvalidRequest, selection: PlannedSelection) -> InvalidRequest:
-    if error.reason == Reason.INDEX_NEEDED:
-        error.add_note(selection.advice())
-    return error
+    if error.reason != Reason.INDEX_NEEDED:
+        return error
+    return InvalidRequest(error.reason, selection.in_own_terms(error.message), error.details)
 
 
 class AsyncCollectionIndexes:
@@ -201,6 +201,17 @@ class AsyncCollectionIndexes:
                 found += [(field, zone) for field, zone in pairs if field and zone and has_gaps(zone)]
         return [(field, zone) for field, zone in found if field.path in {each.path for each in times}]
 
+    async def has_unconverted(self, selection: PlannedSelection, timeout: Duration | None) -> bool:
+        """Whether an index that the model does not declare has a field of the order without its conversion."""
+        order = selection.order
+        if all(any(path in index.fields for index in self._indexes.values()) for path in order.paths):
+            return False  # the model's own indexes convert, and most queries need no listing
+        await self._with_recent(selection, timeout)
+        texts = {plain[1:] for plain, stored in zip(order.unconverted, order.stored, strict=True) if plain != stored}
+        return any(
+            not texts.isdisjoint(it.fields) for it in self._undeclared_among(self._client._recent_indexes.indexes)
+        )
+
     async def planned(
         self,
         selection: PlannedSelection,
@@ -310,10 +321,22 @@ class AsyncPlannedPages:
     async def fetch(self, send: Send, request: QueryRequest, accept: Callable[[Any], Any]) -> Any:
         selection = self._selection
 
+        def advised(page: Any, *merged: Any) -> Any:
+            if page.explanation.sorted_by and page.explanation.advice:
+                page.explanation.advice = selection.in_own_terms(page.explanation.advice)
+            return accept(page, *merged)
+
         async def with_filter(text: str) -> Any:
             sent = copy(request)
             sent.criteria.filter = text
-            page = await self._in_order(send, sent, accept)
+            if sent.order_by:
+                sent.sort_fields[:] = selection.order.sort_fields
+            try:
+                page = await self._in_order(send, sent, advised if sent.explain else accept)
+            except Conflict as error:
+                if error.reason != Reason.RECORD_NOT_SORTABLE:
+                    raise
+                raise selection.order.unsortable(bytes.fromhex(error.details["key"])) from error
             self._filter = text
             return page
 
@@ -330,16 +353,24 @@ class AsyncPlannedPages:
             return await send(request, accept)
         unconverted = copy(request)
         unconverted.order_by[:] = order.unconverted
+        unconverted.never_sort = True
         if self._is_unconverted:
             return await send(unconverted, accept)
+        by_index = copy(request)
+        # A program that has such an index would otherwise begin each call with a sort that is beyond the limit.
+        by_index.never_sort = not request.page_token and await self._indexes.has_unconverted(
+            self._selection, self._timeout
+        )
         try:
-            return await send(request, accept)
+            return await send(by_index, accept)
         except InvalidRequest as error:
             if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
                 raise
             try:
                 page = await send(unconverted, accept)
             except InvalidRequest:
+                if by_index.never_sort:
+                    return await send(request, accept)
                 raise error from None  # it proposes the better index
         self._is_unconverted = True
         order.warn_of_texts()

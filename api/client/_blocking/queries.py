@@ -64,7 +64,7 @@ class Query(Results[Item]):
         return self.first() is not None
 
     def count(self) -> int:
-        """Returns the number of all records that match, whatever the order, the limit and the page token.
+        """Returns the number of all records that match, whatever the order, limit, offset and page token.
 
         The nodes count them page by page, and send no records, unless a collection must test their objects.
         """

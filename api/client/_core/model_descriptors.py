@@ -115,6 +115,9 @@ class Step:
     has_value: bool = False
     """Whether each object of the model shows a value there that is in its record, or is the default."""
     is_position: bool = False
+    is_computed: bool = False
+    """Whether only the model's code knows the value of a record that lacks the name, as with a `default_factory`."""
+    is_optional: bool = True
 
     @property
     def has_default(self) -> bool:
@@ -254,6 +257,8 @@ class FieldDescriptor:
             default=default,
             is_default_certain=default is not Default.UNKNOWN and _is_compared_alike(constant_default(field), field),
             has_value=is_certain and kinds == allowed and (field.is_required or has_default),
+            is_computed=is_certain and default is Default.UNKNOWN and self._default(field) is not Default.NONE,
+            is_optional=kinds != allowed,
             sibling=escaped_name(required[0]) if required and is_certain else "",
             is_array=any(map(is_array, kinds)),
             is_single=not is_free and not any(is_array(each) or is_root_model(each) for each in kinds),
@@ -483,9 +488,13 @@ class FieldDescriptor:
             return bool(written)
         return all(isinstance(each, str) for each in written) and written == sorted(written)
 
+    @property
+    def has_computed_default(self) -> bool:
+        return any(step.is_computed for step in self.steps)
+
     def all_values(self) -> Written | None:
-        """Operators that each record of the model meets, with a value that an index has. None if there are none."""
-        if not all(step.has_value and step.is_single for step in self.steps):
+        """Operators that each record which the model writes meets, with a value that an index has. Or None."""
+        if not all(it.is_single and (it.has_value or (it.is_computed and not it.is_optional)) for it in self.steps):
             return None
         kinds = {int} if self.has_timestamps else self.classes
         if all(issubclass(each, str | date | UUID) for each in kinds):

@@ -1,36 +1,51 @@
-"""The order of a collection's query. An index gives it, so it is refused unless that has the order of the values."""
+"""The order of a collection's query. Nodes compare what is stored, so it is refused unless that keeps the order."""
 
+import json
 import re
+from collections.abc import Collection
 from contextlib import suppress
+from dataclasses import replace
 from datetime import datetime
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any
 
-from ...errors import format_key
+from ..._internal.indexes.conversions import Conversion
+from ..._internal.indexes.index_fields import IndexField
+from ...errors import InvalidRequest, Reason, format_key
 from ..operations import OrderBy
 from .hints import warn_program
 from .model_conditions import comparable, is_nan, shown_at
-from .model_descriptors import FieldDescriptor, Written, descriptor_of
+from .model_descriptors import PATHS_CACHED_MAX, Default, FieldDescriptor, Written, descriptor_of
 from .model_filters import Translation
-from .models import ModelMismatch
+from .model_indexes import CASELESS, is_number
+from .model_paths import with_substitutes
+from .models import ModelMismatch, path_choices
 from .query_pages import order_fields
 
 _ORDER_FIELD = re.compile(r"([-+]?)((?:[^:\\]|\\.)*)(.*)", re.DOTALL)
 
 
 class ModelOrder:
-    """`stored` is the order for the nodes, and `condition` what its index needs in the filter. Raises ModelMismatch."""
+    """`stored` is the order for the nodes, and `condition` what its index needs in the filter. Raises ModelMismatch.
 
-    def __init__(self, model: type, order_by: OrderBy | None) -> None:
+    The filter has conditions on the `narrowed` paths. `named` is the order as an `Index` has it.
+    """
+
+    def __init__(self, model: type, order_by: OrderBy | None, narrowed: Collection[str] = ()) -> None:
         texts = order_fields(order_by)
-        self.named = [each.lstrip("+-") for each in texts]
+        self.named: list[str] = []
+        self.sort_fields: list[str] = []
         self.paths: list[str] = []
         self.stored: list[str] = []
         self.unconverted: list[str] = []
         self._is_ordered_as_stored = True
         self._texts: list[FieldDescriptor] = []
         self.condition: Written = {}
-        self.is_descending = any(each.startswith("-") for each in texts)
+        self.condition_in_0_3: Written = {}
+        self._directions = [each.startswith("-") for each in texts]
+        self.is_descending = any(self._directions[:1])
+        self.is_mixed = len(set(self._directions)) > 1
         self.times: list[FieldDescriptor] = []
         self._checked: list[FieldDescriptor] = []
         self._last: list[tuple[bool, Any]] | None = None
@@ -46,6 +61,8 @@ class ModelOrder:
                 warn_program(f"{field.label} is ordered as its serializer writes it, which may not be its own order")
             conversion = f":{field.order_conversion}" if field.order_conversion and not options else ""
             self.paths.append(path)
+            self.named.append(path + CASELESS if options == CASELESS else path)
+            self.sort_fields.append(sort_field(model, field, options))
             self.times += [field] if datetime in field.kinds else []
             self.unconverted.append(f"{sign or '+'}{field.stored}{options}")
             self.stored.append(self.unconverted[-1] + conversion)
@@ -58,10 +75,9 @@ class ModelOrder:
             has_own_order = not (options or field.is_untyped or any(each.is_array for each in field.steps))
             if has_own_order and len(self._checked) == place:
                 self._checked.append(field)
-            is_first = any(each.fields[0].partition(":")[0] == path for each in getattr(model, "__indexes__", ()))
-            # Such an index lacks the records without a value, and the model has none of those.
-            if not place and is_first and (operators := field.all_values()):
-                self.condition = Translation(model).of_steps((), field.steps, operators)
+            if not place:
+                self.condition = condition_for_index(model, field, narrowed)
+                self.condition_in_0_3 = {} if field.has_computed_default else self.condition
 
     @property
     def may_be_unconverted(self) -> bool:
@@ -83,7 +99,70 @@ class ModelOrder:
         last = self._last
         self._last = place
         with suppress(TypeError):  # the members of a union are in the order that an index has for types
-            if last is not None and (last < place if self.is_descending else place < last):
-                problem = f"the index has {format_key(key)} or the record before it under another value"
+            if last is not None and self._precedes(place, last):
+                problem = f"the cluster has {format_key(key)} or the record before it under another value"
                 message = f"{problem} than the model shows, so it lacks the order by {', '.join(self.paths)}"
                 raise ModelMismatch(f"{message}: check() lists such records", self.paths[0], key)
+
+    def _precedes(self, place: list[tuple[bool, Any]], other: list[tuple[bool, Any]]) -> bool:
+        for own, its, is_descending in zip(place, other, self._directions, strict=False):
+            if own != its:
+                return its < own if is_descending else own < its
+        return False
+
+    def unsortable(self, key: bytes) -> ModelMismatch:
+        """For RECORD_NOT_SORTABLE."""
+        return ModelMismatch(
+            f"the nodes can't sort {format_key(key)} by {', '.join(self.paths)}: it lacks a field whose default only "
+            "the model knows, or has a value that no index could have. migrate() stores what the model shows",
+            self.paths[0],
+            key,
+        )
+
+
+def condition_for_index(model: type, field: FieldDescriptor, narrowed: Collection[str]) -> Written:
+    """An index that begins with the field lacks the records without a value, and the model writes none of those.
+
+    An older record may lack a field with a computed default. The condition leaves it out, so it is the last resort.
+    """
+    declared = [[it.partition(":")[0] for it in each.fields] for each in getattr(model, "__indexes__", ())]
+    if not any(paths[0] == field.path for paths in declared) or not (operators := field.all_values()):
+        return {}
+    before = [paths[: paths.index(field.path)] or [field.path] for paths in declared if field.path in paths]
+    if field.has_computed_default and any(all(path in narrowed for path in paths) for paths in before):
+        return {}
+    return Translation(model).of_steps((), field.steps, operators)
+
+
+@lru_cache(PATHS_CACHED_MAX)
+def sort_field(model: type, field: FieldDescriptor, options: str) -> str:
+    """How a sort reads the field: as an index of the model would, with defaults, earlier names and numbers as text."""
+    try:
+        read = IndexField.parse(field.stored + options)
+    except InvalidRequest as error:
+        raise InvalidRequest(Reason.QUERY_INVALID, f"in the order, {error.message}") from None
+    if not options:
+        has_texts = field.has_number_texts and all(map(is_number, field.kinds))
+        read = replace(read, conversion=Conversion.NUMBER if has_texts else field.order_conversion)
+    if read.conversion is Conversion.DATETIME and read.zone is None:  # any zone keeps times without one in order
+        read = read.with_zone(field.zone or "UTC")
+    if read.has_substitutes:
+        return str(read)
+    if not any(step.is_position for step in field.steps):
+        read = with_substitutes(read, [each[-1] for each in path_choices(model, field.path, field.names)], field.within)
+    return str(_refusing_unknown_defaults(read, field))
+
+
+def _refusing_unknown_defaults(read: IndexField, field: FieldDescriptor) -> IndexField:
+    """Such a default becomes an object, which no node sorts. Else the record would be taken for one with None (P21)."""
+    steps = list(read.steps)
+    refused: dict[str, Any] = {}
+    for depth in reversed(range(len(steps))):
+        step = field.steps[depth]
+        if steps[depth].default is None:
+            if step.is_computed or (step.has_default and step.default not in (Default.OF_FIELDS, [], {}, None)):
+                steps[depth] = replace(steps[depth], default=json.dumps(refused))
+            elif step.default is not Default.OF_FIELDS and any(each.default == "{}" for each in steps[depth + 1 :]):
+                steps[depth] = replace(steps[depth], default="null")
+        refused = {steps[depth].member_names[0]: refused}
+    return replace(read, steps=tuple(steps))

@@ -56,6 +56,8 @@ from .models import ModelMismatch
 LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 """pydantic passes the last three on from a validator."""
 
+_COMMAND = re.compile(r"\. To create an index: .*", re.DOTALL)
+
 NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", "$regex", COMPILED, *ORDERS})
 """The operators that an index can serve."""
 
@@ -377,7 +379,7 @@ class PlannedSelection:
         self._order_by = order_by
         self._model = model = keys.model
         self._given = written = checked_filter(given)
-        self.order = ModelOrder(model, order_by)
+        self.order = ModelOrder(model, order_by, set(_narrowed_paths(written)) if order_by else ())
         self.prefix = keys.indexed_prefix
         if isinstance(keys, ShardedKeys):
             ObjectTests(model).of_filter(written)  # the shard key takes only checked values
@@ -426,8 +428,13 @@ class PlannedSelection:
 
     def earlier_criteria(self) -> dict[str, Any]:
         """Those of version 0.3.0, to which its page tokens belong."""
-        text = earlier_filter(self._model, self._given, self.order.condition)
+        text = earlier_filter(self._model, self._given, self.order.condition_in_0_3)
         return self.criteria() | {"order_by": self.order.unconverted} | ({"filter": text} if text else {})
+
+    def in_own_terms(self, message: str) -> str:
+        """What a node says of a missing index, with the advice for a model in place of its commands."""
+        reason = _COMMAND.sub("", message).replace("run `ringhold index rebuild`", "call rebuild_indexes()")
+        return f"{reason}. {self.advice()}"
 
     def advice(self) -> str:
         """What to do in the terms of the model if no index serves."""
@@ -436,7 +443,7 @@ class PlannedSelection:
             return f"No index serves a condition that only the client can test: {self.filter.unsent[0]}."
         ranges = [name for name, each in self._given.items() if has_operators(each) and ORDERS.keys() & set(each)]
         equal = [path for path, value in selected_values(self._given) if value is not None and not path.startswith("$")]
-        last = self.order.named or ranges[:1]
+        last = ([] if self.order.is_mixed else self.order.named) or ranges[:1]
         fields = (*[path for path in dict.fromkeys(equal) if path not in last][: FIELDS_MAX - len(last)], *last)
         if not fields or any(each.fields == fields for each in getattr(model, "__indexes__", ())):
             return f"If {model.__name__} declares an index for this query, call ensure_indexes() first."

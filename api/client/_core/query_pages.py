@@ -6,16 +6,16 @@ from typing import Any, cast
 
 from xxhash import xxh32_digest
 
-from ..._internal.arguments import Text, check_bool, check_str, to_bytes, wrong_type
+from ..._internal.arguments import Text, check_bool, check_int, check_str, to_bytes, wrong_type
 from ..._internal.filters.parsing import filter_text, parse_filter
-from ..._internal.wire.positions import is_descending
+from ..._internal.wire.positions import OFFSET_MAX, SORT_LEVEL, is_descending
 from ..._internal.wire.stored_rows import STORED_FORMAT
-from ...errors import InvalidRequest, Reason
+from ...errors import InvalidRequest, Reason, error_for
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..operations import Filter, OrderBy
 from ..results import QueryExplanation
 from . import wire
-from .pages import Pages
+from .pages import Pages, encode_token
 
 
 def criteria_of(
@@ -57,9 +57,14 @@ class QueryPages(Pages):
     _is_start_exact = True
     _asks_for_one = False
 
-    def __init__(self, *, query: queries_pb2.QueryRequest, **options: Any) -> None:
+    def __init__(self, *, query: queries_pb2.QueryRequest, offset: int = 0, **options: Any) -> None:
+        if not 0 <= check_int("offset", offset) <= OFFSET_MAX:
+            message = f"offset is {offset}, it must be from 0 to {OFFSET_MAX:,}: go further with page tokens"
+            raise InvalidRequest(Reason.QUERY_INVALID, message)
         self.request = query
-        self._options = options
+        self._options = {**options, "offset": offset}
+        self._skip = offset
+        """What is left of the offset, unless a node's token has that."""
         super().__init__(query=query, **options)
         self.explanation: QueryExplanation | None = None
         """Of all pages so far, if the request has `explain`."""
@@ -70,7 +75,13 @@ class QueryPages(Pages):
 
     @property
     def offset(self) -> int:
-        return self._options.get("offset") or 0
+        return cast("int", self._options["offset"])
+
+    def begin(self, token: str | None, key_prefix: bytes = b"") -> None:
+        super().begin(token, key_prefix)
+        if self._has_previous or self._earlier is not None:  # the token has a position, which is after the offset
+            self._skip = 0
+        self._has_previous |= bool(self._skip)
 
     def restarted(self, request: queries_pb2.QueryRequest) -> "QueryPages":
         """The pages of the same query from its beginning."""
@@ -81,11 +92,31 @@ class QueryPages(Pages):
         self._asks_for_one = True
 
     def next_request(self) -> Any:
-        request = super().next_request()
-        if self._asks_for_one and request is not None:
-            self._asks_for_one = False
+        """The nodes skip the offset, unless only the client knows which records match."""
+        if (request := super().next_request()) is None:
+            return None
+        request.offset = self._skip if self.keeps is None else 0
+        if self._skip and self.keeps is not None:
+            request.limit = self._page_size
+        elif self._asks_for_one:
             request.limit = 1
+        self._asks_for_one = False
         return request
+
+    def token_after_page(self) -> str | None:
+        """While the client skips, no position stands for what is left of the offset, so the query begins again."""
+        if self._skip and not self._has_ended:
+            return encode_token(self._checksum(), b"", None)
+        return super().token_after_page()
+
+    def _wanted(self, items: list[Any]) -> list[Any]:
+        items = super()._wanted(items)
+        if not (skipped := min(self._skip, len(items))):
+            return items
+        self._skip -= skipped
+        if (how := self.explanation) is not None:
+            self.explanation = replace(how, matches=how.matches - skipped, skipped=how.skipped + skipped)
+        return items[skipped:]
 
     def explaining(self, request: queries_pb2.QueryRequest) -> "QueryPages":
         """The pages of the same query from its beginning, which end with the limit or else with one page's size."""
@@ -98,6 +129,11 @@ class QueryPages(Pages):
         return "a query"
 
     def _items_in(self, page: Any, merged: Sequence[tuple[bytes, bytes]] | None) -> list[Any]:
+        if self.request.offset:
+            if not page.HasField("skipped"):
+                message = f"an offset needs feature level {SORT_LEVEL}, and a node of an earlier release has answered"
+                raise error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(SORT_LEVEL)})
+            self._skip = 0
         items = super()._items_in(page, merged)
         # The token of the first page lacks the index. A position in it would be read in another one, if that is new.
         self._query.page_token = self._query.page_token or page.first_page_token
@@ -125,6 +161,7 @@ def added(earlier: QueryExplanation, later: QueryExplanation) -> QueryExplanatio
         earlier,
         matches=earlier.matches + later.matches,
         examined=earlier.examined + later.examined,
+        skipped=earlier.skipped + later.skipped,
         nodes=earlier.nodes + later.nodes,
         gather_ms=earlier.gather_ms + later.gather_ms,
         merge_ms=earlier.merge_ms + later.merge_ms,

@@ -38,6 +38,7 @@ from .kept_views import KeptViews
 from .narrowing import narrowed
 from .page_warming import PageWarming
 from .passes import Passes
+from .sorting import sorted_query
 
 Result = TypeVar("Result")
 
@@ -326,7 +327,8 @@ class LocalQueries:
                 check_catalogs(view, viewed, spec)
             if groups:
                 pause: Callable[[], Awaitable[None]]
-                pause = next_slice if spec.test.filter is None and spec.result.aggregate is None else next_idle_slice
+                is_light = spec.test.filter is None and spec.result.aggregate is None and spec.result.sorting is None
+                pause = next_slice if is_light else next_idle_slice
                 if spec.test.once or (spec.test.filter is not None and spec.source.before_keys is None):
                     spec = await with_pauses(narrowed(spec, next(iter(viewed.outlines)), viewed.array_fields))
                 if self._groups.page_warming.needs_keys():
@@ -394,6 +396,8 @@ def steps_of(
         now = asyncio.get_running_loop().time
         ends_at = now() + min(AGGREGATE_S_MAX, (until - now()) / 2)
         return aggregate_in_slices(view, groups, spec, times, lambda: now() >= ends_at)
+    if spec.result.sorting is not None:
+        return sorted_query(lambda some, part: steps_of(view, some, part, times, until), groups, spec)
     if spec.result.count_only and spec.source.index:
         return count_index(view, groups, spec, times)
     if spec.test.filter is not None:

@@ -8,6 +8,7 @@ from typing import Any, TypeAlias
 from ....api._internal.aggregates.aggregations import decode_aggregation
 from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
+from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.values.paths import PATH_BYTES_MAX
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api.errors import RingholdError
@@ -49,7 +50,16 @@ from ...statemachine.operations import (
 from ...statemachine.patches import check_requested, decode_edited, decode_filtered, decode_relation
 from ...statemachine.projection import PATHS_MAX
 from ...statemachine.queries import FILTERS_MAX, LISTED_RANGES_MAX
-from ...statemachine.query_spec import AggregateSpec, CountProgress, Output, PageLimits, QuerySpec, RecordTest, Source
+from ...statemachine.query_spec import (
+    AggregateSpec,
+    CountProgress,
+    Output,
+    PageLimits,
+    QuerySpec,
+    RecordTest,
+    Sorting,
+    Source,
+)
 from ...statemachine.united_indexes import united_ranges
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
@@ -290,8 +300,20 @@ def query_spec(request: QueryRequest) -> QuerySpec:
             progress=count_progress(request) if request.count_mark else None,
             fields=tuple(request.fields),
             aggregate=aggregate_spec(request) if request.HasField("aggregate") else None,
+            sorting=sorting_of(request) if request.HasField("sort") else None,
         ),
     )
+
+
+def sorting_of(request: QueryRequest) -> Sorting:
+    """Raises RingholdError for a sort that no gateway sends."""
+    sent = request.sort
+    if request.count_only or request.HasField("aggregate") or not len(sent.inverted) < len(sent.fields) <= FIELDS_MAX:
+        raise RingholdError("UNKNOWN_REQUEST", "the sort has no order, or options of another query")
+    if any(place >= len(sent.fields) for place in sent.inverted):
+        raise RingholdError("UNKNOWN_REQUEST", "the sort inverts a field that it lacks")
+    fields = tuple(map(IndexField.parse, sent.fields))
+    return Sorting(fields, frozenset(sent.inverted), sent.descending, sent.examined_max, Bounds(sent.start, sent.end))
 
 
 def count_progress(request: QueryRequest) -> CountProgress:

@@ -229,6 +229,11 @@ class PageQuestion(Question):
             query.merged_fields = spec.source.merged_fields
         if spec.source.outdated_from:
             query.outdated_from = spec.source.outdated_from
+        if (sorting := spec.result.sorting) is not None:
+            query.sort.fields.extend(map(str, sorting.fields))
+            query.sort.inverted.extend(sorted(sorting.inverted))
+            query.sort.descending, query.sort.examined_max = sorting.descending, sorting.examined_max
+            query.sort.start, query.sort.end = sorting.bounds
         if spec.result.progress is not None:
             query.count_mark, query.count_last, query.count_prefix = spec.result.progress
         if (aggregate := spec.result.aggregate) is not None:

@@ -6,6 +6,7 @@ call pays for that while nothing changes. See docs/internals/pages.md.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from copy import copy
 from functools import partial
 from typing import NamedTuple
 
@@ -18,6 +19,7 @@ from ....api._internal.wire import positions
 from ....api._internal.wire.filtered import FILTERS_LEVEL
 from ....api._internal.wire.hash_tags import tag_of, tagged_key
 from ....api._internal.wire.page_token import invalid_token
+from ....api._internal.wire.positions import SORT_LEVEL
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
@@ -46,6 +48,7 @@ from .index_choice import NO_ORDER, Access, Order, Ranking
 from .index_unions import branches_of, has_branches, united_part
 from .plans import EDGE_BYTES_MAX, KnownCatalog, KnownIndex, Plan, Probe, assumed_ids, not_ready
 from .selections import invalid
+from .sort_plans import PlannedSort, SortOptions, before_sorts, is_for_lack_of_index, planned_sort, without_source
 from .visible_matches import bounds_of_keys
 
 SCAN = 0
@@ -71,6 +74,7 @@ class QueryPlan(NamedTuple):
     choice: positions.Choice
     hides_keys: bool
     why_no_index: Callable[[], Sliced[str]] | None = None
+    sort: PlannedSort | None = None
 
 
 class Wanted(NamedTuple):
@@ -134,6 +138,8 @@ class Preferences(NamedTuple):
     """That of an earlier plan to keep."""
     reading: Reading | None = None
     """It has the consistency, which the planner raises if replicas disagree."""
+    sort: SortOptions | None = None
+    """Without them, the query fails if no index gives the order."""
 
 
 NO_PREFERENCES = Preferences()
@@ -152,7 +158,8 @@ class CriteriaPlanning:
         preferences: Preferences,
     ) -> None:
         check_criteria(criteria, topology, limits)
-        order, choice, reading = preferences
+        order, choice, reading, self._sort = preferences
+        self._feature_level = topology.feature_level
         has_unions = topology.feature_level >= UNIONS_LEVEL
         self._wanted = Wanted(criteria, parse_filter(criteria.filter or "{}"), order, choice, user, has_unions)
         self._reading = reading or Reading()
@@ -167,11 +174,34 @@ class CriteriaPlanning:
     async def plan(self, catalog: KnownCatalog) -> QueryPlan:
         wanted = self._wanted
         self._version = catalog.version
+        sort = None
         self._chosen = chosen = await with_pauses(choose(wanted, catalog, {**catalog.failed, **self._unready}))
+        if self._sort is not None and (self._sort.read_by or is_for_lack_of_index(chosen)):
+            wanted, sort = await with_pauses(self._choose_to_sort(self._sort, catalog))
+            chosen = self._chosen
         if isinstance(chosen, RingholdError):
             raise chosen
         is_settled = self._is_catalog_current or wanted.choice is not None
-        return self._plan(wanted, chosen, catalog, 0 if is_settled else catalog.version + 1)
+        planned = self._plan(wanted, chosen, catalog, 0 if is_settled else catalog.version + 1)
+        return planned if sort is None else planned._replace(sort=sort)
+
+    def _choose_to_sort(self, options: SortOptions, catalog: KnownCatalog) -> Sliced[tuple[Wanted, PlannedSort | None]]:
+        """Chooses the source of a sort. Without a filter that may be a scan, because the sort has a limit."""
+        wanted, refusal, unready = self._wanted, self._chosen, {**catalog.failed, **self._unready}
+        if options.read_by:  # the token has chosen the source, so it has kept the indexes of the order out
+            refusal = yield from choose(wanted._replace(choice=None), catalog, unready)
+        elif self._feature_level < SORT_LEVEL and isinstance(refusal, RingholdError):
+            self._chosen = before_sorts(refusal)
+            return wanted, None
+        criteria = copy(wanted.criteria)
+        criteria.allow_scan |= wanted.filter.is_empty
+        unordered = wanted._replace(criteria=criteria, order=Order(descending=wanted.order.descending))
+        source = yield from choose(unordered, catalog, unready)
+        self._chosen = source
+        if isinstance(source, RingholdError) and not wanted.order.inverted:
+            self._chosen = without_source(refusal, source)
+        covering = list(filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(criteria.prefix)))
+        return unordered, planned_sort(wanted.order, options, covering, self._limits, refusal)
 
     def probe_for(self, error: RingholdError) -> Probe | None:
         if error is not self._chosen or self._is_catalog_current:

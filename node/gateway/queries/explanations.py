@@ -1,7 +1,7 @@
 """Tells a caller how its page was found."""
 
 from ....api._internal.indexes.time_zones import abbreviated
-from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
 from ...runtime.slices import with_pauses
 from .coverage import GatheredPage
@@ -9,6 +9,7 @@ from .criteria_plans import QueryPlan
 from .field_bounds import Scope
 from .index_advice import advice_on
 from .selected import Selection
+from .sort_plans import PlannedSort
 
 
 def explained(selection: Selection) -> kv_pb2.QueryExplanation:
@@ -28,6 +29,20 @@ async def explain_choice(explanation: kv_pb2.QueryExplanation, planned: QueryPla
     if planned.access is not None and not is_narrowed:
         advice.append(advice_on(planned.access, Scope().within(planned.filter.root)))
     explanation.advice = abbreviated(". ".join(filter(None, advice)))
+
+
+def explain_sort(response: queries_pb2.QueryResponse, sort: PlannedSort | None) -> None:
+    """And the offset. The index that would give the order also finds the records, so its advice replaces any other."""
+    explanation = response.explanation
+    explanation.skipped = response.skipped
+    if sort is None:
+        return
+    sorting = sort.sorting
+    for place, field in enumerate(sorting.fields):
+        sign = "-" if sorting.descending != (place in sorting.inverted) else ""
+        explanation.sorted_by.append(sign + abbreviated(str(field)))
+    if sort.refusal is not None:
+        explanation.advice = f"a sort examines at most {sorting.examined_max:,} records: {sort.refusal.message}"
 
 
 def explain_gathering(

@@ -44,9 +44,13 @@ class Order(NamedTuple):
 
     fields: tuple[IndexField, ...] = ()
     descending: bool = False
+    inverted: frozenset[int] = frozenset()
+    """The places of the fields that run against the first. No index gives such an order."""
 
     def place_in(self, definition: IndexDefinition) -> int | None:
         """The number of fields that an index has before those of the order. None if it lacks them."""
+        if self.inverted:
+            return None
         for place in range(len(definition.fields) - len(self.fields) + 1):
             if all(map(is_sorted_by, self.fields, definition.fields[place:])):
                 return place
@@ -64,9 +68,7 @@ def parse_order(texts: Sequence[str]) -> Order:
     """
     if len(texts) > FIELDS_MAX:
         raise invalid(f"an order has at most {FIELDS_MAX} fields, as an index has")
-    directions = {text.startswith("-") for text in texts}
-    if len(directions) > 1:
-        raise invalid("no index gives an order that is both ascending and descending: put - before all fields or none")
+    directions = [text.startswith("-") for text in texts]
     try:
         fields = tuple(IndexField.parse(text[1:] if text.startswith(("-", "+")) else text) for text in texts)
         for field in fields:
@@ -75,7 +77,8 @@ def parse_order(texts: Sequence[str]) -> Order:
         raise invalid(f"in the order, {error.message}") from None
     if len(set(fields)) < len(fields):
         raise invalid("the order has a field twice")
-    return Order(fields, descending=True in directions)
+    inverted = frozenset(place for place, each in enumerate(directions) if each != directions[0])
+    return Order(fields, descending=any(directions[:1]), inverted=inverted)
 
 
 def own_path(field: IndexField) -> Path:

@@ -13,6 +13,7 @@ from ...statemachine.query_spec import QuerySpec
 from ...storage.keyspace import bounds_after
 from ..leader.local_claims import LocalClaims
 from ..leader.local_query import max_behind_ms
+from ..leader.sorting import too_many_to_sort
 from .counts import count_page, visible_count
 from .coverage import Coverage, GatheredPage
 from .explanations import explain_gathering, explained
@@ -36,6 +37,8 @@ class Pipeline:
 
     async def page(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
         """The first matches of `spec`, which is that of the selection from a position on."""
+        if spec.result.sorting is not None:
+            return await self._sorted(selection, spec, asking, spec.result.sorting.examined_max)
         values = unique_values(selection, asking) if selection.claim_names else ()
         if asking.shares:
             # The partitions answer at different moments, so they could all lack a unique value that moves.
@@ -114,6 +117,21 @@ class Pipeline:
             if asking.sees_all:
                 explain_gathering(found.explanation, gathered, asking.topology, gathered_at - began_at)
                 found.explanation.merge_ms = 1000 * (now() - gathered_at)
+        return found
+
+    async def _sorted(self, selection: Selection, spec: QuerySpec, asking: Asking, examined_max: int) -> Found:
+        """The limit is on all nodes together, so that a query that works does not fail when one of them is lost.
+
+        Only a gateway has that sum, so there are no shares. Leaders sort only visible keys, which end no page early.
+        """
+        if asking.shares:
+            return Found(share=NO_SHARE)
+        found = await self._merged(selection, spec, asking)
+        if found.examined > examined_max:
+            raise too_many_to_sort(examined_max)
+        if selection.hides_keys:
+            found.examined = 0
+        self.routes.add_read(has_tag=selection.has_tag)
         return found
 
     async def _visible(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:

@@ -17,6 +17,7 @@ from ....api._internal.values.paths import path_text
 from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import Match
 from ....api._internal.wire.positions import (
+    SORT_LEVEL,
     Choice,
     Cursor,
     criteria_checksum,
@@ -25,32 +26,38 @@ from ....api._internal.wire.positions import (
     set_choice,
     token_of,
 )
+from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
 from ...statemachine.encoding import decode_row
+from ...statemachine.levels import not_enabled
 from ...statemachine.projection import PATHS_MAX
-from ...statemachine.query_spec import Output, QuerySpec
+from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, Bounds, bounds_from
 from ..records import fill_record, is_stale
 from .counts import can_move, counts_pages
 from .coverage import Reading
 from .criteria_plans import Preferences, QueryPlan
-from .explanations import explain_choice
+from .explanations import explain_choice, explain_sort
 from .index_choice import NO_ORDER, Order, own_path, parse_order
 from .joins import may_be_joined
 from .key_walk import is_walk
+from .offsets import Skipped, check_offset, page_after
 from .pipeline import Pipeline
 from .planner import Planner
 from .plans import Plan
 from .responses import describe, fill_messages, fill_stored
 from .selected import Asking, Found, Selection, by_criteria, has_claims, page_limit, plan_checksum
 from .selections import check_paths, invalid
+from .shares import NO_SHARE
+from .sort_plans import PlannedSort, SortOptions
+from .visible_matches import skipping_until
 
 
 def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> None:
     """Refuses a list that is too long, without looping over it."""
-    if len(request.order_by) > FIELDS_MAX:
+    if max(len(request.order_by), len(request.sort_fields)) > FIELDS_MAX:
         raise invalid(f"an order has at most {FIELDS_MAX} fields, as an index has")
     if len(request.fields) > PATHS_MAX:
         raise invalid(f"a query chooses at most {PATHS_MAX} fields, this one has {len(request.fields)}")
@@ -58,7 +65,17 @@ def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> Non
 
 def checksum_of(request: queries_pb2.QueryRequest, order: Order) -> bytes:
     text, fields = parse_filter(request.criteria.filter or "{}").text, [str(each).encode() for each in order.fields]
+    fields = [b"-" + each if place in order.inverted else each for place, each in enumerate(fields)]
     return criteria_checksum(request, text, fields, descending=order.descending)
+
+
+def sort_options(request: queries_pb2.QueryRequest, cursor: Cursor) -> SortOptions | None:
+    """None if the query must not be sorted, as when it has begun by an index. Raises InvalidRequest."""
+    if not request.order_by or request.never_sort or (cursor.choice is not None and not cursor.read_by):
+        return None
+    if request.sort_fields and len(request.sort_fields) != len(request.order_by):
+        raise invalid("`sort_fields` has one item for each of `order_by`")
+    return SortOptions(cursor.read_by, [parse_order([f"+{each}"]).fields[0] for each in request.sort_fields])
 
 
 def from_edge(bounds: Bounds, edge: bytes, *, descending: bool) -> Bounds:
@@ -103,12 +120,20 @@ class QueryPages:
         order = parse_order(request.order_by) if request.order_by else NO_ORDER
         if request.count_only and (order.fields or request.fields or request.start_at or request.reversed):
             raise invalid("a count has no order and no fields")
+        if request.count_only and request.offset:
+            raise invalid("a count has no offset")
         checksum = checksum_of(request, order)
         cursor = position_in(request.page_token, checksum, Cursor) if request.page_token else Cursor()
+        if request.offset or cursor.skip:
+            check_offset(max(request.offset, cursor.skip), topology.feature_level)
+            skip = cursor.skip if request.page_token else request.offset
+            cursor = replace(cursor, skip=0 if request.start_at else skip)  # that pair comes after the skipped ones
+        if (cursor.read_by or order.inverted) and topology.feature_level < SORT_LEVEL:
+            raise not_enabled(SORT_LEVEL, topology.feature_level)
         if request.shares and cursor.is_backward:
             raise invalid("there are no shares of a previous page: ask without `shares`")
         answer = partial(self._answer, QueryCall(request, asking, cursor, checksum))
-        preferences = Preferences(order, cursor.choice, reading)
+        preferences = Preferences(order, cursor.choice, reading, sort_options(request, cursor))
         return await self._planner.run_criteria(
             request.criteria, topology, deadline, user, answer, preferences=preferences
         )
@@ -126,6 +151,10 @@ class QueryPages:
         request, plan, access = call.request, planned.plan, planned.access
         response = queries_pb2.QueryResponse()
         selection = by_criteria(request.criteria, planned)
+        sort = planned.sort
+        first = Cursor(planned.choice, read_by=sort.read_by if sort else ())
+        if access is not None and access.definition.unique and access.whole_value is not None:
+            sort = None  # one record is in any order, and only its claim finds a value that moves (P19)
         if access is not None and has_claims(plan, call.asking.topology) and access.has_whole_values:
             selection = replace(selection, claim_names=[plan.index_name])
             is_first_page = not (call.cursor.edge or request.start_at)
@@ -136,16 +165,19 @@ class QueryPages:
                 response.claims.MergeFrom(
                     kv_pb2.IndexClaims(name=plan.spec.source.index, fields=len(paths), paths=paths)
                 )
-        fill = self._count if request.count_only else self._records
-        found = await fill(call, selection, planned.choice, response)
+        if request.count_only:
+            found = await self._count(call, selection, planned.choice, response)
+        else:
+            found = await self._records(call, selection, first, sort, response)
         if request.shares:
             set_choice(response.share, planned.choice)
         if request.stored_format:
-            response.first_page_token = token_of(Cursor(planned.choice), call.checksum)
+            response.first_page_token = token_of(first, call.checksum)
         if may_be_joined(selection, call.asking):
             response.join_offer = msgspec.msgpack.encode(Cursor(planned.choice))
         if request.explain:
             await explain_choice(response.explanation, planned, is_narrowed=found.is_narrowed)
+            explain_sort(response, sort)
         return response
 
     async def _count(
@@ -168,20 +200,39 @@ class QueryPages:
         return found
 
     async def _records(
-        self, call: QueryCall, selection: Selection, choice: Choice, response: queries_pb2.QueryResponse
+        self,
+        call: QueryCall,
+        selection: Selection,
+        first: Cursor,
+        sort: PlannedSort | None,
+        response: queries_pb2.QueryResponse,
     ) -> Found:
+        """`first` is the position of the query's first page."""
         cursor, plan = call.cursor, selection.plan
-        spec = self._spec_of(call, plan)
-        found = await self._pipeline.page(selection, spec, call.asking)
+        spec = self._spec_of(call, plan, sort and sort.sorting)
+        try:
+            found, began_at, skip = await self._page(call, selection, spec)
+        except InvalidRequest as error:
+            if sort is None or error.reason != Reason.INDEX_NEEDED:
+                raise
+            raise sort.with_remedy(error) from None
         describe(response, found, plan, call.asking.topology, call.checksum)
-        if found.page.more or cursor.edge:
+        if cursor.skip:
+            response.skipped = cursor.skip - skip
+        if (began_at := began_at or cursor.edge) or found.page.more:
             edge = edge_after(found.page, descending=spec.source.descending)
-            onward = edge and token_of(Cursor(choice, edge, cursor.is_backward), call.checksum)
-            back = cursor.edge and token_of(Cursor(choice, cursor.edge, not cursor.is_backward), call.checksum)
+            onward = edge and token_of(
+                replace(first, edge=edge, is_backward=cursor.is_backward, skip=skip), call.checksum
+            )
+            back = began_at and token_of(
+                replace(first, edge=began_at, is_backward=not cursor.is_backward), call.checksum
+            )
             response.next_page_token = back if cursor.is_backward else onward
             response.previous_page_token = onward if cursor.is_backward else back
         matches = found.page.matches[::-1] if cursor.is_backward else found.page.matches
-        if not spec.source.index:  # so that a client needs not know the plan, a key counts as a pair without a value
+        if not (
+            spec.source.index or sort
+        ):  # so that a client needs not know the plan, a key counts as a pair without a value
             matches = [(END + key, row) for key, row in matches]
             if response.share.read_until:
                 response.share.read_until = END + response.share.read_until
@@ -191,21 +242,34 @@ class QueryPages:
             await fill_messages(partial(_add_records, response), matches, plan)
         return found
 
-    def _spec_of(self, call: QueryCall, plan: Plan) -> QuerySpec:
+    async def _page(self, call: QueryCall, selection: Selection, spec: QuerySpec) -> Skipped:
+        asking, coverage = call.asking, self._pipeline.coverage
+        if not call.cursor.skip:
+            return Skipped(await self._pipeline.page(selection, spec, asking), b"", 0)
+        if asking.shares:
+            return Skipped(Found(share=NO_SHARE), b"", call.cursor.skip)
+        clock = coverage.router.clock
+        stop_at = skipping_until(clock, asking.deadline)
+        read = partial(self._pipeline.page, selection, asking=asking)
+        return await page_after(call.cursor.skip, spec, read, lambda: clock.now() >= stop_at, coverage.limits)
+
+    def _spec_of(self, call: QueryCall, plan: Plan, sorting: Sorting | None = None) -> QuerySpec:
         """In either direction a record has the place of the same entry, which the plan has chosen by the order."""
         request, source = call.request, plan.spec.source
         limits = self._pipeline.coverage.limits
         descending = source.descending ^ request.reversed ^ call.cursor.is_backward
-        bounds = from_edge(source.bounds, call.cursor.edge, descending=descending)
+        bounds = from_edge((sorting or source).bounds, call.cursor.edge, descending=descending)
         if request.start_at:
-            pair = request.start_at if source.index else request.start_at.removeprefix(END)
+            pair = request.start_at if source.index or sorting else request.start_at.removeprefix(END)
             bounds = bounds_from(bounds, pair, descending=descending)
         limit = limits.page_items_max if request.count_only else page_limit(request.limit, limits)
+        if sorting is not None:
+            sorting, bounds = replace(sorting, bounds=bounds), source.bounds
         return QuerySpec(
             source=replace(source, bounds=bounds, descending=descending),
             limits=replace(plan.spec.limits, matches_max=limit),
             test=plan.spec.test,
-            result=Output(with_records=not request.count_only, fields=tuple(request.fields[:])),
+            result=Output(with_records=not request.count_only, fields=tuple(request.fields[:]), sorting=sorting),
         )
 
 

@@ -82,6 +82,16 @@ class Found(Struct):
     is_inexact: bool = False
     """A record can move across the position at which this page of a count begins or ends."""
 
+    def add_work(self, earlier: "Found | None") -> None:
+        """That of an earlier read for the same page."""
+        if earlier is None:
+            return
+        self.examined += earlier.examined
+        if self.explanation is not None and earlier.explanation is not None:
+            self.explanation.nodes.extend(earlier.explanation.nodes)
+            self.explanation.gather_ms += earlier.explanation.gather_ms
+            self.explanation.merge_ms += earlier.explanation.merge_ms
+
     @property
     def is_narrowed(self) -> bool:
         """Whether all leaders are known to have used both bounds."""

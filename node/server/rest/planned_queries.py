@@ -7,6 +7,7 @@ from msgspec import UNSET, Meta, UnsetType
 from ....api._internal.documents.json_forms import parse_token, token_text
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.indexes.index_fields import split_field_list
+from ....api._internal.wire.positions import OFFSET_MAX
 from ....api.errors import Reason
 from ....api.proto.ringhold.v1 import queries_pb2
 from ..methods import QUERIES
@@ -27,6 +28,9 @@ class PlannedParameters(CriteriaParameters, kw_only=True):
         | None
     ) = None
     limit: Limit = 0
+    offset: Annotated[
+        int, Meta(ge=0, le=OFFSET_MAX, description="Skip this many records. A `page_token` continues after them.")
+    ] = 0
     fields: (
         Annotated[str, Meta(description="Include only these dotted paths of each record, separated by commas.")] | None
     ) = None
@@ -34,11 +38,16 @@ class PlannedParameters(CriteriaParameters, kw_only=True):
 
 
 class PlanJson(ExplanationJson, kw_only=True):
-    """How a page was found. `index` is null for a scan. `advice` may say how the query could read less."""
+    """How a page was found. `index` is null for a scan. `advice` may say how the query could read less.
+
+    `sorted_by` is the order if the nodes have sorted, and `skipped` the number of records before the offset.
+    """
 
     index: str | None
     indexes: Annotated[list[str], Meta(description="All that were read. The branches of an $or may have their own.")]
     advice: str
+    sorted_by: list[str]
+    skipped: int
 
 
 class QueryPageJson(models.ReadModel, kw_only=True):
@@ -88,6 +97,7 @@ async def query(call: RestCall, given: PlannedParameters) -> QueryPageJson:
     """
     request = request_of(given)
     request.limit = given.limit
+    request.offset = given.offset
     request.explain = given.explain
     if given.order_by is not None:
         request.order_by.extend(split_field_list(utf8(given.order_by, "order_by"), FIELDS_MAX))
@@ -108,7 +118,10 @@ def plan_json(page: queries_pb2.QueryResponse) -> PlanJson:
     common = explanation_json(page.explanation)
     fields = {name: getattr(common, name) for name in ExplanationJson.__struct_fields__}
     fields["indexes"] = page.explanation.indexes[:]
-    return PlanJson(index=page.explanation.index or None, advice=page.explanation.advice, **fields)
+    how = page.explanation
+    return PlanJson(
+        index=how.index or None, advice=how.advice, sorted_by=how.sorted_by[:], skipped=how.skipped, **fields
+    )
 
 
 async def count_records(call: RestCall, given: CriteriaParameters) -> CountJson:

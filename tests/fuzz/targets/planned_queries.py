@@ -5,8 +5,10 @@ from contextlib import suppress
 from itertools import chain
 
 from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.api._internal.indexes.field_values import NotIndexable
 from ringhold.api._internal.indexes.index_definitions import IndexDefinition
 from ringhold.api._internal.indexes.index_values import join_fields
+from ringhold.api._internal.indexes.sort_values import sort_values
 from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire import page_token
 from ringhold.api._internal.wire.joined_pages import joined_request, member_of
@@ -60,6 +62,9 @@ def check(data: bytes) -> None:
     root = Scope().within(parsed.root)
     unserved = Unserved(parsed, order, data, Scope(), [definition], has_unions=True)
     assert finished(needs_index(unserved)).reason == "INDEX_NEEDED"
+    if order.fields:
+        with suppress(NotIndexable):
+            finished(sort_values(order.fields, order.inverted).of(wanted.encode(), descending=order.descending))
     if (access := finished(access_to(definition, root, order))) is not None:
         edges = list(chain.from_iterable(access.ranges()))
         assert edges == sorted(edges)

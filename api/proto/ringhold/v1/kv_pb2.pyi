@@ -531,7 +531,7 @@ class IndexClaims(_message.Message):
     def __init__(self, name: _Optional[str] = ..., fields: _Optional[int] = ..., paths: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class QueryExplanation(_message.Message):
-    __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms", "route", "index", "indexes", "advice")
+    __slots__ = ("fields", "ranges", "partitions", "nodes", "gather_ms", "merge_ms", "route", "index", "indexes", "advice", "sorted_by", "skipped")
     class Route(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         ROUTE_UNSPECIFIED: _ClassVar[QueryExplanation.Route]
@@ -565,6 +565,8 @@ class QueryExplanation(_message.Message):
     INDEX_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     ADVICE_FIELD_NUMBER: _ClassVar[int]
+    SORTED_BY_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
     fields: _containers.RepeatedScalarFieldContainer[str]
     ranges: int
     partitions: int
@@ -575,7 +577,9 @@ class QueryExplanation(_message.Message):
     index: str
     indexes: _containers.RepeatedScalarFieldContainer[str]
     advice: str
-    def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ..., route: _Optional[_Union[QueryExplanation.Route, str]] = ..., index: _Optional[str] = ..., indexes: _Optional[_Iterable[str]] = ..., advice: _Optional[str] = ...) -> None: ...
+    sorted_by: _containers.RepeatedScalarFieldContainer[str]
+    skipped: int
+    def __init__(self, fields: _Optional[_Iterable[str]] = ..., ranges: _Optional[int] = ..., partitions: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[QueryExplanation.NodeWork, _Mapping]]] = ..., gather_ms: _Optional[float] = ..., merge_ms: _Optional[float] = ..., route: _Optional[_Union[QueryExplanation.Route, str]] = ..., index: _Optional[str] = ..., indexes: _Optional[_Iterable[str]] = ..., advice: _Optional[str] = ..., sorted_by: _Optional[_Iterable[str]] = ..., skipped: _Optional[int] = ...) -> None: ...
 
 class DeleteMatchesRequest(_message.Message):
     __slots__ = ("query", "key_prefix", "page_token", "dry_run", "whole_index", "walk")

@@ -43,7 +43,7 @@ class QueriesServicer(object):
 
     def Query(self, request, context):
         """Query returns one page of the records that meet the criteria, each once, or their number. It fails with INDEX_NEEDED
-        if no index serves the filter or gives the order.
+        if no index serves the filter, or if none gives the order and the records are too many to sort.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -39,11 +39,25 @@ async def test_tokens_lead_forward_and_back_in_the_order_of_the_query():
         assert (await node.ask(query(filter="{}", page_token=forward))).problem == (422, "BAD_PAGE_TOKEN")
 
 
+async def test_a_sorted_page_has_its_offset_once():
+    async with rest_node() as node:
+        await fill(node)
+        given = {"order_by": "m,-n", "offset": 1, "limit": 2, "explain": "true"}
+        first = (await node.ask(query(**given))).json
+        assert (first["explanation"]["sorted_by"], first["explanation"]["skipped"]) == (["m", "-n"], 1)
+        pages = [
+            (await node.ask(query(**given, page_token=first[f"{it}_page_token"]))).json for it in ("previous", "next")
+        ]
+        keys = [[each["key"] for each in page["records"]] for page in (pages[0], first, pages[1])]
+        assert keys == [["a/7"], ["a/6", "a/5"], ["a/4", "a/3"]]
+
+
 @pytest.mark.parametrize(
     ("parameters", "reason"),
     [
         ({"allow_scan": "false"}, "INDEX_NEEDED"),
-        ({"order_by": "-n,-m"}, "INDEX_NEEDED"),
+        ({"order_by": "-n,-m", "allow_scan": "false"}, "INDEX_NEEDED"),
+        ({"offset": 10_001}, "MESSAGE_MALFORMED"),
         ({"order_by": "a,b,c,d,e"}, "QUERY_INVALID"),
         ({"order_by": ""}, "QUERY_INVALID"),
         ({"fields": "a..b"}, "QUERY_INVALID"),
