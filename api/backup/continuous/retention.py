@@ -4,10 +4,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from itertools import groupby, pairwise
+from operator import attrgetter
 from typing import NamedTuple
 
 from ..destination import BackupDestination
-from ..retention import ABANDONED_AFTER, BackupState, ListedBackup, complete_among, list_backups
+from ..origins import readable_manifest
+from ..retention import ABANDONED_AFTER, BackupState, ListedBackup, complete_among, describe_backup, list_backups
 from ..workers import side_by_side
 from .listings import TimelineReader
 from .points import PointId, SeriesHead, SeriesSummary
@@ -150,11 +152,19 @@ def prunable_series(
     One that was written within `abandoned_after` stays, because a standby may not have applied it yet.
     """
     reader = _reader or TimelineReader(destination, ())  # first, so that no series is seen without its base
+    if not reader.series:
+        return []
     removed = {each.id for each in pruned}
-    staying = [each for each in list_backups(destination) if each.id not in removed] if reader.series else []
-    if not staying or any(each.manifest is None and each.state is not BackupState.UNFINISHED for each in staying):
+    folders = [each for each in destination.backups() if each.id not in removed]
+    manifests = dict(zip(folders, side_by_side(readable_manifest, folders), strict=True))
+    # Only these are listed: a backup of 100 GB has 100,000 files.
+    others = list(filter(None, side_by_side(describe_backup, [each for each in folders if not manifests[each]])))
+    if any(each.manifest is None and each.state is not BackupState.UNFINISHED for each in others):
         return []  # any point may continue a backup whose manifest is lost
-    needed = reader.timeline_with([each.manifest for each in staying if each.manifest]).needed_series()
+    staying = list(filter(None, [*manifests.values(), *(each.manifest for each in others)]))
+    if not staying and not others:
+        return []
+    needed = reader.timeline_with(sorted(staying, key=attrgetter("id"))).needed_series()
     newest = max(reader.series)  # an archiver may wait with it for a cluster that has a fault
     ids = [each for each in reader.series if each not in needed and not destination.store.is_link(each)]
     if newest in ids and reader.series[newest].head and not reader.series[newest].points:
