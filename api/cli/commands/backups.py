@@ -87,6 +87,16 @@ class RestoreFlags(NamedTuple):
     bytes_per_s_max: RateLimit = None
 
 
+class KeepFlags(NamedTuple):
+    """The flags that say what `prune` keeps."""
+
+    keep: Annotated[int, option("--keep N", "Keep the newest N complete backups.", min=1)]
+    keep_within: Annotated[str | None, option("--keep-within TIME", "Also keep all states of the last TIME.")] = None
+    all_clusters: Annotated[
+        bool, option("--all-clusters", "Also prune the backups of other clusters than that of the newest one.")
+    ] = False
+
+
 app = Commands("Cluster")
 group = app.group(
     "backup",
@@ -222,11 +232,7 @@ def restore_backup(
 def prune_backups(
     place: Destination,
     *,
-    keep: Annotated[int, option("--keep N", "Keep the newest N complete backups.", min=1)],
-    keep_within: Annotated[str | None, option("--keep-within TIME", "Also keep all states of the last TIME.")] = None,
-    all_clusters: Annotated[
-        bool, option("--all-clusters", "Also prune the backups of other clusters than that of the newest one.")
-    ] = False,
+    flags: KeepFlags,
     # Without the variable of the other commands, whose file a machine that only prunes may lack.
     key_file: Annotated[
         str | None, option("--key-file FILE", "Lets --keep-within check the times of backups of version 0.3.0.")
@@ -244,12 +250,17 @@ def prune_backups(
     from ... import backup
     from ...backup.continuous.listings import TimelineReader
 
-    within = None if keep_within is None else parse_duration(keep_within)
+    within = None if flags.keep_within is None else parse_duration(flags.keep_within)
     with opened(place, key_file) as destination:
         reader = TimelineReader(destination, ())  # both steps need the heads of all series
         with shown_events() as events:
             found = backup.prunable_backups(
-                destination, keep=keep, keep_within=within, all_clusters=all_clusters, events=events, _reader=reader
+                destination,
+                keep=flags.keep,
+                keep_within=within,
+                all_clusters=flags.all_clusters,
+                events=events,
+                _reader=reader,
             )
         series = backup.prunable_series(destination, found, _reader=reader)
         if (found or series) and not dry_run:
