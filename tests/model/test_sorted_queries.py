@@ -137,7 +137,8 @@ async def test_what_cannot_be_sorted_is_refused(monkeypatch):
 
 
 @virtual_time
-async def test_a_unique_value_is_found_by_its_claim_in_any_order():
+async def test_a_unique_value_is_found_by_its_claim_in_any_order(monkeypatch):
+    monkeypatch.setattr(sorting, "CHUNK_MATCHES_MAX", 2)
     async with client_of(3) as client:
         await store(client, numbered(4))
         await client.create_index("by_n", prefix="r/", fields=["n"], unique=True)
@@ -145,6 +146,10 @@ async def test_a_unique_value_is_found_by_its_claim_in_any_order():
         assert await by_pages(query, 1) == (keys(2), keys(2))
         assert (await query().explain()).route == "CLAIM"
         assert await keys_of(query(offset=1)) == []
+        several = partial(client.query, {"n": {"$in": [0, -1, -2, -3, -9]}}, prefix="r/", order_by=["-a", "g"])
+        assert await by_pages(several, 3) == (keys(2, 1, 0, 3),) * 2
+        assert await keys_of(several(offset=3, fields=["g"])) == keys(3)
+        assert (await several().explain()).sorted_by == ("-a", "g")
 
 
 @pytest.mark.parametrize(

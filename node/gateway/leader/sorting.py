@@ -65,8 +65,8 @@ class BestMatches:
 def sorted_query(read: Read, groups: Sequence[int], spec: QuerySpec) -> Sliced[NodeMatches]:
     """Raises INDEX_NEEDED beyond the limits of a sort, RECORD_NOT_SORTABLE, and as `read`."""
     assert spec.result.sorting is not None, "another query needs no such stage"
-    page = SortedPage(read=read, spec=spec, sorting=spec.result.sorting)
-    return page.cost.counting(page.of_groups(groups), WORK_PER_STEP)
+    page = SortedPage(spec=spec, sorting=spec.result.sorting)
+    return page.cost.counting(page.of_groups(read, groups), WORK_PER_STEP)
 
 
 def too_many_to_sort(examined_max: int) -> InvalidRequest:
@@ -75,10 +75,11 @@ def too_many_to_sort(examined_max: int) -> InvalidRequest:
 
 
 class SortedPage:
-    """`cost` has the work that its generators have yielded so far."""
+    """`source` finds the first matches to sort. `cost` has the work that a leader's generators have yielded so far."""
 
-    def __init__(self, *, read: Read, spec: QuerySpec, sorting: Sorting) -> None:
-        self._read = read
+    def __init__(self, *, spec: QuerySpec, sorting: Sorting) -> None:
+        limits = replace(spec.limits, matches_max=CHUNK_MATCHES_MAX, bytes_max=CHUNK_BYTES_MAX)
+        self.source = replace(spec, limits=limits, result=Output(with_records=True))
         self._spec = spec
         self._sorting = sorting
         self._values = sort_values(sorting.fields, sorting.inverted)
@@ -86,27 +87,29 @@ class SortedPage:
         self._examined = 0
         self.cost = Cost()
 
-    def of_groups(self, groups: Sequence[int]) -> Sliced[NodeMatches]:
-        spec = self._spec
+    def of_groups(self, read: Read, groups: Sequence[int]) -> Sliced[NodeMatches]:
         # A scan of several groups tests records beyond its page, which would then count twice.
-        for some in [groups] if spec.source.index else [[group] for group in groups]:
-            yield from self._add_all(some)
+        for some in [groups] if self._spec.source.index else [[group] for group in groups]:
+            yield from self._add_all(read, some)
+        return (yield from self.answer())
+
+    def answer(self) -> Sliced[NodeMatches]:
+        spec = self._spec
         matches = self._best.in_order()
         if spec.result.fields and spec.result.with_records:
             matches = yield from projected(matches, spec.result.fields)
         return NodeMatches(matches, self._best.first_dropped is not None, self._examined)
 
-    def _add_all(self, groups: Sequence[int]) -> Sliced[None]:
-        limits = replace(self._spec.limits, matches_max=CHUNK_MATCHES_MAX, bytes_max=CHUNK_BYTES_MAX)
-        rest = replace(self._spec, limits=limits, result=Output(with_records=True))
+    def _add_all(self, read: Read, groups: Sequence[int]) -> Sliced[None]:
+        rest = self.source
         while True:
-            found: NodeMatches = yield from self._read(groups, rest)
+            found: NodeMatches = yield from read(groups, rest)
             yield SEEK_WORK * len(groups)
             self._examined += len(found.matches) if rest.test.filter is None else found.examined
             if self._examined > self._sorting.examined_max:
                 raise too_many_to_sort(self._sorting.examined_max)
             self._check_work()
-            yield from self._add(found.matches)
+            yield from self.add(found.matches)
             if not (found.has_more or found.read_until):
                 return
             last = found.read_until or found.matches[-1][0]
@@ -117,7 +120,7 @@ class SortedPage:
             message = f"a sort does at most {SORT_WORK_MAX // MIB} MiB of work on a node, and its records need more"
             raise InvalidRequest(Reason.INDEX_NEEDED, message, {"limit": str(SORT_WORK_MAX)})
 
-    def _add(self, matches: Sequence[Match]) -> Sliced[None]:
+    def add(self, matches: Sequence[Match]) -> Sliced[None]:
         sorting, spec = self._sorting, self._spec
         start, end = sorting.bounds
         for found_at, row in matches:

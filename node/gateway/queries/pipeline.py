@@ -8,12 +8,13 @@ from collections import Counter
 
 from ....api._internal.wire.merge import Page
 from ....api._internal.wire.positions import position_in, token_of
+from ...runtime.slices import with_pauses
 from ...statemachine.queries import counted_values
-from ...statemachine.query_spec import QuerySpec
-from ...storage.keyspace import bounds_after
+from ...statemachine.query_spec import QuerySpec, Sorting
+from ...storage.keyspace import END, bounds_after
 from ..leader.local_claims import LocalClaims
 from ..leader.local_query import max_behind_ms
-from ..leader.sorting import too_many_to_sort
+from ..leader.sorting import SortedPage, too_many_to_sort
 from .counts import count_page, visible_count
 from .coverage import Coverage, GatheredPage
 from .explanations import explain_gathering, explained
@@ -38,7 +39,7 @@ class Pipeline:
     async def page(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
         """The first matches of `spec`, which is that of the selection from a position on."""
         if spec.result.sorting is not None:
-            return await self._sorted(selection, spec, asking, spec.result.sorting.examined_max)
+            return await self._sorted(selection, spec, asking, spec.result.sorting)
         values = unique_values(selection, asking) if selection.claim_names else ()
         if asking.shares:
             # The partitions answer at different moments, so they could all lack a unique value that moves.
@@ -119,19 +120,41 @@ class Pipeline:
                 found.explanation.merge_ms = 1000 * (now() - gathered_at)
         return found
 
-    async def _sorted(self, selection: Selection, spec: QuerySpec, asking: Asking, examined_max: int) -> Found:
+    async def _sorted(self, selection: Selection, spec: QuerySpec, asking: Asking, sorting: Sorting) -> Found:
         """The limit is on all nodes together, so that a query that works does not fail when one of them is lost.
 
         Only a gateway has that sum, so there are no shares. Leaders sort only visible keys, which end no page early.
         """
         if asking.shares:
             return Found(share=NO_SHARE)
+        if unique_values(selection, asking):
+            return await self._sorted_holders(selection, spec, asking, sorting)
         found = await self._merged(selection, spec, asking)
-        if found.examined > examined_max:
-            raise too_many_to_sort(examined_max)
+        if found.examined > sorting.examined_max:
+            raise too_many_to_sort(sorting.examined_max)
         if selection.hides_keys:
             found.examined = 0
         self.routes.add_read(has_tag=selection.has_tag)
+        return found
+
+    async def _sorted_holders(self, selection: Selection, spec: QuerySpec, asking: Asking, sorting: Sorting) -> Found:
+        """Only a page in the order of unique values can be settled by their claims, so the gateway sorts such pages."""
+        page = SortedPage(spec=spec, sorting=sorting)
+        rest, descending = page.source, spec.source.descending
+        keys: set[bytes] = set()
+        earlier = None
+        while True:
+            found = await self.page(selection, rest, asking)
+            found.add_work(earlier)
+            earlier = found
+            by_key = {match[0].partition(END)[2]: match for match in found.page.matches}
+            await with_pauses(page.add([match for key, match in by_key.items() if key not in keys]))
+            keys.update(by_key)  # a record may move to a later value
+            if not found.page.more or found.page.resume is None:
+                break
+            rest = rest.with_source(bounds=bounds_after(spec.source.bounds, found.page.resume, descending=descending))
+        best = await with_pauses(page.answer())
+        found.page = Page(list(best.matches), best.has_more, best.matches[-1][0] if best.has_more else None)
         return found
 
     async def _visible(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
