@@ -31,7 +31,11 @@ CLIENT_PHRASES = {
     "# `make client` adds `mapping` here. The methods of a dictionary can only block.": MAPPING,
     "from .view import": "from .mapping import RecordMapping\nfrom .view import",
 }
-PHRASES = {SOURCE.name: CLIENT_PHRASES, "iterators.py": {NO_TRUTH: "return self._read_ahead()"}}
+PHRASES = {
+    SOURCE.name: CLIENT_PHRASES,
+    "iterators.py": {NO_TRUTH: "return self._read_ahead()"},
+    "transaction_queries.py": {NO_TRUTH: "return self.exists()"},
+}
 """Text that differs by more than a name, by its module. Each phrase must occur."""
 
 AWAITABLE = re.compile(r"Awaitable\[((?:[^][]|\[\w+\])*)\]")
@@ -60,6 +64,7 @@ CLASSES = (
     "Run",
     "StoredActions",
     "Transaction",
+    "TransactionQuery",
     "TransactionScope",
     "Turn",
     "Turns",

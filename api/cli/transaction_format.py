@@ -10,11 +10,13 @@ from decimal import Decimal
 from typing import Any, NamedTuple, cast
 
 from .._internal.arguments import to_bytes
+from .._internal.documents.json_forms import parse_token
 from .._internal.documents.relations import check_relation
 from .._internal.durations import NEVER, parse_ttl
+from .._internal.wire.read_tokens import decode_read_token
 from .._internal.wire.transactions import OPERATOR_SIGNS, Operator
-from ..client.operations import Compare, CompareField, CompareNumber, Comparison, JsonOperand, Operation
-from ..errors import InvalidRequest
+from ..client.operations import Compare, CompareField, CompareNumber, CompareRead, Comparison, JsonOperand, Operation
+from ..errors import InvalidRequest, Reason
 from .errors import CommandFailed, UsageError
 from .output import OutputView
 from .words import QUOTED, split_words, unquoted
@@ -29,6 +31,7 @@ COMPARISON = re.compile(
     rf"(?P<target>value|version|mod|create|number|field)\(\s*+(?P<key>{QUOTED})\s*+(?:,\s*+(?P<path>{QUOTED})\s*+)?+\)"
     r"\s*+(?P<sign>==?+|!=|[<>]=?+)\s*+(?P<wanted>.+)"
 )
+UNCHANGED = re.compile(rf"unchanged\(\s*+(?P<token>{QUOTED})\s*+\)")
 NUMBER = re.compile(r"[-+]?[0-9]{1,20}")
 
 SWITCHES = ("--keep-ttl", "--upsert")
@@ -100,6 +103,9 @@ def add_line(parts: TransactionParts, section: int, line: str, verbs: Mapping[st
 
 
 def parse_comparison(line: str) -> Comparison:
+    if unchanged := UNCHANGED.fullmatch(line):
+        decode_read_token(token := parse_token(unquoted(unchanged["token"]), Reason.CONDITION_INVALID))
+        return CompareRead(token)
     match = COMPARISON.fullmatch(line)
     if match is None:
         raise UsageError('expected a comparison such as value("KEY") = "VALUE", or an empty line before operations')

@@ -145,8 +145,10 @@ from .results import (
 if TYPE_CHECKING:
     from .._internal.aggregates.results import Aggregate, AggregateGroup
     from ._async.collection import AsyncCollection
+    from ._async.transaction_queries import AsyncTransactionQuery
     from ._async.transactions import AsyncTransactionScope
     from ._blocking.collection import Collection
+    from ._blocking.transaction_queries import TransactionQuery
     from ._blocking.transactions import TransactionScope
     from ._core.model_checks import RecordProblem
     from ._core.model_indexes import Index
@@ -161,8 +163,10 @@ else:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         from .._internal.aggregates.results import Aggregate, AggregateGroup
         from ._async.collection import AsyncCollection
+        from ._async.transaction_queries import AsyncTransactionQuery
         from ._async.transactions import AsyncTransactionScope
         from ._blocking.collection import Collection
+        from ._blocking.transaction_queries import TransactionQuery
         from ._blocking.transactions import TransactionScope
         from ._core.model_checks import RecordProblem
         from ._core.model_indexes import Index
@@ -171,7 +175,7 @@ else:
 
         kinds = (
             *(AsyncCollection, Collection, Index, MigrationProgress, ModelMismatch, RecordProblem),
-            *(AsyncTransactionScope, TransactionScope),
+            *(AsyncTransactionQuery, AsyncTransactionScope, TransactionQuery, TransactionScope),
             *(Aggregate, AggregateGroup),
         )
         loaded = {kind.__name__: kind for kind in kinds}
@@ -199,6 +203,7 @@ __all__ = [
     "AsyncRateLimiter",
     "AsyncResults",
     "AsyncTransaction",
+    "AsyncTransactionQuery",
     "AsyncTransactionScope",
     "AsyncView",
     "AsyncViewTransaction",
@@ -315,6 +320,7 @@ __all__ = [
     "Touch",
     "Transaction",
     "TransactionConflict",
+    "TransactionQuery",
     "TransactionResult",
     "TransactionScope",
     "Unavailable",

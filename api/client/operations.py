@@ -284,13 +284,20 @@ class CompareField:
     operand: int | float | Decimal | str | bool | date | UUID | None
 
 
+@dataclass(frozen=True, slots=True)
+class CompareRead:
+    """Expects that the query with this read token would have the same result. It is not public."""
+
+    read_token: bytes
+
+
 class JsonOperand(str):
     """The JSON text of the operand of a `CompareField`, as the command line has it."""
 
     __slots__ = ()
 
 
-Comparison: TypeAlias = Compare[Written_co] | CompareNumber | CompareField
+Comparison: TypeAlias = Compare[Written_co] | CompareNumber | CompareField | CompareRead
 
 Mutation: TypeAlias = Set | Delete | Increment | Touch | Patch
 Operation: TypeAlias = Get | Mutation
@@ -344,6 +351,8 @@ def branch_of(operations: Iterable[Operation]) -> Iterable[kv_pb2.Operation]:
 
 def comparison_of(compare: Comparison) -> kv_pb2.Comparison:
     """Raises InvalidRequest unless it expects exactly one thing."""
+    if isinstance(compare, CompareRead):
+        return kv_pb2.Comparison(read_token=compare.read_token)
     if isinstance(compare, CompareNumber | CompareField):
         return kv_pb2.Comparison(key=to_bytes("key", compare.key), relation=relation_of(compare))
     if not isinstance(compare, Compare):

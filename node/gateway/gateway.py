@@ -51,6 +51,7 @@ from .patch_matches import MatchPatches
 from .queries.aggregates import Aggregates
 from .queries.coverage import Coverage
 from .queries.filters import filter_of
+from .queries.guarded_queries import GuardedQueries
 from .queries.index_query import index_page, index_sizes
 from .queries.joins import Joins
 from .queries.pipeline import Pipeline
@@ -184,6 +185,7 @@ class Gateway:
         self.routes = self._pipeline.routes
         self._match_deletes = MatchDeletes(pipeline=self._pipeline, planner=self._planner, deletes=key_pages)
         self._query_pages = QueryPages(pipeline=self._pipeline, planner=self._planner)
+        self._guarded_queries = GuardedQueries(coverage=self._coverage, planner=self._planner, turns=self.turns)
         self._aggregates = Aggregates(pipeline=self._pipeline, planner=self._planner)
         self._match_patches = MatchPatches(coverage=self._coverage, planner=self._planner, pages=key_pages)
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
@@ -326,6 +328,8 @@ class Gateway:
         self, request: queries_pb2.QueryRequest, deadline: float, user: Permissions | None = None
     ) -> queries_pb2.QueryResponse:
         """Return one page of the records that match a filter, or their number. Raises as `get_by_index`."""
+        if request.with_read_token or request.own_writes:
+            return await self._guarded_queries.answer(request, self._topology(), deadline, user)
         response: queries_pb2.QueryResponse = await self.joins.page(self._query_page, request, deadline, user)
         return response
 

@@ -77,10 +77,10 @@ class Branches:
         self._row = row
         self._evaluate = evaluate
 
-    def transact(self, command: ParsedCommand, staged: StagedBatch) -> bytes:
+    def transact(self, command: ParsedCommand, staged: StagedBatch, *, ranges_hold: bool) -> bytes:
         """Apply one branch of a transaction, or nothing if one of its operations is refused. Returns the effects.
 
-        Raises NotApplied.
+        `ranges_hold` is the result of its CHECK_RANGES, which `compare` takes for granted. Raises NotApplied.
         """
         if refusal := self.refusal_of_all(command, staged):
             return THEN + refusal
@@ -89,7 +89,7 @@ class Branches:
         # Any operation may still refuse the whole branch, so its rows and the counters must be easy to take back.
         before = self._state.SerializeToString()
         tentative = StagedBatch(staged, WriteBatch())
-        succeeded = not decide.comparisons_fail and self.compare(when, tentative)
+        succeeded = ranges_hold and not decide.comparisons_fail and self.compare(when, tentative)
         branch = THEN if succeeded else OTHERWISE
         elsewhere = decide.then if succeeded else decide.otherwise
         effects = self.run(then if succeeded else otherwise, tentative, elsewhere.read_bytes)

@@ -10,6 +10,7 @@ from operator import gt, itemgetter, lt
 from typing import TypeAlias
 
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
+from ...api._internal.wire.hash_tags import has_hash_tag
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, bounds_after, escape, row_key
@@ -28,7 +29,6 @@ from .queries import (
     ReadTimes,
     count_in_slices,
     first_pairs,
-    has_hash_tag,
     is_first_entry,
     meets,
     projected,

@@ -3,13 +3,13 @@
 from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple, TypeAlias
 
-from .operations import CONDITIONAL, GROUP_KINDS, OPCODES, TRANSACT, Acts, ParsedCommand
+from .operations import CHECK_RANGES, CONDITIONAL, GROUP_KINDS, OPCODES, TRANSACT, Acts, ParsedCommand
 from .steps import ATTEMPT_BYTES
 
 WRITING_KINDS = frozenset(
     kind | mark for kind, opcode in OPCODES.items() if opcode.acts is not Acts.NEVER for mark in (0, CONDITIONAL)
 )
-KEYLESS_KINDS = frozenset((TRANSACT, *GROUP_KINDS))
+KEYLESS_KINDS = frozenset((TRANSACT, CHECK_RANGES, *GROUP_KINDS))
 
 
 class ClaimName(NamedTuple):

@@ -102,6 +102,7 @@ INDEX_RECORD = 20
 DELETE_FILTERED = 21
 EDIT = 22
 STANDBY_STEP = 23
+CHECK_RANGES = 24
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -153,7 +154,8 @@ class Operand(Enum):
     the RESTORED_HEAD and a content. `ENTRIES` are the stamp of a catalog (8), and derived entries of one index.
 
     The `BYTES` of a COMPARE_NUMBER are the operator (1) and the number as text. Those of a DELETE_MATCHING are lists of
-    ranges of index entries: it deletes a record that has an entry in a range of each list.
+    ranges of index entries: it deletes a record that has an entry in a range of each list. Those of a CHECK_RANGES
+    are a read token (range_checks.py).
     """
 
     NONE = auto()
@@ -209,6 +211,7 @@ OPCODES: Mapping[int, Opcode] = {
     DELETE_FILTERED: Opcode(Acts.ON_RECORD, Operand.PATCH, level=3, has_ttl=False, needs_space=False),
     EDIT: Opcode(Acts.ON_RECORD, Operand.EDITS, level=3, has_ttl=True, needs_space=True),
     STANDBY_STEP: Opcode(Acts.NEVER, Operand.NUMBER, level=3, has_ttl=False, needs_space=False),
+    CHECK_RANGES: Opcode(Acts.NEVER, Operand.BYTES, level=4, has_ttl=False, needs_space=False),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)
@@ -510,6 +513,10 @@ def without_condition(operation: Operation) -> Operation:
 
 def is_transaction(operations: Sequence[Operation]) -> bool:
     return bool(operations) and operations[0][0] == TRANSACT
+
+
+def compares_ranges(operations: Sequence[Operation]) -> bool:
+    return any(kind == CHECK_RANGES for kind, _, _ in operations)
 
 
 def split_transaction(

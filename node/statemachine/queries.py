@@ -20,8 +20,8 @@ from msgspec.structs import replace
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
 from ...api._internal.keys import prefix_end
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
+from ...api._internal.wire.hash_tags import has_hash_tag
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
-from ...ring.hashing import hashed_part
 from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import (
@@ -525,11 +525,6 @@ def selected_by_key(keys: list[bytes], skip: int, spec: QuerySpec) -> list[bytes
     if spec.test.hash_tag and spec.source.index:  # the filter of a scan tests the tag
         keys = [each for each in keys if has_hash_tag(each[skip:].partition(END)[2], spec.test.hash_tag)]
     return keys
-
-
-def has_hash_tag(key: bytes, tag: bytes) -> bool:
-    """A key that only equals the tag has none."""
-    return hashed_part(key) == tag != key
 
 
 def counted_values(group: int, keys: Sequence[bytes], spec: QuerySpec) -> Iterator[bytes]:

@@ -74,6 +74,7 @@ from .operations import (
 )
 from .parts import KEPT_ROW_BYTES_MAX, Parts
 from .patches import OtherBase
+from .range_checks import RangeChecks
 from .skipped_versions import may_keep_version, note_deleted, raise_revision
 from .staged import StagedBatch
 from .transactions import Transactions
@@ -124,6 +125,7 @@ class RecordStateMachine:
         self._branches = Branches(
             state=state, locks=self.parts.locks, unique=self._unique, row=self._row, evaluate=self._evaluate
         )
+        self._range_checks = RangeChecks(group=group, state=state, parts=self.parts, indexes=self.indexes)
         self.transactions = Transactions(
             group=group, state=state, parts=self.parts, unique=self._unique, dedupe=self.dedupe, branches=self._branches
         )
@@ -374,8 +376,9 @@ class RecordStateMachine:
         operations = command.operations
         kind, key, rest = operations[0]
         if kind == TRANSACT:
-            progress.effects = self._branches.transact(command, staged)
-            return True
+            if (ranges_hold := self._range_checks.hold(operations, staged)) is not None:
+                progress.effects = self._branches.transact(command, staged, ranges_hold=ranges_hold)
+            return ranges_hold is not None
         grants = grants_of(command)
         evaluate: Evaluate = partial(self._evaluate_claimed, grants) if grants else self._evaluate
         if kind == DELETE_RANGE:

@@ -49,6 +49,7 @@ from .operations import (
     TOO_MUCH,
     Addition,
     Operation,
+    compares_ranges,
     is_transaction,
     split_operation,
     with_addition,
@@ -127,11 +128,14 @@ class Rehearsal:
         succeeded = not self._transaction_step.decide.comparisons_fail
         succeeded = succeeded and (yield from self._all_pass(steps[:compared]))
         branches = [steps[compared : compared + then]] if succeeded else []
-        if is_part or not succeeded:  # a comparison may fail in another partition
-            branches.append(steps[compared + then :])
+        otherwise = steps[compared + then :]
+        # A comparison may fail in another partition, and only the replicas compare ranges.
+        is_open = is_part or (bool(otherwise) and compares_ranges(operations))
+        if is_open or not succeeded:
+            branches.append(otherwise)
         for branch in branches:
             self._revision = revision
-            if not (yield from self._all_pass(branch)) or is_part:
+            if not (yield from self._all_pass(branch)) or is_open:
                 self.changes.clear()
 
     def _all_pass(self, steps: Sequence[tuple[int, Operation]]) -> Sliced[bool]:

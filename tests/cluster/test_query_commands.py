@@ -281,6 +281,19 @@ def test_the_command_line_converts_a_text_only_for_an_operand_in_extended_json(r
         assert json.loads(result.out)["succeeded"] is holds
 
 
+def test_the_command_line_compares_the_read_token_of_a_query(ringhold, root):
+    root.set("room/{a}/1", '{"n": 1}')
+    asked = ("query", '{"n": 1}', "--prefix", "room/{a}/", "--read-token")
+    page = json.loads(ringhold(*asked, "-o", "json").out)
+    assert [each["key"] for each in page["records"]] == ["room/{a}/1"]
+    assert ringhold(*asked, "-o", "plain").out.decode().splitlines()[0] == page["read_token"]
+    comparison = f'unchanged("{page["read_token"]}")'
+    assert comparison in ringhold(*asked, "-o", "table").out.decode()
+    booking = f"{comparison}\n\nset room/{{a}}/2 x\n".encode()
+    assert [ringhold("txn", "-", stdin=booking).code for _ in range(2)] == [0, 6]
+    assert ringhold("txn", "-", stdin=b'unchanged("abc")').code == ringhold(*asked, "--count").code == 2
+
+
 def test_rest_has_filters(shared_one, tokens, root):
     """A filter is no selection of keys or values: a deletion still needs one of those."""
 

@@ -15,6 +15,7 @@ from .backup_calls import ChangeMode, TakePoint
 from .calls import CANCELLED, Call, Failure, Session, plain
 from .checker import Checker, Observed
 from .cluster import Cluster
+from .guarded_calls import Tally
 from .patch_calls import DeleteQuery, PatchMatches
 from .planned_calls import PLANNED_CALLS
 from .query_calls import QUERY_CALLS, CreateIndex, ReadWatches, Watch
@@ -24,6 +25,7 @@ from .worlds import KEYS, SHORT_TTLS_S, Dice, Palette, World, draw_world
 
 STEPS = 50
 FOLLOWED_CHANCE = 0.35
+TALLIED_CHANCE = 0.3
 SLOW_DISKS_FACTOR = 10
 """Calls take so much longer on slow disks."""
 
@@ -77,11 +79,24 @@ def draw_steps(world: World) -> list[Step]:
         else:
             others = dice.randint(1, 3) if dice.chance(overlap_chance) else 0
             steps.append((draw_start(0), *(draw_start(dice.uniform(0, call_s)) for _ in range(others))))
+    if (shard_dice := Dice(f"rooms {world.seed}")).chance(TALLIED_CHANCE):
+        steps = list(with_tallies(steps, replace(palette, dice=shard_dice), call_s))
     # They have dice of their own, so that the other seeds keep their runs. No point fits into an attempt on slow disks.
     own_dice = Dice(f"freezes {world.seed}")
     if own_dice.chance(FOLLOWED_CHANCE) and not world.has_slow_disks:
         steps = list(with_points_and_freezes(steps, replace(palette, dice=own_dice), call_s))
     return [*steps, (Start(ReadWatches()),)]
+
+
+def with_tallies(steps: Sequence[Step], palette: Palette, call_s: float) -> Iterator[Step]:
+    """Adds transactions with a query to some of the steps that write, unless the checker has many orders to try."""
+    dice = palette.dice
+    for step in steps:
+        may_overlap = len(step) <= 2 and all(isinstance(start.call, RECORD_CALLS) for start in step)
+        if may_overlap and not any(isinstance(start.call, Batch) for start in step) and dice.chance(0.3):
+            yield *step, *(Start(Tally.draw(palette), round(dice.uniform(0, call_s), 4)) for _ in range(3 - len(step)))
+        else:
+            yield step
 
 
 def with_points_and_freezes(steps: Sequence[Step], palette: Palette, call_s: float) -> Iterator[Step]:

@@ -43,6 +43,7 @@ from .backup_workload import (
     Restorer,
     check_chain,
 )
+from .booking_workload import Concierge, Guest, Rooms
 from .checker import revision_of
 from .dependency_cycles import anomalies
 from .document_workload import (
@@ -76,6 +77,8 @@ from .workload import WorkloadClient, WorkloadSettings
 MUST_SUCCEED = WorkloadSettings(0.01, 10.0, may_fail=False)
 REPLICA_CHECK_INTERVAL_S = 0.5
 RESTORED_ELSEWHERE_MAX = 2
+AUDITS_MAX = 4
+"""A hold may still expire, and an index be replaced."""
 MAINTENANCE_CHANCE = 0.2
 HUNG_DISK_CHANCE = 0.35
 OUTAGE_S_MAX = 30.0
@@ -110,7 +113,7 @@ class Ledgers:
                 stack.enter_context(patched(seams.HISTORY_RECORD, self.change_sizes.noting))
             if draw.has("backups", "continuous_backup"):
                 stack.enter_context(self.backups.following())
-            if draw.has("transactions", "unique_indexes", "lists", "bank"):
+            if draw.has("transactions", "unique_indexes", "lists", "bank", "bookings"):
                 stack.enter_context(self.transactions.following())
                 stack.enter_context(self.attempts.following())
             yield
@@ -630,6 +633,38 @@ class Bank(Activity):
         await self.clients[0].audit()
 
 
+class Bookings(Activity):
+    """Transactions that depend on the query of a shard. The documents would not expect a further index."""
+
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self._rooms = Rooms()
+        self._guests = cluster.adopt(*(Guest(f"guest{number}", cluster.simulator, self._rooms) for number in range(3)))
+        self._concierges = [] if cluster.draw.has("documents") else [Concierge("concierge", cluster.simulator)]
+        self.clients = [*self._guests, *self._concierges]
+
+    async def start(self) -> None:
+        for each in self._concierges:
+            await each.declare()
+
+    async def settle(self) -> None:
+        await self._cluster.wait_until_none_left("has_unfinished_index")
+
+    async def finish(self) -> None:
+        for room in self._rooms.tries:
+            for _ in range(AUDITS_MAX):
+                if await self._guests[0].audit(room):
+                    break
+            else:
+                self._cluster.report([f"the ranges of room {room!r} keep changing, although nobody books it"])
+        await self.settle()
+
+    def check(self) -> Iterable[str]:
+        return self._rooms.violations()
+
+
 class Backups(Activity):
     """Backups of all keys, while a chain of numbers is written. With `restores`, the documents come back from them."""
 
@@ -735,6 +770,7 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "documents": Documents,
     "lists": ListAppends,
     "bank": Bank,
+    "bookings": Bookings,
     "foreign_restores": ForeignRestores,
     "continuous_backup": ContinuousBackup,  # before the backups, which wait until no journal is left
     "backups": Backups,

@@ -38,6 +38,7 @@ READ_IN_BACKGROUND = (
     "unique_indexes",
     "lists",
     "bank",
+    "bookings",
     "backups",
     "foreign_restores",
     "continuous_backup",

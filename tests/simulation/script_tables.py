@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from . import raft_scripts, rebalance_scripts, storage_scripts, transaction_scripts
+from . import booking_scripts, raft_scripts, rebalance_scripts, storage_scripts, transaction_scripts
 from .scripted import Script
 
 BUG_SCRIPTS: Mapping[str, tuple[Script, str]] = {
@@ -69,6 +69,8 @@ TRANSACTION_SCRIPTS: Mapping[str, tuple[transaction_scripts.TransactionScript, s
     "batch_goes_on_behind_a_failed_command": (transaction_scripts.batch_waits_for_a_lock, "has the versions"),
     "patch_computed_from_a_duplicate": (transaction_scripts.patch_follows_a_duplicate, "with a duplicate ends with"),
     "cancelled_caller_leaves_locks": (transaction_scripts.reader_goes_before_the_decision, "keeps its locks"),
+    "ranges_not_compared": (booking_scripts.two_guests_find_a_room_free, "overlapping bookings"),
+    "ranges_compared_without_parts": (booking_scripts.room_is_queried_before_the_finish, "cycle with real time"),
 }
 """The same for the bugs of transactions, whose scripts have a cluster of their own kind."""
 

@@ -87,6 +87,7 @@ from ringhold.node.statemachine.history import History
 from ringhold.node.statemachine.locks import Locks
 from ringhold.node.statemachine.operations import Condition
 from ringhold.node.statemachine.parts import Parts
+from ringhold.node.statemachine.range_checks import RangeChecks
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.rehearsal import Rehearsal
 from ringhold.node.statemachine.transactions import Transactions
@@ -191,6 +192,8 @@ LOCAL_CLAIMS_READ_CLAIM = method(LocalClaims._read_claim)
 LOCAL_CLAIMS_READ_RECORDS = method(LocalClaims._read_records)
 LOCAL_QUERIES_QUERY = method(LocalQueries.query)
 LOCAL_QUERY_CHECK_ASSUMED = used_by(local_query, check_assumed)
+RANGE_CHECKS_HOLD = method(RangeChecks.hold)
+RANGE_CHECKS_MAY_BE_WRITTEN = method(RangeChecks._may_be_written)
 LOCKS_ACQUIRE = method(Locks.acquire)
 LOCKS_CONFLICTS = method(Locks.conflicts)
 LOG_BETWEEN = method(Log._between)

@@ -86,10 +86,11 @@ FEATURES: Mapping[str, Feature] = {
     "first_level": Feature(0.08),
     "joined_queries": Feature(0.4, needs=("documents",)),
     "sorts": Feature(0.5, needs=("planned_queries",)),  # and offsets
+    "bookings": Feature(0.2, excludes=("previous_level",)),
 }
 """Each row comes after those that it names."""
 
-WITH_CLIENTS = frozenset(["documents", "registers", "record_model", "applications", "lists", "bank"])
+WITH_CLIENTS = frozenset(["documents", "registers", "record_model", "applications", "lists", "bank", "bookings"])
 """A seed that draws none of these gets the registers."""
 
 FAULT_DURATIONS_S = {FAULTS_S: 0.3, 15.0: 0.35, 4.0: 0.35}

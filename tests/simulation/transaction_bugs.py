@@ -274,7 +274,23 @@ def shared_claims_without_record_locks() -> Iterator[None]:
         yield
 
 
+@contextmanager
+def ranges_not_compared() -> Iterator[None]:
+    """A commit takes the queries of its transaction for unchanged."""
+    with patched(seams.RANGE_CHECKS_HOLD, lambda _: lambda *_: True):
+        yield
+
+
+@contextmanager
+def ranges_compared_without_parts() -> Iterator[None]:
+    """A commit overlooks what another home has committed in the shard, until that part is finished."""
+    with patched(seams.RANGE_CHECKS_MAY_BE_WRITTEN, lambda _: lambda *_: False):
+        yield
+
+
 TRANSACTION_BUGS = (
+    ranges_not_compared,
+    ranges_compared_without_parts,
     shared_claims_unlocked_too_early,
     shared_claims_without_record_locks,
     claim_not_read_again,

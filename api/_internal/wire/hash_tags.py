@@ -3,6 +3,7 @@
 See docs/internals/pages.md.
 """
 
+from ....ring.hashing import hashed_part
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2
 from ..keys import prefix_end
 
@@ -32,6 +33,11 @@ def tagged_key(request: kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest) -> bytes 
 def tag_of(criteria: queries_pb2.Criteria) -> bytes | None:
     """`tagged_key` for the records that meet some criteria."""
     return b"{%b}" % criteria.hash_tag if criteria.hash_tag else _up_to_end_of_tag(criteria.prefix)
+
+
+def has_hash_tag(key: bytes, tag: bytes) -> bool:
+    """A key that only equals the tag has none."""
+    return hashed_part(key) == tag != key
 
 
 def _up_to_end_of_tag(key_prefix: bytes) -> bytes | None:

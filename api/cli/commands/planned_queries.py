@@ -9,7 +9,7 @@ from ..index_hints import warnings_as_notes
 from ..options import ClientOptions
 from ..output import OutputFormat, count_text, number_view
 from ..parsers import CsvCommand
-from ..views.records import query_explanation_view, scan_view
+from ..views.records import guarded_view, query_explanation_view, scan_view
 from .queries import Limit, PageToken, Paging, note_pages, show_results
 from .records import PANEL, KeyPrefix, Stale, consistency_of, is_deletion_confirmed
 
@@ -39,6 +39,12 @@ class Deleting(NamedTuple):
     yes: Annotated[bool, option("--yes -y", "Delete them without asking.")] = False
     dry_run: Annotated[bool, option("--dry-run", "Only count what `--delete` would delete.")] = False
 
+    def check(self, wanted: str | None) -> None:
+        if self.delete and not wanted:
+            raise UsageError("--delete needs a filter; '{}' matches all records")
+        if (self.yes or self.dry_run) and not self.delete:
+            raise UsageError("--yes and --dry-run need --delete")
+
 
 class QueryOutput(NamedTuple):
     """The options that say what is shown of the records that match."""
@@ -52,6 +58,21 @@ class QueryOutput(NamedTuple):
     fields: Annotated[list[str] | None, option("--field PATH", "Show only this field of the values. Repeatable.")] = (
         None
     )
+
+
+def check_goes_with_token(*other_options: object) -> None:
+    if any(other_options):
+        raise UsageError("--read-token goes only with --prefix, --hash-tag, --order-by, --field and a --limit above 0")
+
+
+def show_with_read_token(options: ClientOptions, wanted: str | None, keys: KeyOptions, shown: QueryOutput) -> None:
+    from ...client._blocking.transaction_queries import records_and_token
+    from ...client._core.query_pages import criteria_of, query_request
+
+    check_goes_with_token(shown.offset, shown.page_token, shown.limit == 0)
+    request = query_request(criteria_of(wanted, **keys.arguments()), shown.order_by, shown.fields or None)
+    with options.connect() as client:
+        options.show(guarded_view(*records_and_token(client, request, shown.limit)))
 
 
 @app.subcommand(
@@ -71,6 +92,7 @@ def query_records(
     stale: Stale = False,
     count: Annotated[bool, option("--count", "Show the number of matches instead.")] = False,
     explain: Annotated[bool, option("--explain", "Show the index, the route and the work instead.")] = False,
+    read_token: Annotated[bool, option("--read-token", "Also show the token that `txn` can compare.")] = False,
     deleting: Deleting,
 ) -> None:
     """Find JSON records by a filter.
@@ -83,12 +105,13 @@ def query_records(
         )
     if deleting.delete and (count or explain or stale or any(each is not None for each in shown)):
         raise UsageError("--delete goes only with --prefix, --hash-tag, --allow-scan, --dry-run and --yes")
-    if deleting.delete and not wanted:
-        raise UsageError("--delete needs a filter; '{}' matches all records")
-    if (deleting.yes or deleting.dry_run) and not deleting.delete:
-        raise UsageError("--yes and --dry-run need --delete")
+    deleting.check(wanted)
     if options.output is OutputFormat.CSV and (count or explain or deleting.delete):
         raise UsageError("-o csv shows records, so it can't be combined with --count, --explain or --delete")
+    if read_token:
+        check_goes_with_token(count, explain, stale, *deleting, options.output is OutputFormat.CSV)
+        show_with_read_token(options, wanted, keys, shown)
+        return
     with options.connect() as client, warnings_as_notes():
         results: Query[Record | bytes] = client.query(
             wanted,

@@ -104,6 +104,7 @@ def run_transaction(
 
     Comparisons are `value("KEY") = "VALUE"`, `version("KEY") = N` (0: the key does not exist) and `version("KEY") > 0`.
     `number("KEY") >= 5` and `field("KEY", "PATH") != "paid"` take any of <, <=, >, >=, = and !=, and a JSON value.
+    `unchanged("TOKEN")` holds if a `query --read-token` still has the same result.
     Operations are `get`, `set`, `delete`, `incr`, `touch` and `patch`. The exit code is 6 if a comparison fails.
     """
     from ..transaction_format import parse_transaction

@@ -13,6 +13,7 @@ from ..index_values import index_value_text
 from ..output import (
     Json,
     OutputView,
+    Unwrapped,
     borderless_table,
     console,
     count_text,
@@ -190,6 +191,21 @@ def scan_view(results: "Results[Record | bytes]") -> "ListView[Record | bytes]":
         lambda found: {"key": found, **age_json(results)} if isinstance(found, bytes) else record_view(found).json(),
         record_plain,
         scan_table,
+    )
+
+
+def guarded_view(records: Sequence["Record"], read_token: str) -> OutputView:
+    """The token is in the first line of plain output, because there may be no record."""
+
+    def table() -> "RenderableType":
+        from rich.console import Group
+
+        return Group(scan_table(records), Unwrapped(styled(f'unchanged("{read_token}")')))
+
+    return OutputView(
+        table=table,
+        json=lambda: {"records": [record_view(each).json() for each in records], "read_token": read_token},
+        plain=lambda: b"".join([f"{read_token}\n".encode(), *map(record_plain, records)]),
     )
 
 

@@ -61,13 +61,14 @@ from .._core.model_options import (
     check_on_mismatch,
     check_options,
 )
+from .._core.model_orders import ModelOrder
 from .._core.model_patches import ModelPatch, PreparedPatch
 from .._core.model_selections import ModelFilter, PlannedSelection
 from .._core.model_shards import ShardedKeys, ShardValue, keys_of
 from .._core.model_times import ordering_times, selection_test, warn_of_order
 from .._core.model_writes import ModelWriter, OnLoss
 from .._core.models import ModelMismatch, check_is_object, is_model
-from .._core.query_pages import criteria_of
+from .._core.query_pages import criteria_of, query_request
 from .._core.value_codecs import Codec, Model, decoded_results
 from .._transport.channels import now_s
 from ..operations import (
@@ -126,6 +127,7 @@ from .match_patches import AsyncMatchPatches
 from .migrations import AsyncPageMigration
 from .queries import AsyncQuery
 from .run import Result
+from .transaction_queries import ShardSelection
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
@@ -304,6 +306,37 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         """Returns the value that `patch` makes of a record that the client has read. Transactions use it."""
         patch = ModelPatch(writer=self._writer, changes=changes, amounts=edits.get("add"), edits=edits)
         return self._keys.checked(record.key, patch.applied_to(record.key, record.value))
+
+    def _in_shard(
+        self,
+        filter: Filter | None,
+        order_by: OrderBy | None,
+        prefix: Text,
+        hash_tag: Text | None,
+        timeout: Duration | None,
+    ) -> ShardSelection:
+        """Returns a query of a transaction in the terms of the nodes."""
+        if prefix not in ("", b""):
+            raise InvalidRequest(Reason.QUERY_INVALID, "the query of a collection takes no prefix: use shard(value)")
+        if hash_tag is not None:
+            self._keys.hash_tag(hash_tag, ())  # refuses one beside a shard key
+        selection = PlannedSelection(keys=self._keys, given=filter, order_by=order_by)
+        stored, wanted = selection.criteria(), selection.filter
+        request = query_request(criteria_of(stored["filter"], stored["prefix"], hash_tag), stored["order_by"], None)
+
+        def in_order(order: ModelOrder, record: Record) -> Record[Model, Key]:
+            found = self.decoded(record)
+            if not wanted.is_plain:
+                wanted.holds_for(found.value, record.key)  # `may_match` has kept a record for which this raises
+            order.check_next(found.value, record.key)
+            return found
+
+        return ShardSelection(
+            request=request,
+            converter=lambda: partial(in_order, copy(selection.order)),
+            may_match=None if wanted.is_plain else wanted.may_match,
+            through=AsyncPlannedPages(indexes=self._indexes, selection=selection, timeout=timeout).fetch,
+        )
 
     @overload
     async def get(self, key: AnyKey, **options: Unpack[ReadOptions]) -> Record[Model, Key]: ...

@@ -47,19 +47,19 @@ class AsyncTurn:
 
     async def wait_before_commit(self, reads: ReadSet, run: int) -> bool:
         """Waits for the known rivals of a run. Returns whether there were any, so that what it has read is outdated."""
-        changed = reads.read.keys() & reads.writes.keys()
+        changed = reads.changed.intersection(reads.depended_on)
         if run == 1 and await self._wait_in_client(changed):
             return True
         if self._ticket.addresses or not self._ticket.has_rivals(changed):
             return False
-        return bool(await self._run(self._ticket.take(reads.read, reads.writes, self._ticket_deadline)))
+        return bool(await self._run(self._ticket.take(reads.depended_on, sorted(reads.changed), self._ticket_deadline)))
 
     async def wait_after_conflict(self, reads: ReadSet) -> bool:
         """Waits for the turn of a run that has lost. Returns False if the next run has to compete without one."""
         if self._ticket.has_turn:
             self._losses_in_turn += 1
         if self._losses_in_turn < LOSSES_IN_TURN_MAX:
-            await self._run(self._ticket.take(reads.read, reads.writes, self._ticket_deadline))
+            await self._run(self._ticket.take(reads.depended_on, sorted(reads.changed), self._ticket_deadline))
             if self._ticket.has_turn:
                 return True
         self._losses_in_turn = 0

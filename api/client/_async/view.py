@@ -36,6 +36,7 @@ from ..operations import (
     IndexSelection,
     MatchOptions,
     MutationOptions,
+    OrderBy,
     Patch,
     PatchMatchesOptions,
     PatchOptions,
@@ -62,6 +63,7 @@ if TYPE_CHECKING:
     from .client import AsyncClient
     from .collection import AsyncCollection
     from .query_actions import AsyncStoredActions
+    from .transaction_queries import ShardSelection
     from .transactions import AsyncTransactionScope
 
 Other = TypeVar("Other")
@@ -173,6 +175,17 @@ class AsyncView(Generic[Decoded]):
         from .._core.record_changes import patched_value
 
         return patched_value(record.value, Patch(record.key, changes, **edits))
+
+    def _in_shard(
+        self, filter: Filter | None, order_by: OrderBy | None, prefix: Text, hash_tag: Text | None, _timeout: object
+    ) -> "ShardSelection":
+        """Returns a query of a transaction in the terms of the nodes."""
+        from .._core.query_pages import criteria_of, query_request
+        from .transaction_queries import ShardSelection
+
+        self._check_filter(RangeOptions(filter=filter))
+        request = query_request(criteria_of(filter, self.key(prefix), hash_tag), order_by, None)
+        return ShardSelection(request=request, converter=lambda: self.decoded)
 
     @overload
     async def get(self, key: Text, **options: Unpack[ReadOptions]) -> Record[Decoded]: ...

@@ -609,7 +609,7 @@ class Client:
 
         If somebody else changes a record that it has read, it runs again, so it should have no other effects. A run may
         see records of different instants, but then neither its writes nor its result nor its exception count. If it
-        raises an exception, nothing is written. Queries, and other calls of the client, are no part of the transaction.
+        raises an exception, nothing is written. Calls of the client are no part of it, and its queries get a warning.
 
         `timeout` holds for each request, and TransactionConflict is raised if there still are conflicts after it. After
         InDoubt, use `resolve`: the writes were made if the outcome is APPLIED, `succeeded`, and no result has an error.

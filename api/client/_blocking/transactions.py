@@ -26,10 +26,24 @@ from .._core.conflicts import transaction_pause_s
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
 from .._core.retry_state import without_doubt
+from .._core.running_functions import running
 from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
-from ..operations import AnyKey, Delete, EditOptions, Fields, Increment, Indexes, Set, check_edit_names, check_patch_ttl
+from ..operations import (
+    AnyKey,
+    Delete,
+    EditOptions,
+    Fields,
+    Filter,
+    Increment,
+    Indexes,
+    OrderBy,
+    Set,
+    check_edit_names,
+    check_patch_ttl,
+)
 from ..results import Key, Record
+from .transaction_queries import ShardSelection, TransactionQuery
 
 if TYPE_CHECKING:
     from .client import Client
@@ -58,6 +72,10 @@ class KeySpace(Protocol[Decoded, Key]):
     def _before_write(self) -> None: ...
 
     def _patched(self, record: Record, changes: Any, edits: Any) -> bytes: ...
+
+    def _in_shard(
+        self, filter: Filter | None, order_by: OrderBy | None, prefix: Text, hash_tag: Text | None, timeout: Any, /
+    ) -> ShardSelection: ...
 
 
 class TransactionScope(Generic[Decoded, Key]):
@@ -104,6 +122,28 @@ class TransactionScope(Generic[Decoded, Key]):
     def get_many(self, keys: Iterable[AnyKey]) -> list[Record[Decoded, Key] | None]:
         """Returns the record of each key, or None, in the order of the keys. They are fetched side by side."""
         return [self._space.decoded(each) if each else None for each in self._whole_records(check_keys(keys))]
+
+    def query(
+        self,
+        filter: Filter | None = None,
+        *,
+        order_by: OrderBy | None = None,
+        limit: int | None = None,
+        prefix: Text = b"",
+        hash_tag: Text | None = None,
+    ) -> TransactionQuery[Record[Decoded, Key]]:
+        """Returns the records of one shard that match `filter`, with what the run has written. See `Client.query`.
+
+        The function runs again if the result has changed by the commit, also by a record that has begun to match.
+
+        A collection has its shard from `shard`, or from one value for the shard key in the filter. Otherwise give a
+        `prefix` with a whole hash tag, or a `hash_tag`. All queries of a run are of one shard, and examine at most
+        5,000 records together. Beyond either they raise InvalidRequest.
+        """
+        selection = self._space._in_shard(filter, order_by, prefix, hash_tag, self._timeout)
+        return TransactionQuery(
+            client=self._space.client, selection=selection, limit=limit, reads=self._reads, timeout=self._timeout
+        )
 
     @overload
     def set(
@@ -219,7 +259,7 @@ def run_transaction(
             reads, started_at = ReadSet(newer or {}), now_s()
             has_waited = False
             try:
-                with closing(reads):
+                with closing(reads), running(reads):
                     result = function(TransactionScope(space=space, reads=reads, timeout=timeout))
             except (*TRANSIENT_ERRORS, InDoubt):  # these come from the cluster, and not from what was read
                 raise
@@ -239,11 +279,12 @@ def run_transaction(
                 time.sleep(transaction_pause_s(runs, now - started_at, deadline - now))
     finally:
         turn.close()
-    keys = ", ".join(map(format_key, list(reads.read)[:KEYS_SHOWN_MAX])) + ", …" * (len(reads.read) > KEYS_SHOWN_MAX)
+    read = reads.depended_on
+    keys = ", ".join(map(format_key, read[:KEYS_SHOWN_MAX])) + ", …" * (len(read) > KEYS_SHOWN_MAX)
     raise TransactionConflict(
         Reason.TRANSACTION_CONFLICT,
         f"the transaction has changed nothing: in each of its {runs} runs within {timeout_s:g} s, "
-        f"somebody else was changing a record that it had read ({keys})",
+        f"somebody else was changing a record that it had read or queried ({keys})",
         {"runs": str(runs)},
     )
 
@@ -270,7 +311,7 @@ def validate(client: "Client", reads: ReadSet, timeout: Duration | None) -> Reco
     if reads.is_of_one_instant:
         return None
     try:
-        if not reads.is_small:
+        if not reads.can_be_fetched:
             return None if (client.transact().when(*reads.comparisons()).commit(timeout=timeout)).succeeded else {}
         records = client.get_many(reads.read, atomic=True, timeout=timeout)
     except InDoubt as error:

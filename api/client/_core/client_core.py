@@ -50,6 +50,7 @@ from .config import ClientConfig
 from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id, is_drawn, warn_of_missing_anchor
 from .routing import Routing
+from .running_functions import warn_if_in_transaction
 from .split_batch import SplitBatch
 from .usage import Usage, UsageCall, usage_of
 from .watch_stream import WatchMultiplexer, WatchStreamCall
@@ -57,6 +58,17 @@ from .watch_stream import WatchMultiplexer, WatchStreamCall
 if TYPE_CHECKING:
     from .tickets import Ticket
     from .traced_calls import CallTracer
+
+SELECTING_REQUESTS = (
+    kv_pb2.ScanRequest,
+    kv_pb2.GetByIndexRequest,
+    kv_pb2.DeleteRangeRequest,
+    kv_pb2.DeleteMatchesRequest,
+    queries_pb2.QueryRequest,
+    queries_pb2.AggregateRequest,
+    queries_pb2.PatchMatchesRequest,
+    queries_pb2.DeleteByCriteriaRequest,
+)
 
 
 def find_tracer() -> "CallTracer | None":
@@ -209,6 +221,8 @@ class ClientCore:
         self, request: Message, timeout: Duration | None, parse: Callable[[Any], Any] = lambda response: response
     ) -> Call[Any]:
         """A request that involves many nodes, and can be repeated."""
+        if isinstance(request, SELECTING_REQUESTS):
+            warn_if_in_transaction()
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         kind = SegmentCall if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment") else ReadCall
         call = kind(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
@@ -238,9 +252,19 @@ class ClientCore:
 
     def query(self, request: queries_pb2.QueryRequest, timeout_s: float, accept: Callable[..., Any]) -> Call[Any]:
         """The call that fetches one page of a query by a filter."""
+        warn_if_in_transaction()
         return _page_call_maker()(self._context, request, timeout_s, accept)
 
+    def guarded_query(
+        self, request: queries_pb2.QueryRequest, timeout: Duration | None
+    ) -> Call[queries_pb2.QueryResponse]:
+        """The call that fetches the only page of a query, with its read token."""
+        from .guarded_calls import GuardedQueryCall
+
+        return GuardedQueryCall(self._context, request, self.call_timeout_s(timeout))
+
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
+        warn_if_in_transaction()
         return _page_call_maker()(self._context, request, self.call_timeout_s(timeout), accept)
 
     def watch_stream(self, watches: WatchMultiplexer) -> Call[None]:

@@ -6,14 +6,24 @@ docs/guide/transactions.md.
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from itertools import starmap
 from typing import Any, TypeAlias
 
 from ..._internal.arguments import check_seconds
 from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ..._internal.wire.read_tokens import (
+    check_reads_together,
+    check_same_shard,
+    decode_read_token,
+    encode_read_token,
+    is_in_shard,
+    key_of_shard,
+)
 from ...errors import InvalidRequest, Reason
 from ...limits import KIB
-from ...proto.ringhold.v1.kv_pb2 import SetRequest
-from ..operations import Compare, Delete, Set
+from ...proto.ringhold.v1.kv_pb2 import ReadRanges, SetRequest
+from ...proto.ringhold.v1.queries_pb2 import OwnWrite
+from ..operations import Compare, CompareRead, Comparison, Delete, Set
 from ..results import Record
 from .wire import indexes_of
 
@@ -32,19 +42,24 @@ class ReadSet:
         self.writes: dict[bytes, Set[bytes] | Delete] = {}
         self.before_commit: dict[Callable[[], Any], None] = {}
         """The `before_write` of each view and collection through which the run has stored a value."""
-        self._has_ended = False
+        self.has_ended = False
+        self._queries: dict[tuple[bytes, ...], ReadRanges] = {}
+        """By their ranges and digests, so that a repeated query counts once."""
+        self._found: dict[bytes, Record] = {}
+        """The results of the queries, whose tokens cover their versions."""
         self._snapshot = snapshot
 
     def close(self) -> None:
-        self._has_ended = True
+        self.has_ended = True
 
     def check_open(self) -> None:
-        if self._has_ended:
+        if self.has_ended:
             raise ValueError("the transaction has ended: use it only inside of its function")
 
     def missing(self, keys: Iterable[bytes]) -> list[bytes]:
         """Those of the keys that must be fetched and added before `record` knows them. Raises InvalidRequest."""
-        new = [key for key in dict.fromkeys(keys) if key not in self.writes and key not in self.read]
+        known = self.writes, self.read, self._found
+        new = [key for key in dict.fromkeys(keys) if not any(key in each for each in known)]
         self._check_room(len(new))
         self.read.update({key: self._snapshot[key] for key in new if key in self._snapshot})
         return [key for key in new if key not in self._snapshot]
@@ -54,21 +69,60 @@ class ReadSet:
         self._check_room(key not in self.read)
         self.read.setdefault(key, record)
 
+    def check_shard(self, hash_tag: bytes) -> None:
+        """Raises InvalidRequest if the run has queried another one."""
+        self.check_open()
+        for each in self._queries.values():
+            check_same_shard(each.hash_tag, hash_tag)
+
+    def add_query(self, read_token: bytes, records: Iterable[Record]) -> None:
+        """Raises InvalidRequest if the commit could not compare all queries."""
+        read = decode_read_token(read_token)
+        identity = (read.prefix, read.hash_tag, read.index.encode(), read.digest, *read.edges)
+        self._check_room(identity not in self._queries)
+        check_reads_together([*(self._queries | {identity: read}).values()])
+        self._queries[identity] = read
+        for each in records:
+            self._found.setdefault(each.key, each)
+
+    def writes_in(self, prefix: bytes, hash_tag: bytes) -> list[OwnWrite]:
+        return [
+            OwnWrite(key=key, value=write.value if isinstance(write, Set) else None)
+            for key, write in self.writes.items()
+            if is_in_shard(key, prefix, hash_tag)
+        ]
+
+    @property
+    def depended_on(self) -> list[bytes]:
+        """The keys that were read, and one that stands for each shard that was queried. Turns are taken for them."""
+        shards = [key_of_shard(each.prefix, each.hash_tag) for each in self._queries.values()]
+        return [*dict.fromkeys([*self.read, *shards])]
+
+    @property
+    def changed(self) -> set[bytes]:
+        """The keys that are written, and those of `depended_on` that stand for the shards of these."""
+        shards = {(each.prefix, each.hash_tag) for each in self._queries.values()}
+        written = [each for each in shards if any(is_in_shard(key, *each) for key in self.writes)]
+        return {*self.writes, *starmap(key_of_shard, written)}
+
+    def _stored(self, key: bytes) -> Record | None:
+        return self.read[key] if key in self.read else self._found.get(key)
+
     def record(self, key: bytes) -> Record | None:
         """The record as the run sees it. One that it has written has no versions yet."""
         if (write := self.writes.get(key)) is None:
-            return self.read[key]
+            return self._stored(key)
         if isinstance(write, Delete):
             return None
         write._fill(request := SetRequest())
         ttl_s = None if write.ttl is None else check_seconds("ttl", write.ttl)
-        if write.keep_ttl and (before := self.read.get(key)):
+        if write.keep_ttl and (before := self._stored(key)):
             ttl_s = before.ttl_s
         return Record(key, write.value, 0, 0, indexes_of(request.indexes), ttl_s=ttl_s)
 
     def known_value(self, key: bytes) -> bytes | None:
         """The value as the run sees it. None without a record, and if the run has neither read nor written the key."""
-        known = self.writes.get(key) or self.read.get(key)
+        known = self.writes.get(key) or self._stored(key)
         return None if known is None or isinstance(known, Delete) else known.value
 
     def write(self, key: bytes, write: Set[bytes] | Delete) -> None:
@@ -87,19 +141,20 @@ class ReadSet:
     @property
     def is_of_one_instant(self) -> bool:
         """Whether it is known without a check that all records that were read have existed together."""
-        return len(self.read) < 2 or self.read.keys() <= self._snapshot.keys()
+        return not self._queries and (len(self.read) < 2 or self.read.keys() <= self._snapshot.keys())
 
     @property
-    def is_small(self) -> bool:
-        """Whether a transaction should fetch the records that were read."""
-        return sum(len(each.value) for each in self.read.values() if each) <= FETCHED_BYTES_MAX
+    def can_be_fetched(self) -> bool:
+        """Whether a transaction should fetch the records that were read, in place of comparing them."""
+        return not self._queries and sum(len(each.value) for each in self.read.values() if each) <= FETCHED_BYTES_MAX
 
-    def comparisons(self) -> list[Compare]:
-        """They hold if no record that was read has changed, and no key without a record has one."""
-        return [
+    def comparisons(self) -> list[Comparison]:
+        """They hold if no record that was read has changed, no key without a record has one, and no query differs."""
+        records: list[Comparison] = [
             Compare(key, version=each.version) if each else Compare(key, exists=False)
             for key, each in self.read.items()
         ]
+        return records + [CompareRead(encode_read_token(each)) for each in self._queries.values()]
 
     def agrees_with(self, records: Records) -> bool:
         """Whether `comparisons` hold for these records."""
@@ -107,7 +162,7 @@ class ReadSet:
 
     def _check_room(self, added: int) -> None:
         self.check_open()
-        if (count := len(self.read) + len(self.writes) + added) > MUTATIONS_PER_COMMAND_MAX:
+        if (count := len(self.read) + len(self._queries) + len(self.writes) + added) > MUTATIONS_PER_COMMAND_MAX:
             raise InvalidRequest(
                 Reason.TRANSACTION_INVALID,
                 f"a transaction has at most {MUTATIONS_PER_COMMAND_MAX} reads and writes, this one would have {count}; "

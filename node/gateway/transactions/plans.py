@@ -21,6 +21,7 @@ from ...statemachine.operations import (
     Condition,
     ConditionKind,
     Operation,
+    compares_ranges,
     encode_transaction,
     is_transaction,
     key_of,
@@ -75,7 +76,7 @@ class CommitPlan:
     probably changes its version, so waiting for the lock would only hold up the transactions behind this one."""
     conflicts: int = 0
     has_lost: bool = False
-    """Whether a read has shown that one of the conditions fails."""
+    """Whether a read has shown that one of the conditions fails, or a decision that the ranges have changed."""
     prepares_home: bool = False
     """Whether the home must report like the others, because a transaction gains unique entries there."""
     wanted: dict[bytes, list[bytes]] = field(default_factory=dict)
@@ -101,6 +102,8 @@ class CommitPlan:
 
     def learn_claims(self, report: Report) -> None:
         """Take note of the verdict NEEDS_CLAIMS."""
+        # No report covers ranges. If they have changed, each further attempt would claim for the wrong branch again.
+        self.has_lost |= self.prepares_home and compares_ranges(parse_operations(self.command.operations))
         self.prepares_home = bool(self.shares)
         self.wanted = {}
         for each in report.then.gained[:]:

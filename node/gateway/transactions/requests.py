@@ -12,14 +12,24 @@ from ....api._internal.documents.relations import check_relation, is_converting
 from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api._internal.wire.filtered import FILTERS_LEVEL
+from ....api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_shard
 from ....api._internal.wire.status import to_operation_error
+from ....api._internal.wire.transactions import reads_of_transaction
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.hashing import partition_of
 from ...statemachine.encoding import Outcome
 from ...statemachine.levels import not_enabled
-from ...statemachine.operations import CHECK, CHECK_VALUE, COMPARE_FIELD, COMPARE_NUMBER, READ, encode_operation
+from ...statemachine.operations import (
+    CHECK,
+    CHECK_RANGES,
+    CHECK_VALUE,
+    COMPARE_FIELD,
+    COMPARE_NUMBER,
+    READ,
+    encode_operation,
+)
 from ...statemachine.patches import encode_relation
 from ..mutations import (
     MUTATIONS,
@@ -41,8 +51,12 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
     """The comparisons and the two branches, as the log stores them. Raises InvalidRequest."""
     check_transaction_size(request, limits)
     limits.check_request_id(request.request_id)
+    check_reads_together(reads_of_transaction(request))
     when = []
     for each in request.when[:]:
+        if each.HasField("read_token"):
+            when.append(ranges_operation(each, limits))
+            continue
         limits.check_key(each.key)
         if each.HasField("value"):
             limits.check_value(each.value)
@@ -54,6 +68,15 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
     then = [step_of(each, limits) for each in request.then[:]]
     otherwise = [step_of(each, limits) for each in request.otherwise[:]]
     return when, then, otherwise
+
+
+def ranges_operation(comparison: kv_pb2.Comparison, limits: Limits) -> bytes:
+    """Raises InvalidRequest."""
+    if comparison.key:
+        raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison with a read token has no key")
+    read = decode_read_token(comparison.read_token)
+    limits.check_key(key := key_of_shard(read.prefix, read.hash_tag))
+    return encode_operation(CHECK_RANGES, key, comparison.read_token)
 
 
 def relation_operation(key: bytes, relation: kv_pb2.Relation) -> bytes:

@@ -11,12 +11,14 @@ from typing import Any, TypeAlias
 
 from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.selections import requested_definition
+from ....api._internal.wire.read_tokens import decode_read_token
 from ....api._internal.wire.transactions import keys_of_transaction
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
 from ...gateway.delete_matches import affected_prefixes
 from ...gateway.queries.scan import RangeRequest, selected_keys
 from ...gateway.usage.service import readable_scopes
+from ...statemachine.stored_names import public_name
 from ...storage.keyspace import keys_with_prefix
 
 Check: TypeAlias = Callable[[Permissions, Any], None]
@@ -166,12 +168,24 @@ def needs_for_transaction(checks: Mapping[str, Check]) -> Check:
 
     def check(permissions: Permissions, request: kv_pb2.TransactRequest) -> None:
         for comparison in request.when:
-            require(permissions, Right.READ, comparison.key)
+            if comparison.HasField("read_token"):
+                check_read_token(permissions, comparison.read_token)
+            else:
+                require(permissions, Right.READ, comparison.key)
         for operation in (*request.then, *request.otherwise):
             if error := denial_of(operation, permissions, checks):
                 raise error
 
     return check
+
+
+def check_read_token(permissions: Permissions, token: bytes) -> None:
+    """Anybody can make a token, and its comparison tells something about all entries in its ranges."""
+    read = decode_read_token(token)
+    require(permissions, Right.READ, read.prefix)
+    if read.index:
+        require(permissions, Right.QUERY, public_name(read.index).encode())
+        require(permissions, Right.READ, read.index_prefix)
 
 
 def check_first_key(permissions: Permissions, request: kv_pb2.TransactRequest) -> None:

@@ -5,7 +5,7 @@ from typing import Annotated, Any, Final, Literal, TypeAlias
 
 from msgspec import UNSET, Meta, Raw, UnsetType, field
 
-from ....api._internal.documents.json_forms import json_bytes, parse_bytes
+from ....api._internal.documents.json_forms import json_bytes, parse_bytes, parse_token
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api._internal.wire.status import from_operation_error
 from ....api._internal.wire.transactions import OPERATOR_SIGNS, Operator
@@ -100,11 +100,14 @@ async def batch(call: RestCall, given: BatchParameters) -> ResultsJson:
 class ComparisonJson(RequestModel, kw_only=True):
     """What a transaction expects of a record: exactly one of `exists`, `version`, `value` and `operator`.
 
+    Or it has only the `read_token` of a query, and expects the same result of that.
+
     `operator` compares the value, as a number, with `operand`. With `field`, a dotted path, it compares that field of a
     JSON record, also with a text, true, false, null, or an operand of a filter such as {"$numberDecimal": "9.50"}.
     """
 
-    key: Bytes
+    key: Bytes | None = None
+    read_token: str | None = None
     exists: bool | None = None
     version: Version | None = None
     value: Bytes | None = None
@@ -148,6 +151,12 @@ async def transact(call: RestCall, given: TransactionParameters) -> TransactionR
 
 
 def comparison_of(comparison: ComparisonJson) -> kv_pb2.Comparison:
+    if comparison.read_token is not None:
+        if comparison != ComparisonJson(read_token=comparison.read_token):
+            raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison with a read_token has no other field")
+        return kv_pb2.Comparison(read_token=parse_token(comparison.read_token, Reason.CONDITION_INVALID))
+    if comparison.key is None:
+        raise malformed("a comparison needs a key or a read_token")
     key, exists = parse_bytes(comparison.key), comparison.exists
     choices = {
         "absent": exists is False or None,

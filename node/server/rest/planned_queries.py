@@ -35,6 +35,9 @@ class PlannedParameters(CriteriaParameters, kw_only=True):
         Annotated[str, Meta(description="Include only these dotted paths of each record, separated by commas.")] | None
     ) = None
     explain: Annotated[bool, Meta(description="Include how the page was found.")] = False
+    read_token: Annotated[
+        bool, Meta(description="Include the token for a transaction. The query has one shard and one page then.")
+    ] = False
 
 
 class PlanJson(ExplanationJson, kw_only=True):
@@ -58,6 +61,7 @@ class QueryPageJson(models.ReadModel, kw_only=True):
     next_page_token: models.Token | None
     previous_page_token: models.Token | None
     explanation: PlanJson | UnsetType = UNSET
+    read_token: str | UnsetType = UNSET
 
 
 class DeleteByCriteriaJson(models.RequestModel, kw_only=True):
@@ -99,6 +103,7 @@ async def query(call: RestCall, given: PlannedParameters) -> QueryPageJson:
     request.limit = given.limit
     request.offset = given.offset
     request.explain = given.explain
+    request.with_read_token = given.read_token
     if given.order_by is not None:
         request.order_by.extend(split_field_list(utf8(given.order_by, "order_by"), FIELDS_MAX))
     if given.fields is not None:
@@ -110,6 +115,7 @@ async def query(call: RestCall, given: PlannedParameters) -> QueryPageJson:
         next_page_token=token_text(page.next_page_token) or None,
         previous_page_token=token_text(page.previous_page_token) or None,
         explanation=plan_json(page) if given.explain else UNSET,
+        read_token=token_text(page.read_token) or UNSET,
         **models.age_fields(page),
     )
 

@@ -871,16 +871,40 @@ class BatchResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[OperationResult, _Mapping]]] = ...) -> None: ...
 
 class Comparison(_message.Message):
-    __slots__ = ("key", "condition", "value", "relation")
+    __slots__ = ("key", "condition", "value", "relation", "read_token")
     KEY_FIELD_NUMBER: _ClassVar[int]
     CONDITION_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     RELATION_FIELD_NUMBER: _ClassVar[int]
+    READ_TOKEN_FIELD_NUMBER: _ClassVar[int]
     key: bytes
     condition: Condition
     value: bytes
     relation: Relation
-    def __init__(self, key: _Optional[bytes] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., value: _Optional[bytes] = ..., relation: _Optional[_Union[Relation, _Mapping]] = ...) -> None: ...
+    read_token: bytes
+    def __init__(self, key: _Optional[bytes] = ..., condition: _Optional[_Union[Condition, _Mapping]] = ..., value: _Optional[bytes] = ..., relation: _Optional[_Union[Relation, _Mapping]] = ..., read_token: _Optional[bytes] = ...) -> None: ...
+
+class ReadRanges(_message.Message):
+    __slots__ = ("prefix", "hash_tag", "index", "index_id", "index_prefix", "edges", "digest", "examined", "examined_bytes")
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    HASH_TAG_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    INDEX_ID_FIELD_NUMBER: _ClassVar[int]
+    INDEX_PREFIX_FIELD_NUMBER: _ClassVar[int]
+    EDGES_FIELD_NUMBER: _ClassVar[int]
+    DIGEST_FIELD_NUMBER: _ClassVar[int]
+    EXAMINED_FIELD_NUMBER: _ClassVar[int]
+    EXAMINED_BYTES_FIELD_NUMBER: _ClassVar[int]
+    prefix: bytes
+    hash_tag: bytes
+    index: str
+    index_id: int
+    index_prefix: bytes
+    edges: _containers.RepeatedScalarFieldContainer[bytes]
+    digest: bytes
+    examined: int
+    examined_bytes: int
+    def __init__(self, prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., index: _Optional[str] = ..., index_id: _Optional[int] = ..., index_prefix: _Optional[bytes] = ..., edges: _Optional[_Iterable[bytes]] = ..., digest: _Optional[bytes] = ..., examined: _Optional[int] = ..., examined_bytes: _Optional[int] = ...) -> None: ...
 
 class Relation(_message.Message):
     __slots__ = ("field", "operator", "operand")

@@ -20,7 +20,7 @@ class Criteria(_message.Message):
     def __init__(self, filter: _Optional[str] = ..., prefix: _Optional[bytes] = ..., hash_tag: _Optional[bytes] = ..., allow_scan: bool = ...) -> None: ...
 
 class QueryRequest(_message.Message):
-    __slots__ = ("criteria", "order_by", "limit", "page_token", "count_only", "explain", "consistency", "fields", "offset", "stored_format", "start_at", "reversed", "walk", "shares", "sort_fields", "never_sort")
+    __slots__ = ("criteria", "order_by", "limit", "page_token", "count_only", "explain", "consistency", "fields", "offset", "with_read_token", "own_writes", "stored_format", "start_at", "reversed", "walk", "shares", "sort_fields", "never_sort")
     CRITERIA_FIELD_NUMBER: _ClassVar[int]
     ORDER_BY_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
@@ -30,6 +30,8 @@ class QueryRequest(_message.Message):
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
+    WITH_READ_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    OWN_WRITES_FIELD_NUMBER: _ClassVar[int]
     STORED_FORMAT_FIELD_NUMBER: _ClassVar[int]
     START_AT_FIELD_NUMBER: _ClassVar[int]
     REVERSED_FIELD_NUMBER: _ClassVar[int]
@@ -46,6 +48,8 @@ class QueryRequest(_message.Message):
     consistency: _kv_pb2.Consistency
     fields: _containers.RepeatedScalarFieldContainer[str]
     offset: int
+    with_read_token: bool
+    own_writes: _containers.RepeatedCompositeFieldContainer[OwnWrite]
     stored_format: int
     start_at: bytes
     reversed: bool
@@ -53,10 +57,18 @@ class QueryRequest(_message.Message):
     shares: int
     sort_fields: _containers.RepeatedScalarFieldContainer[str]
     never_sort: bool
-    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., count_only: bool = ..., explain: bool = ..., consistency: _Optional[_Union[_kv_pb2.Consistency, str]] = ..., fields: _Optional[_Iterable[str]] = ..., offset: _Optional[int] = ..., stored_format: _Optional[int] = ..., start_at: _Optional[bytes] = ..., reversed: bool = ..., walk: bool = ..., shares: _Optional[int] = ..., sort_fields: _Optional[_Iterable[str]] = ..., never_sort: bool = ...) -> None: ...
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., limit: _Optional[int] = ..., page_token: _Optional[bytes] = ..., count_only: bool = ..., explain: bool = ..., consistency: _Optional[_Union[_kv_pb2.Consistency, str]] = ..., fields: _Optional[_Iterable[str]] = ..., offset: _Optional[int] = ..., with_read_token: bool = ..., own_writes: _Optional[_Iterable[_Union[OwnWrite, _Mapping]]] = ..., stored_format: _Optional[int] = ..., start_at: _Optional[bytes] = ..., reversed: bool = ..., walk: bool = ..., shares: _Optional[int] = ..., sort_fields: _Optional[_Iterable[str]] = ..., never_sort: bool = ...) -> None: ...
+
+class OwnWrite(_message.Message):
+    __slots__ = ("key", "value")
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    key: bytes
+    value: bytes
+    def __init__(self, key: _Optional[bytes] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class QueryResponse(_message.Message):
-    __slots__ = ("records", "count", "next_page_token", "previous_page_token", "examined", "explanation", "topology_epoch", "stale", "behind_ms", "inexact", "skipped", "stored", "first_page_token", "walked", "share", "offers_shares", "claims", "join_offer")
+    __slots__ = ("records", "count", "next_page_token", "previous_page_token", "examined", "explanation", "topology_epoch", "stale", "behind_ms", "inexact", "skipped", "read_token", "last_ticket", "stored", "first_page_token", "walked", "share", "offers_shares", "claims", "join_offer")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     COUNT_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
@@ -68,6 +80,8 @@ class QueryResponse(_message.Message):
     BEHIND_MS_FIELD_NUMBER: _ClassVar[int]
     INEXACT_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_FIELD_NUMBER: _ClassVar[int]
+    READ_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    LAST_TICKET_FIELD_NUMBER: _ClassVar[int]
     STORED_FIELD_NUMBER: _ClassVar[int]
     FIRST_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     WALKED_FIELD_NUMBER: _ClassVar[int]
@@ -86,6 +100,8 @@ class QueryResponse(_message.Message):
     behind_ms: int
     inexact: bool
     skipped: int
+    read_token: bytes
+    last_ticket: int
     stored: _kv_pb2.StoredMatches
     first_page_token: bytes
     walked: _kv_pb2.WalkedKeys
@@ -93,7 +109,7 @@ class QueryResponse(_message.Message):
     offers_shares: bool
     claims: _kv_pb2.IndexClaims
     join_offer: bytes
-    def __init__(self, records: _Optional[_Iterable[_Union[_kv_pb2.Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., previous_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ..., explanation: _Optional[_Union[_kv_pb2.QueryExplanation, _Mapping]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., inexact: bool = ..., skipped: _Optional[int] = ..., stored: _Optional[_Union[_kv_pb2.StoredMatches, _Mapping]] = ..., first_page_token: _Optional[bytes] = ..., walked: _Optional[_Union[_kv_pb2.WalkedKeys, _Mapping]] = ..., share: _Optional[_Union[_kv_pb2.PageShare, _Mapping]] = ..., offers_shares: bool = ..., claims: _Optional[_Union[_kv_pb2.IndexClaims, _Mapping]] = ..., join_offer: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, records: _Optional[_Iterable[_Union[_kv_pb2.Record, _Mapping]]] = ..., count: _Optional[int] = ..., next_page_token: _Optional[bytes] = ..., previous_page_token: _Optional[bytes] = ..., examined: _Optional[int] = ..., explanation: _Optional[_Union[_kv_pb2.QueryExplanation, _Mapping]] = ..., topology_epoch: _Optional[int] = ..., stale: bool = ..., behind_ms: _Optional[int] = ..., inexact: bool = ..., skipped: _Optional[int] = ..., read_token: _Optional[bytes] = ..., last_ticket: _Optional[int] = ..., stored: _Optional[_Union[_kv_pb2.StoredMatches, _Mapping]] = ..., first_page_token: _Optional[bytes] = ..., walked: _Optional[_Union[_kv_pb2.WalkedKeys, _Mapping]] = ..., share: _Optional[_Union[_kv_pb2.PageShare, _Mapping]] = ..., offers_shares: bool = ..., claims: _Optional[_Union[_kv_pb2.IndexClaims, _Mapping]] = ..., join_offer: _Optional[bytes] = ...) -> None: ...
 
 class AggregateRequest(_message.Message):
     __slots__ = ("criteria", "aggregation", "page_token")

@@ -1,0 +1,149 @@
+"""The queries of a transaction, whose results hold at its commit. See docs/guide/transactions.md."""
+
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable
+from copy import copy
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from ..._internal.arguments import Duration, check_int
+from ..._internal.documents.json_forms import token_text
+from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
+from ...errors import InvalidRequest, Reason
+from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
+from .._core.read_sets import ReadSet
+from .._core.running_functions import running
+from .._core.wire import found_record
+from ..results import Record
+from .iterators import Item
+from .queries import Send
+
+if TYPE_CHECKING:
+    from .client import AsyncClient
+
+Convert: TypeAlias = Callable[[Record], Any]
+
+CANDIDATES_FACTOR = 8
+"""If the client's test has left too few of the records, it asks for so many times more."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ShardSelection:
+    """A query in the terms of the nodes, as a view or a collection has put it.
+
+    `converter` makes the function that converts the records of one answer. Those that fail `may_match` are left out.
+    `through` gets the function that sends, and its arguments.
+    """
+
+    request: QueryRequest
+    converter: Callable[[], Convert]
+    may_match: Callable[[Record], bool] | None = None
+    through: Callable[[Send, QueryRequest, Callable[..., Any]], Awaitable[Any]] | None = None
+
+
+class AsyncTransactionQuery(AsyncIterator[Item]):
+    """An iterator over the records that match a filter in a transaction. Use it only inside of the function.
+
+    Its first step and each of its methods ask the cluster, and see what the function has written until then.
+    """
+
+    def __init__(
+        self,
+        *,
+        client: "AsyncClient",
+        selection: ShardSelection,
+        limit: int | None,
+        reads: ReadSet,
+        timeout: Duration | None,
+    ) -> None:
+        if limit is not None and check_int("limit", limit) < 0:
+            raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must not be negative")
+        self._tag = tag_of_shard(selection.request.criteria)
+        self._client = client
+        self._selection = selection
+        self._limit = limit
+        self._reads = reads
+        self._timeout = timeout
+        self._fetched: deque[Record] | None = None
+        self._convert = selection.converter()
+        reads.check_shard(self._tag)
+
+    def __bool__(self) -> bool:
+        raise TypeError("the results are not fetched yet: write `if await results.exists()`, or `is not None`")
+
+    async def __anext__(self) -> Item:
+        if self._fetched is None:
+            self._fetched = deque(await self._records(self._selection.request, self._limit))
+        if not self._fetched:
+            raise StopAsyncIteration
+        result: Item = self._convert(self._fetched.popleft())
+        return result
+
+    async def first(self) -> Item | None:
+        """Returns the result with which the query begins, or None. Changes behind that one need be no conflict."""
+        records = await self._records(self._selection.request, 0 if self._limit == 0 else 1)
+        return self._selection.converter()(records[0]) if records else None
+
+    async def exists(self) -> bool:
+        """Returns whether the query has a `first` result."""
+        return await self.first() is not None
+
+    async def count(self) -> int:
+        """Returns the number of all records that match, whatever the order and the limit."""
+        request = QueryRequest(criteria=self._selection.request.criteria)
+        if self._selection.may_match is not None:
+            convert = self._selection.converter
+            return len([convert()(each) for each in await self._records(request, None)])
+        request.count_only = True
+        page = await self._page(request)
+        self._reads.add_query(page.read_token, ())
+        return page.count
+
+    async def _records(self, query: QueryRequest, limit: int | None) -> list[Record]:
+        self._reads.check_open()
+        if limit == 0:
+            return []
+        request, may_match = copy(query), self._selection.may_match
+        asked = limit
+        while True:
+            request.limit = limit_to_send(asked)
+            page = await self._page(request)
+            candidates = [found_record(each, False, None) for each in page.records]
+            records = candidates if may_match is None else list(filter(may_match, candidates))
+            if limit is None or len(records) >= limit or len(candidates) != request.limit or not request.limit:
+                break
+            asked = CANDIDATES_FACTOR * request.limit
+        del records[len(records) if limit is None else limit :]
+        self._reads.add_query(page.read_token, [each for each in records if each.version])
+        return [each if each.version else self._reads.record(each.key) or each for each in records]
+
+    async def _page(self, query: QueryRequest) -> QueryResponse:
+        self._reads.check_open()
+        request = copy(query)
+        request.own_writes.extend(self._reads.writes_in(request.criteria.prefix, self._tag))
+        through = self._selection.through
+        with running(None):  # a collection may look at its first and last keys
+            page: QueryResponse = await (
+                self._send(request, _as_it_is) if through is None else through(self._send, request, _as_it_is)
+            )
+        return page
+
+    async def _send(self, request: QueryRequest, accept: Callable[..., Any]) -> Any:
+        return accept(await self._client._run(self._client._core.guarded_query(request, self._timeout)))
+
+
+async def records_and_token(client: "AsyncClient", query: QueryRequest, limit: int | None) -> tuple[list[Record], str]:
+    """For the command line, whose user gives the read token to a transaction."""
+    request = copy(query)
+    request.limit = limit_to_send(limit)
+    page = await client._run(client._core.guarded_query(request, None))
+    return [found_record(each, False, None) for each in page.records], token_text(page.read_token)
+
+
+def limit_to_send(limit: int | None) -> int:
+    """0 stands for all matches, which are never as many as a limit that the field may not hold."""
+    return limit if limit is not None and limit <= 2 * EXAMINED_MAX else 0
+
+
+def _as_it_is(response: QueryResponse) -> QueryResponse:
+    return response

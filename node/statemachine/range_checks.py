@@ -1,0 +1,168 @@
+"""Compares the ranges that the queries of a transaction have examined with their digests, at its commit point (P16).
+
+A replica reads only keys and versions, and locks nothing. See docs/internals/transactions.md.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from hashlib import blake2b
+
+from ...api._internal.wire.read_tokens import decode_read_token, is_in_shard
+from ...api.errors import InvalidRequest
+from ...api.limits import MIB
+from ...api.proto.ringhold.storage.v1.records_pb2 import GroupState
+from ...api.proto.ringhold.v1.kv_pb2 import ReadRanges
+from ..storage.checksums import Damaged, verify_checksum
+from ..storage.keyspace import END, Bounds, keys_with_prefix, row_key
+from .declared_indexes import DeclaredIndexes
+from .expiry import ReadTime, expiry_time_ms
+from .operations import CHECK_RANGES, Operation, split_transaction
+from .parts import Parts
+from .query_spec import Source
+from .staged import StagedBatch
+
+PASSED_MAX = 10_000
+PASSED_BYTES_MAX = 16 * MIB
+"""Beyond these the comparisons of a command fail, so they must never change. They are twice what its queries may have
+examined, because a replica also passes expired records, and the entries that other shards have gained meanwhile."""
+
+ROWS_PER_SCAN = 128
+BYTES_PER_SCAN = MIB // 4
+
+PASSED_WORK = 512
+LOOKUP_WORK = 1024
+LOCK_WORK = 32
+
+
+class RangeDigest:
+    """Of the pairs of a shard in some ranges, in ascending order, and the versions of their records."""
+
+    def __init__(self) -> None:
+        self._hash = blake2b(digest_size=16)
+
+    def add(self, pair: bytes, row: bytes) -> None:
+        self._hash.update(len(pair).to_bytes(4, "big") + pair + row[1:9])
+
+    def value(self) -> bytes:
+        return self._hash.digest()
+
+
+def ranges_in(read: ReadRanges) -> list[Bounds]:
+    edges = read.edges[:]
+    return list(map(Bounds, edges[::2], edges[1::2]))
+
+
+@dataclass(slots=True)
+class Comparing:
+    """The comparison of one command. It changes nothing, so a replica that has lost this begins it again."""
+
+    operations: Sequence[Operation]
+    staged: StagedBatch
+    """That of the present slice."""
+    steps: Iterator[bool] = field(init=False)
+    passed: int = 0
+    passed_bytes: int = 0
+
+    @property
+    def is_within_limits(self) -> bool:
+        return self.passed <= PASSED_MAX and self.passed_bytes <= PASSED_BYTES_MAX
+
+
+class RangeChecks:
+    """The operations CHECK_RANGES of one partition."""
+
+    def __init__(self, *, group: int, state: GroupState, parts: Parts, indexes: DeclaredIndexes) -> None:
+        self._group = group
+        self._state = state
+        self._parts = parts
+        self._indexes = indexes
+        self._paused: Comparing | None = None
+
+    def hold(self, transaction: Sequence[Operation], staged: StagedBatch) -> bool | None:
+        """Whether all ranges are as the queries have seen them. None after a pause. Raises Damaged."""
+        tokens = [rest for kind, _, rest in split_transaction(transaction)[0] if kind == CHECK_RANGES]
+        if not tokens:
+            return True
+        if self._state.postponed_records:  # the command has removed an expired record, whose entries are still there
+            return None
+        comparing, self._paused = self._paused, None
+        if comparing is None or comparing.operations is not transaction:
+            comparing = Comparing(transaction, staged)
+            comparing.steps = self._steps(tokens, comparing)
+        comparing.staged = staged
+        for may_hold in comparing.steps:
+            if not may_hold:
+                return False
+            if staged.must_pause:
+                self._paused = comparing
+                return None
+        return True
+
+    def _steps(self, tokens: Sequence[bytes], comparing: Comparing) -> Iterator[bool]:
+        """Yields wherever it may pause: False if the comparison fails, after which it must not be continued."""
+        for token in tokens:
+            try:
+                read = decode_read_token(token)
+            except InvalidRequest:  # only a faulty node sends that (P11)
+                yield False
+                return
+            yield self._can_be_read(read, comparing.staged) and not self._may_be_written(read, comparing.staged)
+            digest = RangeDigest()
+            for bounds in ranges_in(read):
+                yield from self._add_range(read, bounds, digest, comparing)
+            yield digest.value() == read.digest
+
+    def _can_be_read(self, read: ReadRanges, staged: StagedBatch) -> bool:
+        """Only a ready index has all entries. The prefixes are those for which the user's rights were checked."""
+        if not read.index:
+            return all(map(keys_with_prefix(read.prefix).includes, ranges_in(read)))
+        outline = self._indexes.outline(staged)
+        if outline.ready_ids.get(read.index) != read.index_id:
+            return False
+        return outline.definitions[outline.declared[read.index]].prefix == read.index_prefix
+
+    def _may_be_written(self, read: ReadRanges, staged: StagedBatch) -> bool:
+        """Whether a part may change the ranges that another home may have committed already.
+
+        A part whose home is this partition is not decided yet, so it comes after this command.
+        """
+        prepared, holders = self._parts.prepared, self._parts.locks.holders
+        staged.cost.work += len(holders) * LOCK_WORK
+        prefix, tag = read.prefix, read.hash_tag
+        keys = [name for name in holders if isinstance(name, bytes) and is_in_shard(name, prefix, tag)]
+        if keys and not read.index:
+            ranges = ranges_in(read)
+            lowest, highest = (ranges[0].start, ranges[-1].end) if ranges else (b"", b"")
+            keys = [key for key in keys if lowest <= key and (not highest or key < highest)]
+        return any(prepared[part_id].home != self._group for part_id in self._parts.locks.writers(keys))
+
+    def _add_range(self, read: ReadRanges, bounds: Bounds, digest: RangeDigest, comparing: Comparing) -> Iterator[bool]:
+        source, prefix, tag = Source(read.index, bounds), read.prefix, read.hash_tag
+        ((start, end),) = source.stored_ranges([self._group])
+        skip, now_ms = source.pair_offset(), self._state.log_time_ms
+        time = ReadTime(expiry_time_ms(self._state, now_ms), now_ms, locked=self._parts.locks.holders)
+        comparing.passed += 1
+        comparing.staged.cost.work += LOOKUP_WORK
+        yield comparing.is_within_limits
+        while start < end and (
+            rows := comparing.staged.scan(start, end, limit=ROWS_PER_SCAN, bytes_max=BYTES_PER_SCAN)
+        ):
+            for stored_key, stored in rows:
+                pair = stored_key[skip:]
+                key = pair.partition(END)[2] if source.index else pair
+                comparing.passed += 1
+                comparing.passed_bytes += len(stored)
+                comparing.staged.cost.work += PASSED_WORK + len(stored)
+                if is_in_shard(key, prefix, tag):
+                    row = verify_checksum(self._stored_row(key, comparing) if source.index else stored)
+                    if time.as_read(key, row) is not None:
+                        digest.add(pair, row)
+                yield comparing.is_within_limits
+            start = rows[-1][0] + b"\x00"
+
+    def _stored_row(self, key: bytes, comparing: Comparing) -> bytes:
+        if (stored := comparing.staged.get(row_key(self._group, key))) is None:
+            raise Damaged("an index entry has no row")
+        comparing.passed_bytes += len(stored)
+        comparing.staged.cost.work += LOOKUP_WORK
+        return stored
