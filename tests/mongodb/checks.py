@@ -18,6 +18,8 @@ from mongodb.server import running_mongodb
 from pymongo.errors import WriteError
 
 from ringhold import Conflict, InvalidRequest
+from ringhold.api._internal.documents.edits import element_filter
+from ringhold.api._internal.filters.parsing import filter_text
 from ringhold.testing import LocalCluster
 
 # Drawn filters make this mistake on purpose.
@@ -199,10 +201,10 @@ def any_change(random):
         case "remove":
             return {"remove": {path: some}}, {"$pullAll": {path: some}}
         case "remove_where":
-            drawn = {"$gt": 0} | generated.operators(random, values, 0)
+            drawn = without_pattern(lambda: {"$gt": 0} | generated.operators(random, values, 0))
             return {"remove_where": {path: drawn}}, {"$pull": {path: drawn}}
         case "remove_objects":
-            drawn = any_filter(random, 1, generated.ITEM_FIELDS)
+            drawn = without_pattern(lambda: any_filter(random, 1, generated.ITEM_FIELDS))
             return {"remove_where": {"items": drawn}}, {"$pull": {"items": drawn}}
         case "extreme":
             name = random.choice(("minimum", "maximum"))
@@ -211,6 +213,11 @@ def any_change(random):
             return {name: bound}, {f"${name[:3]}": bound}
     amount = random.choice(generated.PRICES)
     return {"add": {"price": str(amount)}}, {"$inc": {"price": amount}}
+
+
+def without_pattern(draw):
+    """`remove_where` takes none."""
+    return next(each for each in iter(draw, None) if not element_filter(filter_text(each).encode())[0].has_pattern)
 
 
 def loaded(record):
