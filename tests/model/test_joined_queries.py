@@ -4,6 +4,7 @@ import asyncio
 import json
 from contextlib import asynccontextmanager
 from datetime import date
+from unittest.mock import patch
 
 import pytest
 from support.virtual_time import pass_time, virtual_time
@@ -20,8 +21,8 @@ VALUES = [*TEXTS, "a\0", 'q"', 5, 0, -1, 1, 77]
 
 
 @asynccontextmanager
-async def shop(fields=("v",), **config):
-    cluster = Cluster(World(1, 3, has_slow_disks=False, limits={}, constants={}, client=config))
+async def shop(fields=("v",), nodes=3, **config):
+    cluster = Cluster(World(1, nodes, has_slow_disks=False, limits={}, constants={}, client=config))
     with cluster.installed():
         await cluster.start()
         async with cluster.client() as client:
@@ -73,6 +74,43 @@ async def test_each_member_gets_its_own_answer(way, monkeypatch):
         assert await pages_when_together(cluster, lambda value: query(client, value), VALUES) < most
         keys = {"with_records": False, "descending": True}
         assert await pages_when_together(cluster, lambda value: find(client, value, **keys), VALUES) < most
+
+
+async def queries_per_request(cluster, client, latency_s):
+    """Of 64 callers that have begun at different times, and ask again at once. All requests must be for shares."""
+    send_all, requests, answers = client._connections.send_all, [], []
+
+    async def slowly(sends):
+        requests.append(len(sends))
+        await pass_time(latency_s)
+        return await send_all(sends)
+
+    async def call(number):
+        await pass_time(number * latency_s / 64)
+        while len(answers) < 640:
+            answers.append([each async for each in find(client, f"nobody {number}")])
+
+    def through_gateways():
+        return sum(each.node.gateway.routes.pages["all_partitions"] for each in cluster._machines.values())
+
+    before = through_gateways()
+    with patch.object(client._connections, "send_all", slowly):
+        await asyncio.gather(*map(call, range(64)))
+    assert through_gateways() == before
+    assert min(requests) > 3
+    return len(answers) / len(requests)
+
+
+@virtual_time
+async def test_many_callers_share_few_requests_however_slow_nine_nodes_are(monkeypatch):
+    """Each request costs every leader, so only large ones gain from more nodes."""
+    async with shop(nodes=9) as (cluster, client):
+        await outcome(find(client, "a"))
+        sizes = [await queries_per_request(cluster, client, latency_s) for latency_s in (0.01, 0.2)]
+        monkeypatch.setattr(joining, "CROWDED_COLLECTING_S_MAX", joining.COLLECTING_S_MAX)
+        without = await queries_per_request(cluster, client, 0.2)
+    assert min(sizes) > 20
+    assert without < 10
 
 
 @pytest.mark.parametrize("fields", [("v", "n"), ("v:caseless",)])

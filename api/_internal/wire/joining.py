@@ -15,6 +15,11 @@ from .joined_pages import MEMBERS_MAX, Member, divide, is_small
 COLLECTING_S_MAX = 0.02
 """While a request of a shape is in flight, the next collects members for at most this long."""
 
+IN_FLIGHT_ENOUGH = 2
+CROWDED_COLLECTING_S_MAX = 0.25
+"""With so many in flight, it collects until one of them ends, for at most this long. Else slow answers would keep the
+callers in many small parties, which cost each leader as much as large ones, and so make the answers slower still."""
+
 PATIENCE_SHARE = 0.6
 PATIENCE_S_MAX = 10.0
 """After this share of its time a member asks alone: the first one may hang, or have a later deadline."""
@@ -75,7 +80,8 @@ class Party:
         return bool(self._shape.sent) and self._shape.collecting is self
 
     def collecting_s(self, timeout_s: float) -> float:
-        return min(COLLECTING_S_MAX, timeout_s / 10)
+        is_crowded = len(self._shape.sent) >= IN_FLIGHT_ENOUGH
+        return min(CROWDED_COLLECTING_S_MAX if is_crowded else COLLECTING_S_MAX, timeout_s / 10)
 
     def wake_first(self) -> None:
         if (wake := self.members[0].wake) is not None:
