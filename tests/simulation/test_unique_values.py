@@ -162,6 +162,8 @@ async def test_claims_give_back_whatever_the_partitions_have_missed(monkeypatch)
             by_filter(listed, fields=["c"]),
             by_filter(listed, order_by=["-a"]),
             by_filter(listed | {"c": {"$gt": 0}}),
+            by_filter(listed, order_by=["b", "-c"], fields=["a"]),
+            by_filter(listed, order_by=["-c"]),
             by_filter(pairs),
             by_filter(pairs, order_by=["c"]),
             by_filter(pairs, order_by=["-c"]),
