@@ -352,7 +352,7 @@ def count_in_slices(
 def _occupied_ranges(view: EngineView, group: int, source: Source, parts: Sequence[Bounds]) -> Sliced[list[KeyRange]]:
     """The stored ranges of the parts in a group. Of many most are empty, which is found faster for all together."""
     count = per_slice(SEEK_WORK)
-    if len(parts) < count:
+    if len(parts) <= count or not source.index:
         return [each for bounds in parts for each in replace(source, bounds=bounds).stored_ranges([group])]
     begin = index_prefix(group, source.index)
     occupied: list[KeyRange] = []
