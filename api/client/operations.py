@@ -591,6 +591,21 @@ class QueryPatchOptions(EditOptions, total=False):
     timeout: Duration | None
 
 
+class CommitOptions(TypedDict, total=False):
+    """The options of `Transaction.commit`."""
+
+    request_id: bytes | None
+    anchor: int | None
+    timeout: Duration | None
+
+
+class PatchFirstOptions(EditOptions, CommitOptions, total=False):
+    """The options of `Query.patch_first`."""
+
+    ttl: Duration | None
+    keep_ttl: bool
+
+
 class ResumableOptions(QueryPatchOptions, total=False):
     """The options of `Collection.patch_matches`."""
 
@@ -608,14 +623,6 @@ class UpdateOptions(TypedDict, total=False):
     """The options of `Client.update` that do not depend on the type of the value."""
 
     ttl: Duration | None
-    timeout: Duration | None
-
-
-class CommitOptions(TypedDict, total=False):
-    """The options of `Transaction.commit`."""
-
-    request_id: bytes | None
-    anchor: int | None
     timeout: Duration | None
 
 

@@ -39,6 +39,7 @@ from .batches import BatchInProgress, check_batch
 from .delete_filtered import FilteredDeletes, scan_of
 from .delete_matches import MatchDeletes
 from .delete_range import RangeDeletes
+from .first_notes import Notes, note_in
 from .gathering import GatheringRoom
 from .key_pages import KeyPages
 from .leader.local_claims import LocalClaims
@@ -47,6 +48,7 @@ from .leader.local_query import LocalQueries
 from .leader.service import LeaderService
 from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from .outcomes import applied_outcome, check_answered, read_outcome
+from .patch_first import FirstPatches
 from .patch_matches import MatchPatches
 from .queries.aggregates import Aggregates
 from .queries.coverage import Coverage
@@ -188,6 +190,9 @@ class Gateway:
         self._guarded_queries = GuardedQueries(coverage=self._coverage, planner=self._planner, turns=self.turns)
         self._aggregates = Aggregates(pipeline=self._pipeline, planner=self._planner)
         self._match_patches = MatchPatches(coverage=self._coverage, planner=self._planner, pages=key_pages)
+        self._first_patches = FirstPatches(
+            query=self._query_pages.page, submitter=self.submitter, pages=key_pages, limits=limits
+        )
         feed = ChangeFeed(router=router, local_history=history, supervisor=host.supervisor, rng=rng)
         self.watches = Watches(feed=feed, planner=self._planner, topology=host.topology, limits=limits, rng=rng)
 
@@ -303,6 +308,9 @@ class Gateway:
         applied = await self.router.propose(group := group_of_partition(partition), command, deadline)
         check_answered(applied)
         outcome = read_outcome(applied)
+        if note_in(outcome) is not None:
+            notes = Notes(router=self.router, key=request.key, request=command, topology=topology, deadline=deadline)
+            outcome = await notes.final_outcome(outcome)
         completed = await self.coordinator.with_results(group, outcome, deadline)
         header = header_of(partition, topology, applied.log_time_ms)
         return resolve_response(completed or msgspec.structs.replace(outcome, results=()), header, user)
@@ -394,6 +402,12 @@ class Gateway:
     ) -> queries_pb2.PatchMatchesResponse:
         """Patch one page of the records that match a filter, or count it. Raises as `query`."""
         return await self._match_patches.patch_page(request, self._topology(), deadline, user)
+
+    async def patch_first(
+        self, request: queries_pb2.PatchFirstRequest, deadline: float, user: Permissions | None = None
+    ) -> queries_pb2.PatchFirstResponse:
+        """Patch the first record that matches a filter. Raises as `query` and as `mutate`."""
+        return await self._first_patches.patch(request, self._topology(), deadline, user)
 
     async def batch(
         self, request: kv_pb2.BatchRequest, deadline: float, user: Permissions | None = None

@@ -68,7 +68,7 @@ class PatchPage(msgspec.Struct, array_like=True, frozen=True):
     turn: Turn | None
 
 
-async def _refuse_filter_notation(merge: bytes) -> None:
+async def refuse_filter_notation(merge: bytes) -> None:
     """Callers expect MongoDB's notation of a patch too, which would store `$set` or `a.b` as a field of every match.
 
     Null is allowed, because it removes such a field.
@@ -106,7 +106,7 @@ class MatchPatches:
             fit_to_level(request.edits, VALUES_LEVEL - 1)
             recheck, checksum = self._identified(request, topology, user)
         check_enabled(encode_operation(recheck.kind, b"any", recheck.operand), topology.feature_level)
-        await _refuse_filter_notation(request.edits.merge)
+        await refuse_filter_notation(request.edits.merge)
         response = queries_pb2.PatchMatchesResponse()
         position = turn = None
         if request.page_token:

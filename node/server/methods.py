@@ -38,7 +38,7 @@ from ..backups.service import BackupService
 from ..gateway.batches import check_batch
 from ..gateway.gateway import Gateway
 from ..gateway.queries.aggregates import check_aggregation_lists
-from ..gateway.queries.query_pages import check_query_lists
+from ..gateway.queries.query_pages import check_order_length, check_query_lists
 from ..gateway.queries.selections import check_lengths
 from ..gateway.transactions.requests import check_transaction_size
 from ..gateway.turns import check_key_count
@@ -194,6 +194,11 @@ METHODS: Final = {method.name: method for method in (
     mutation(f"{QUERIES}/PatchMatches", queries_pb2.PatchMatchesRequest,
              lambda node: with_encrypted_tokens(node.gateway.patch_matches, node.secrets),
              check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="queries",
+             long_list_reason=Reason.PATCH_INVALID),
+    # It waits for commits and for its rivals, so in the narrow lane of queries it would hold those up.
+    mutation(f"{QUERIES}/PatchFirst", queries_pb2.PatchFirstRequest, lambda node: node.gateway.patch_first,
+             check=rights.needs_for_criteria(Right.READ, Right.WRITE), lane="batches",
+             check_lists=lambda request, _: check_order_length(request.order_by),
              long_list_reason=Reason.PATCH_INVALID),
 
     # Their number depends on the rivals of a user, and a ticket whose end was refused would hold those up.

@@ -103,6 +103,7 @@ DELETE_FILTERED = 21
 EDIT = 22
 STANDBY_STEP = 23
 CHECK_RANGES = 24
+NOTE = 25
 """The kinds of operations. Never reuse a value. Their order means nothing."""
 
 REFUSE = 0x7F
@@ -136,7 +137,7 @@ class Acts(Enum):
 
     * `PLAINLY`: it stores or deletes its record, whatever was there.
     * `ON_RECORD`: what it stores depends on the stored record or on the log time.
-    * `ON_GROUP`: on more than one record, and only as the first operation of a command, without a condition.
+    * `ON_GROUP`: on no single record, and only as the first operation of a command, without a condition.
     * `NEVER`: it changes nothing. It compares, reads, or says which of the following operations run.
     """
 
@@ -155,7 +156,8 @@ class Operand(Enum):
 
     The `BYTES` of a COMPARE_NUMBER are the operator (1) and the number as text. Those of a DELETE_MATCHING are lists of
     ranges of index entries: it deletes a record that has an entry in a range of each list. Those of a CHECK_RANGES
-    are a read token (range_checks.py).
+    are a read token (range_checks.py). Those of a NOTE are only stored in the outcome of its command
+    (gateway/first_notes.py).
     """
 
     NONE = auto()
@@ -212,6 +214,7 @@ OPCODES: Mapping[int, Opcode] = {
     EDIT: Opcode(Acts.ON_RECORD, Operand.EDITS, level=3, has_ttl=True, needs_space=True),
     STANDBY_STEP: Opcode(Acts.NEVER, Operand.NUMBER, level=3, has_ttl=False, needs_space=False),
     CHECK_RANGES: Opcode(Acts.NEVER, Operand.BYTES, level=4, has_ttl=False, needs_space=False),
+    NOTE: Opcode(Acts.ON_GROUP, Operand.BYTES, level=4, has_ttl=False, needs_space=False),
 }
 
 PLAIN_KINDS = frozenset(kind for kind, opcode in OPCODES.items() if opcode.acts is Acts.PLAINLY)

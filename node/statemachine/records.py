@@ -57,6 +57,7 @@ from .operations import (
     DELETE_RANGE,
     GROUP_KINDS,
     INDEX_RECORD,
+    NOTE,
     PLAIN_KINDS,
     REFUSE,
     RESTORE,
@@ -386,6 +387,8 @@ class RecordStateMachine:
         if kind in KEEPING_HISTORY:
             self.history.keep(kind)
             progress.effects = NO_EFFECT
+        elif kind == NOTE:
+            progress.effects = encode_effect(FOUND, len(rest)) + rest
         elif command.has_patches:
             progress.effects = self._patch(operations, evaluate, staged)
         elif (

@@ -245,5 +245,8 @@ def test_a_patch_by_filter_needs_both_rights_for_its_whole_prefix(nodes: Sequenc
         for prefix in ("", "lot/"):
             with pytest.raises(AccessDenied):
                 client.patch_matches({}, {"a": 1}, prefix=prefix, allow_scan=True)
+            with pytest.raises(AccessDenied):
+                client.query({}, prefix=prefix, allow_scan=True).patch_first({"a": 1})
+        assert client.query({}, prefix="lot/open/", allow_scan=True).patch_first({"a": 0}).key == b"lot/open/1"
         assert client.patch_matches({}, {"a": 1}, prefix="lot/open/", allow_scan=True, on_progress=seen.append) == 1
         assert b"lot/" not in base64.urlsafe_b64decode(seen[0].resume_token + "==")

@@ -208,6 +208,7 @@ class ClientService:
             "Aggregate": (queries_pb2.AggregateRequest, gateway.aggregate),
             "DeleteRange": (kv_pb2.DeleteRangeRequest, gateway.delete_range),
             "DeleteByCriteria": (queries_pb2.DeleteByCriteriaRequest, gateway.delete_by_criteria),
+            "PatchFirst": (queries_pb2.PatchFirstRequest, gateway.patch_first),
             "PatchMatches": (queries_pb2.PatchMatchesRequest, gateway.patch_matches),
             "DeleteMatches": (kv_pb2.DeleteMatchesRequest, gateway.delete_matches),
             "CreateIndex": (indexes_pb2.CreateIndexRequest, node.indexes.create),

@@ -40,6 +40,15 @@ def has_hash_tag(key: bytes, tag: bytes) -> bool:
     return hashed_part(key) == tag != key
 
 
+def home_key_of(criteria: queries_pb2.Criteria) -> bytes:
+    """The key whose partition has the notes of a PatchFirst. It has the prefix, so the caller has the rights for it.
+
+    >>> home_key_of(queries_pb2.Criteria(prefix=b"job/", hash_tag=b"mail")), home_key_of(queries_pb2.Criteria())
+    (b'job/{mail}', b'/')
+    """
+    return criteria.prefix + (b"{%b}" % criteria.hash_tag if criteria.hash_tag else b"") or b"/"
+
+
 def _up_to_end_of_tag(key_prefix: bytes) -> bytes | None:
     """Only the first braces of a key count (ring/hashing.py), so no continuation of this prefix has another tag."""
     start = key_prefix.find(b"{") + 1

@@ -781,7 +781,7 @@ class AsyncClient:
             pages=pages,
             page_token=page_token,
             on_long_count=self._warn_of_moving_records,
-            actions=AsyncStoredActions(self, request.criteria, timeout_s),
+            actions=AsyncStoredActions(client=self, criteria=request.criteria, timeout_s=timeout_s),
             send=lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)),
         )
         if request.criteria.filter and not page_token and limit != 0:

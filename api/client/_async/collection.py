@@ -831,11 +831,15 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         results._sent_through(pages.fetch)
         if selection.order.times:
             results._after_each_page(check_order)
-        if not wanted.is_plain:
+        if selection.order.condition:  # the query may read that whole index, which serves no count
+            results._count = partial(self._count_planned, selection, {**options, "allow_scan": True})
+        elif not wanted.is_plain:
             results._count = partial(self._count_planned, selection, options)
-        filter = snapshot_of(filter)
-        results._actions = AsyncModelActions(collection=self, filter=filter, selection=selection, options=options)
-        results._anew = partial(self.query, filter, order_by=order_by, on_mismatch=on_mismatch, **options)
+        arguments = {"order_by": order_by, "on_mismatch": on_mismatch}
+        results._actions = actions = AsyncModelActions(
+            collection=self, filter=snapshot_of(filter), selection=selection, options=options, arguments=arguments
+        )
+        results._anew = actions.anew
         return results._of_records(in_order)
 
     async def _delete_planned(self, selection: PlannedSelection, options: Mapping[str, Any]) -> int:

@@ -3,13 +3,13 @@
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from copy import copy
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias, Unpack
+from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 
 from ..._internal.arguments import Duration
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
-from ..operations import Fields, QueryPatchOptions
-from ..results import QueryExplanation
+from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
+from ..results import QueryExplanation, Record
 from .iterators import AsyncResults, Item
 from .query_actions import AsyncActions
 
@@ -109,6 +109,24 @@ class AsyncQuery(AsyncResults[Item]):
         self._refuse("patch() changes all matches", self._order_and_window())
         return await self._actions.patch(changes, options)
 
+    async def patch_first(self, changes: Fields | None = None, /, **options: Unpack[PatchFirstOptions]) -> Item | None:
+        """Patches the first match in one atomic step, and returns it as it is then. Returns None if nothing matches.
+
+        If the patch ends the match, no two calls get the same record, so workers can take the jobs of a queue with it.
+        It takes the changes of `patch` of the client, view or collection. The query needs a filter, and must have no
+        offset, page token or fields.
+
+        If the first match refuses the patch, it raises that error, and changes nothing. See `AsyncClient.set` for
+        InDoubt. A collection takes no `request_id` and `anchor`.
+        """
+        check_names("patch_first", options, PatchFirstOptions.__optional_keys__)
+        check_patch_ttl(options.get("ttl"), options.get("keep_ttl", True))
+        self._check_has_filter("patch")
+        unheeded = {"order_by": False, "limit": False, "limit of 0": self._query_pages.limit == 0}
+        unheeded["fields"] = bool(self._request.fields)
+        self._refuse("patch_first() changes and returns the first match", self._order_and_window() | unheeded)
+        return cast("Item | None", await self._actions.patch_first(self._request.order_by, changes, options))
+
     async def aggregate(
         self,
         measures: "Measures",
@@ -134,6 +152,16 @@ class AsyncQuery(AsyncResults[Item]):
             pass
         assert pages.explanation is not None, "there is always a first page"
         return pages.explanation
+
+    async def _first_as_stored(self) -> Record | None:
+        """The record of the first result, as the client has read it. It uses up a new query. Collections use it."""
+        convert = self._convert
+        assert convert is not None, "the items of its pages are matches"
+        self._converted(lambda match: None if convert(match) is None else match.record)
+        self._query_pages.begin_with_one()
+        async for first in self:
+            return cast("Record", first)
+        return None
 
     def _restarted(self) -> "AsyncQuery[Item]":
         results: AsyncQuery[Item] = AsyncQuery(

@@ -444,7 +444,7 @@ class AsyncView(Generic[Decoded]):
         """Returns the records of the view that match `filter`, like `AsyncClient.query`."""
         self._check_filter(RangeOptions(filter=filter))
         results = self.client.query(filter, prefix=self.key(prefix), **options)
-        cast("AsyncStoredActions", results._actions).key_prefix = self.prefix
+        cast("AsyncStoredActions", results._actions).within(self.prefix, self.decoded)
         return results._of_records(self.decoded)
 
     async def count_matches(

@@ -1,46 +1,137 @@
 # Written by `make client` from _async/collection_actions.py: change that module instead.
 """The actions of a collection's query, in the terms of its model (P21). See docs/internals/models.md."""
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+import time
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, cast
 
+from ..._internal.arguments import to_ttl_ms
+from ...errors import ConditionNotMet, InvalidRequest, Reason, error_for
+from .._core.conflicts import conflict_pauses
+from .._core.model_patches import ModelPatch
 from .._core.model_selections import PlannedSelection
+from .._transport.channels import now_s
+from ..results import Record
+from .collection_matches import check_readings
 from .query_actions import timeout_in
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
-    from .collection import Collection
+    from .queries import Query
 
 
 class ModelActions:
-    """`selection` and `options` are those of the query, whose `filter` is as the program has given it."""
+    """`selection` and `options` are those of the query, whose `filter` is as the program has given it.
+
+    `arguments` are its further ones. The `collection` has no type here, because its module imports this one.
+    """
 
     def __init__(
         self,
         *,
-        collection: "Collection[Any, Any, Any]",
+        collection: Any,
         filter: Any,
         selection: PlannedSelection,
         options: Mapping[str, Any],
+        arguments: Mapping[str, Any],
     ) -> None:
         self._collection = collection
         self._filter = filter
         self._selection = selection
         self._options = options
+        self._arguments = arguments
+
+    def anew(self, **changed: Any) -> "Query[Any]":
+        """The same query from its beginning."""
+        query: Query[Any] = self._collection.query(self._filter, **self._arguments, **{**self._options, **changed})
+        return query
 
     @property
     def has_filter(self) -> bool:
         return self._filter is not None
 
     def delete(self) -> int:
-        return self._collection._delete_planned(self._selection, self._options)
+        deleted: int = self._collection._delete_planned(self._selection, self._options)
+        return deleted
 
     def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
-        return self._collection.patch_matches(self._filter, changes, **self._with_selection(options))
+        patched: int = self._collection.patch_matches(self._filter, changes, **self._with_selection(options))
+        return patched
+
+    def patch_first(self, _order_by: Sequence[str], changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
+        """The client must load the object before the write (P18), so it writes on condition of the version.
+
+        It tries another record only after a write was certainly refused, so it changes at most one (P3).
+        """
+        collection = self._collection
+        if given := options.keys() & {"request_id", "anchor"}:
+            raise TypeError(f"a collection takes no {min(given)!r}: pass InDoubt to `resolve` of the client")
+        patch = ModelPatch(writer=collection._writer, changes=changes, amounts=options.get("add"), edits=options)
+        keep_ttl = options.get("keep_ttl", True)
+        if not patch.paths and keep_ttl:
+            raise InvalidRequest(Reason.PATCH_INVALID, "a patch needs fields to change, an edit or a new TTL")
+        ttl_s = None if options.get("ttl") is None else to_ttl_ms(options["ttl"]) / 1_000
+        timeout_s = collection.client._core.call_timeout_s(timeout_in(options, self._options.get("timeout")))
+        reading = {**self._options, "limit": None, "consistency": "linearizable", "timeout": timeout_s}
+        deadline = now_s() + timeout_s
+        collection._before_write()
+        self._check_readings(reading)
+        pauses = conflict_pauses()
+        while (found := self._first_stored(reading, deadline)) is not None:
+            try:
+                written = collection._store_patched(found.key, found, patch, ttl_s, keep_ttl, timeout_s)
+            except ConditionNotMet:
+                if now_s() >= deadline:
+                    raise
+                time.sleep(next(pauses))
+            else:
+                return cast("Record[Any, Any]", collection.decoded(written))
+        return None
+
+    def _check_readings(self, reading: Mapping[str, Any]) -> None:
+        """As before any patch by a filter. The selection is a new one, because the query may still be read."""
+        if not self._selection.filter.unclear:
+            return
+        collection = self._collection
+        selection = PlannedSelection(keys=collection._keys, given=self._filter)
+        selection.filter.check_for_changes()
+
+        def check(chosen: PlannedSelection) -> None:
+            check_readings(selection.filter, partial(collection._unordered(chosen, reading), chosen.filter.sent))
+
+        collection._indexes.planned(selection, check, reading["timeout"])
+
+    def _first_stored(self, reading: Mapping[str, Any], deadline: float) -> Record | None:
+        """The first result as it is stored. None only if no object has matched all the time."""
+        while True:
+            results = self.anew(**reading)
+            if (found := results._first_as_stored()) is not None:
+                return found
+            # One page reads each partition at one moment. Between two, a record can move behind the position.
+            if results._query_pages.requests == 1 or not self._has_match(reading):
+                return None
+            if now_s() >= deadline:
+                raise error_for(Reason.TIMED_OUT, "the matches keep moving in their index; nothing was changed")
+
+    def _has_match(self, reading: Mapping[str, Any]) -> bool:
+        """By the walk, which no record can evade. The query has reported the records that do not fit."""
+        collection = self._collection
+        wanted = self._selection.filter
+        reading = {**reading, "allow_scan": True}  # the index of an order may serve no walk
+
+        def walk(chosen: PlannedSelection) -> bool:
+            for page in collection._walked(chosen, reading, partial(collection._each_once, chosen, reading)):
+                if any(wanted.may_match(it) and collection._fitting(it, lambda _: None, wanted) for it in page):
+                    return True
+            return False
+
+        return bool(collection._indexes.planned(self._selection, walk, reading["timeout"]))
 
     def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate":
-        return self._collection.aggregate(measures, filter=self._filter, **self._with_selection(options))
+        result: Aggregate = self._collection.aggregate(measures, filter=self._filter, **self._with_selection(options))
+        return result
 
     def _with_selection(self, options: Mapping[str, Any]) -> Any:
         timeout = timeout_in(options, self._options.get("timeout"))

@@ -1,10 +1,12 @@
 # Written by `make client` from _async/query_actions.py: change that module instead.
 """What a query does with its matches besides returning them. Each action uses the method that takes a filter."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
-from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest
+from ...proto.ringhold.v1.queries_pb2 import Criteria, DeleteByCriteriaRequest, PatchFirstRequest
+from ..operations import EDIT_NAMES, Patch
+from ..results import Record
 
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
@@ -25,19 +27,28 @@ class Actions(Protocol):
     def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
         """See `Query.patch`."""
 
+    def patch_first(self, order_by: Sequence[str], changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
+        """See `Query.patch_first`. `order_by` is that of the query's request."""
+
     def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate":
         """See `Query.aggregate`."""
 
 
 class StoredActions:
-    """For a query of a client or a view. Keys are reported without `key_prefix`, which is that of the view."""
+    """For a query of a client or a view."""
 
-    key_prefix = b""
+    _key_prefix = b""
+    _decoded: Callable[[Record], Record[Any]] | None = None
 
-    def __init__(self, client: "Client", criteria: Criteria, timeout_s: float) -> None:
+    def __init__(self, *, client: "Client", criteria: Criteria, timeout_s: float) -> None:
         self._client = client
         self._criteria = criteria
         self._timeout_s = timeout_s
+
+    def within(self, key_prefix: bytes, decoded: Callable[[Record], Record[Any]]) -> None:
+        """From now on reports keys and records as a view does."""
+        self._key_prefix = key_prefix
+        self._decoded = decoded
 
     @property
     def has_filter(self) -> bool:
@@ -48,8 +59,23 @@ class StoredActions:
 
     def patch(self, changes: Any, options: Mapping[str, Any]) -> int:
         given = self._with_selection(options)
-        given["prefix"] = self._criteria.prefix.removeprefix(self.key_prefix)
-        return self._client._patch_matches(self._criteria.filter, changes, given, self.key_prefix)
+        given["prefix"] = self._criteria.prefix.removeprefix(self._key_prefix)
+        return self._client._patch_matches(self._criteria.filter, changes, given, self._key_prefix)
+
+    def patch_first(self, order_by: Sequence[str], changes: Any, options: Mapping[str, Any]) -> Record[Any] | None:
+        request = PatchFirstRequest(criteria=self._criteria, order_by=order_by)
+        edits = {name: each for name, each in options.items() if name in (*EDIT_NAMES, "ttl", "keep_ttl")}
+        Patch(b"", changes, **edits)._fill_edits(request.edits)
+        timeout = timeout_in(options, self._timeout_s)
+        call = self._client._core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
+        record = self._client._run(call)
+        if record is None or self._decoded is None:
+            return record
+        try:
+            return self._decoded(record)
+        except ValueError as error:
+            error.add_note(f"the patch has been applied, with version {record.version}")
+            raise
 
     def aggregate(self, measures: "Measures", options: Mapping[str, Any]) -> "Aggregate":
         wanted = self._criteria.filter or None

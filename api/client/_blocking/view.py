@@ -443,7 +443,7 @@ class View(Generic[Decoded]):
         """Returns the records of the view that match `filter`, like `Client.query`."""
         self._check_filter(RangeOptions(filter=filter))
         results = self.client.query(filter, prefix=self.key(prefix), **options)
-        cast("StoredActions", results._actions).key_prefix = self.prefix
+        cast("StoredActions", results._actions).within(self.prefix, self.decoded)
         return results._of_records(self.decoded)
 
     def count_matches(

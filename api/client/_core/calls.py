@@ -24,6 +24,7 @@ from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error
 from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest
 from ...proto.ringhold.v1.cluster_pb2 import TopologyRequest, TopologyResponse
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, GetResponse, ScanRequest, TouchRequest, TransactRequest
+from ...proto.ringhold.v1.queries_pb2 import PatchFirstRequest
 from ..operations import MutationRequest
 from ..results import Record
 from .config import ClientConfig
@@ -653,7 +654,7 @@ class MutationCall(Call[Result]):
         context: CallContext,
         key: bytes,
         timeout_s: float,
-        request: MutationRequest | TransactRequest,
+        request: MutationRequest | TransactRequest | PatchFirstRequest,
         parse: Callable[[Any], Result],
         request_id: bytes,
         anchor: int | None,
@@ -719,7 +720,7 @@ class MutationCall(Call[Result]):
 
     def _handle_error(self, error: RingholdError, now: float) -> Effect[Result]:
         final = self._retries.record_error(explained(error, self._request))
-        if isinstance(final, KeyNotFound) and not isinstance(self._request, TransactRequest):
+        if isinstance(final, KeyNotFound) and not isinstance(self._request, TransactRequest | PatchFirstRequest):
             final = final.with_key(self._request.key)
         return self._retry(error, now) if final is None else Fail(final)
 
@@ -731,3 +732,11 @@ class PreviousRecordCall(MutationCall[Result]):
     """A mutation that returns the record before or after it, which a Batch does not."""
 
     _shares_calls = False
+
+
+class FirstMatchCall(PreviousRecordCall[Result]):
+    """A PatchFirst. It begins with a query, so its attempts take as long as those of one."""
+
+    def start(self, now: float) -> Effect[Result]:
+        self._attempt_timeout_s = self._context.config.bulk_attempt_timeout_s
+        return super().start(now)

@@ -26,6 +26,7 @@ from ..._internal.arguments import (
 )
 from ..._internal.host.system import asks_for_traces
 from ..._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
+from ..._internal.wire.hash_tags import home_key_of
 from ..._internal.wire.transactions import keys_of_transaction
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, queries_pb2, usage_pb2
@@ -38,6 +39,7 @@ from .calls import (
     BackupCall,
     Call,
     CallContext,
+    FirstMatchCall,
     MutationCall,
     PreviousRecordCall,
     ReadCall,
@@ -152,6 +154,20 @@ class ClientCore:
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(patch.request_id, patch.anchor)
         return PreviousRecordCall(
             self._context, request.key, timeout_s, request, wire.patched_record, request_id, check_anchor(patch.anchor)
+        )
+
+    def patch_first(
+        self,
+        request: queries_pb2.PatchFirstRequest,
+        request_id: bytes | None,
+        anchor: int | None,
+        timeout: Duration | None,
+    ) -> Call[Record | None]:
+        """All calls for the same records go to one gateway, where they wait for each other."""
+        timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(request_id, anchor)
+        key = home_key_of(request.criteria)
+        return FirstMatchCall(
+            self._context, key, timeout_s, request, wire.first_record, request_id, check_anchor(anchor)
         )
 
     def mutation_call(

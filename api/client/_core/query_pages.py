@@ -56,6 +56,8 @@ class QueryPages(Pages):
 
     _is_start_exact = True
     _asks_for_one = False
+    requests = 0
+    """The number of pages that it has asked for."""
 
     def __init__(self, *, query: queries_pb2.QueryRequest, offset: int = 0, **options: Any) -> None:
         if not 0 <= check_int("offset", offset) <= OFFSET_MAX:
@@ -95,6 +97,7 @@ class QueryPages(Pages):
         """The nodes skip the offset, unless only the client knows which records match."""
         if (request := super().next_request()) is None:
             return None
+        self.requests += 1
         request.offset = self._skip if self.keeps is None else 0
         if self._skip and self.keeps is not None:
             request.limit = self._page_size

@@ -130,6 +130,11 @@ def patched_record(response: kv_pb2.PatchResponse) -> Record:
     return found_record(response.record, False, 0)
 
 
+def first_record(response: Any) -> Record | None:
+    """That of a PatchFirstResponse."""
+    return found_record(response.record, False, 0) if response.HasField("record") else None
+
+
 def resolve_request(
     error: InDoubt | None, request_id: bytes | None, anchor: int | None, key: Text | None
 ) -> kv_pb2.ResolveRequest:

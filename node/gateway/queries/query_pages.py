@@ -55,10 +55,15 @@ from .sort_plans import PlannedSort, SortOptions
 from .visible_matches import skipping_until
 
 
+def check_order_length(order_by: Sequence[str]) -> None:
+    if len(order_by) > FIELDS_MAX:
+        raise invalid(f"an order has at most {FIELDS_MAX} fields, as an index has")
+
+
 def check_query_lists(request: queries_pb2.QueryRequest, _limits: Limits) -> None:
     """Refuses a list that is too long, without looping over it."""
-    if max(len(request.order_by), len(request.sort_fields)) > FIELDS_MAX:
-        raise invalid(f"an order has at most {FIELDS_MAX} fields, as an index has")
+    check_order_length(request.order_by)
+    check_order_length(request.sort_fields)
     if len(request.fields) > PATHS_MAX:
         raise invalid(f"a query chooses at most {PATHS_MAX} fields, this one has {len(request.fields)}")
 

@@ -6,7 +6,18 @@ from typing import Final
 
 from aiohttp import web
 
-from . import aggregates, batches, definitions, events, patch_matches, planned_queries, queries, records, usage
+from . import (
+    aggregates,
+    batches,
+    definitions,
+    events,
+    patch_first,
+    patch_matches,
+    planned_queries,
+    queries,
+    records,
+    usage,
+)
 from .call import JSON_TYPE, RestCall, Route
 from .models import AnswerModel
 from .parameters import Parameters
@@ -56,6 +67,7 @@ ROUTES: Final = (
     *planned_queries.ROUTES,
     *aggregates.ROUTES,
     *patch_matches.ROUTES,
+    *patch_first.ROUTES,
     *events.ROUTES,
     *definitions.ROUTES,
     *usage.ROUTES,

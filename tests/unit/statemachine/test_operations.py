@@ -46,7 +46,7 @@ def test_the_kinds_keep_their_numbers() -> None:
     stored = (
         "SET DELETE INCREMENT SET_WITH_TTL TOUCH CHECK CHECK_VALUE READ TRANSACT DELETE_RANGE KEEP_HISTORY "
         "SET_KEEPING_TTL INCREMENT_WITH_TTL KEEP_ELASTIC_HISTORY DELETE_MATCHING PATCH RESTORE "
-        "COMPARE_NUMBER COMPARE_FIELD INDEX_RECORD DELETE_FILTERED EDIT STANDBY_STEP CHECK_RANGES"
+        "COMPARE_NUMBER COMPARE_FIELD INDEX_RECORD DELETE_FILTERED EDIT STANDBY_STEP CHECK_RANGES NOTE"
     )
     assert [getattr(operations, name) for name in stored.split()] == list(OPCODES) == list(range(1, len(OPCODES) + 1))
     valid = {kind for kind in range(CONDITIONAL) for size in range(17) if is_valid_operation(kind, bytes(size))}
@@ -69,7 +69,7 @@ def test_an_operation_does_what_its_row_says(kind: int) -> None:
     before, size = contents(group), group.state_machine.state.bytes
     # Without conditions, every record matches.
     group.run(encode_operation(kind, b"k", b"" if kind == operations.DELETE_MATCHING else rest_of(opcode)))
-    assert (contents(group) == before) == (opcode.acts is Acts.NEVER)
+    assert (contents(group) == before) == (opcode.acts is Acts.NEVER or kind == operations.NOTE)
     state = group.state_machine.state
     assert opcode.needs_space or (state.bytes <= size and not state.expiring_keys)
 

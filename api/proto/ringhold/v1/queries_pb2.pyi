@@ -167,6 +167,28 @@ class LeftRecord(_message.Message):
     anchor: int
     def __init__(self, key: _Optional[bytes] = ..., error: _Optional[_Union[_kv_pb2.OperationError, _Mapping]] = ..., anchor: _Optional[int] = ...) -> None: ...
 
+class PatchFirstRequest(_message.Message):
+    __slots__ = ("criteria", "order_by", "edits", "request_id", "anchor")
+    CRITERIA_FIELD_NUMBER: _ClassVar[int]
+    ORDER_BY_FIELD_NUMBER: _ClassVar[int]
+    EDITS_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ANCHOR_FIELD_NUMBER: _ClassVar[int]
+    criteria: Criteria
+    order_by: _containers.RepeatedScalarFieldContainer[str]
+    edits: _kv_pb2.Edits
+    request_id: bytes
+    anchor: int
+    def __init__(self, criteria: _Optional[_Union[Criteria, _Mapping]] = ..., order_by: _Optional[_Iterable[str]] = ..., edits: _Optional[_Union[_kv_pb2.Edits, _Mapping]] = ..., request_id: _Optional[bytes] = ..., anchor: _Optional[int] = ...) -> None: ...
+
+class PatchFirstResponse(_message.Message):
+    __slots__ = ("record", "header")
+    RECORD_FIELD_NUMBER: _ClassVar[int]
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    record: _kv_pb2.Record
+    header: _kv_pb2.Header
+    def __init__(self, record: _Optional[_Union[_kv_pb2.Record, _Mapping]] = ..., header: _Optional[_Union[_kv_pb2.Header, _Mapping]] = ...) -> None: ...
+
 class DeleteByCriteriaRequest(_message.Message):
     __slots__ = ("criteria", "page_token")
     CRITERIA_FIELD_NUMBER: _ClassVar[int]

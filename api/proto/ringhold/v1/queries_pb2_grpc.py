@@ -30,6 +30,11 @@ class QueriesStub(object):
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesRequest.SerializeToString,
                 response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesResponse.FromString,
                 )
+        self.PatchFirst = channel.unary_unary(
+                '/ringhold.v1.Queries/PatchFirst',
+                request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchFirstRequest.SerializeToString,
+                response_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchFirstResponse.FromString,
+                )
         self.DeleteByCriteria = channel.unary_unary(
                 '/ringhold.v1.Queries/DeleteByCriteria',
                 request_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.DeleteByCriteriaRequest.SerializeToString,
@@ -65,6 +70,15 @@ class QueriesServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def PatchFirst(self, request, context):
+        """PatchFirst patches the first record that meets the criteria, and returns it. It is a mutation like Patch: with the same
+        request_id and anchor it takes effect at most once, and returns the same record. It needs feature level 4, and also the
+        right to write.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def DeleteByCriteria(self, request, context):
         """DeleteByCriteria deletes each record that meets the criteria, in pages like those of PatchMatches. It needs feature
         level 4, and also the right to write.
@@ -90,6 +104,11 @@ def add_QueriesServicer_to_server(servicer, server):
                     servicer.PatchMatches,
                     request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesRequest.FromString,
                     response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesResponse.SerializeToString,
+            ),
+            'PatchFirst': grpc.unary_unary_rpc_method_handler(
+                    servicer.PatchFirst,
+                    request_deserializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchFirstRequest.FromString,
+                    response_serializer=ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchFirstResponse.SerializeToString,
             ),
             'DeleteByCriteria': grpc.unary_unary_rpc_method_handler(
                     servicer.DeleteByCriteria,
@@ -155,6 +174,23 @@ class Queries(object):
         return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Queries/PatchMatches',
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesRequest.SerializeToString,
             ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchMatchesResponse.FromString,
+            options, channel_credentials,
+            insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
+
+    @staticmethod
+    def PatchFirst(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(request, target, '/ringhold.v1.Queries/PatchFirst',
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchFirstRequest.SerializeToString,
+            ringhold_dot_api_dot_proto_dot_ringhold_dot_v1_dot_queries__pb2.PatchFirstResponse.FromString,
             options, channel_credentials,
             insecure, call_credentials, compression, wait_for_ready, timeout, metadata)
 

@@ -1,0 +1,248 @@
+"""Answers PatchFirst in rounds: it finds the first match, notes that choice, and patches the record if it is unchanged.
+
+The notes make all attempts of a request send the same commands (first_notes.py). See docs/internals/patches.md.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
+from typing import NamedTuple, TypeAlias
+
+from xxhash import xxh3_128_digest
+
+from ...api._internal.access_rules import Permissions
+from ...api._internal.documents.edits import fit_to_level
+from ...api._internal.filters.parsing import Filter, invalid_filter, parse_filter
+from ...api._internal.wire.commands import ANCHOR_WANTED
+from ...api._internal.wire.hash_tags import home_key_of
+from ...api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdError, error_for, format_key, in_doubt
+from ...api.limits import Limits
+from ...api.proto.ringhold.v1 import kv_pb2
+from ...api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchFirstResponse, QueryRequest, QueryResponse
+from ...ring.hashing import partition_of
+from ...ring.topology import Topology
+from ..runtime.slices import with_pauses
+from ..statemachine.encoding import decode_row
+from ..statemachine.levels import check_enabled, owner_at
+from ..statemachine.operations import (
+    NOTE,
+    READ,
+    Command,
+    Condition,
+    ConditionKind,
+    encode_edit,
+    encode_operation,
+    encode_transaction,
+)
+from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
+from .first_notes import ROUNDS_MAX, Choice, Note, Notes, has_lost
+from .first_rivals import Attempt, Rivals
+from .key_pages import KeyPages
+from .mutations import checked_ttl, refusal_of, requested_edits
+from .outcomes import applied_outcome
+from .patch_matches import refuse_filter_notation
+from .queries.criteria_plans import check_criteria
+from .records import fill_record, header_of, unreadable
+from .submitter import Submitter
+from .transactions.plans import group_of_key
+
+CANDIDATES_MAX = 64
+"""Of one read. Raising it: more rivals do without a second read, but each read is dearer."""
+
+Query: TypeAlias = Callable[[QueryRequest, Topology, float, Permissions | None], Awaitable[QueryResponse]]
+
+
+class Candidate(NamedTuple):
+    """A record that has matched in this version."""
+
+    key: bytes
+    version: int
+
+
+class FirstCall(NamedTuple):
+    """One request, and what follows from it alone. `operand` is that of its EDIT."""
+
+    request: PatchFirstRequest
+    wanted: Filter
+    operand: bytes
+    home_key: bytes
+    topology: Topology
+    deadline: float
+    user: Permissions | None
+
+    @property
+    def checksum(self) -> bytes:
+        """The operand has the filter."""
+        request = self.request
+        selection = QueryRequest(order_by=request.order_by)
+        selection.criteria.prefix = request.criteria.prefix
+        selection.criteria.hash_tag = request.criteria.hash_tag
+        ttl = b"%d/" % request.edits.new_ttl_ms
+        return xxh3_128_digest(xxh3_128_digest(selection.SerializeToString(deterministic=True)) + ttl + self.operand)
+
+    @property
+    def owner(self) -> bytes | None:
+        return owner_at(self.topology.feature_level, self.user)
+
+
+class FirstPatches:
+    """Patches the first record that meets some criteria. `query` answers one page."""
+
+    def __init__(self, *, query: Query, submitter: Submitter, pages: KeyPages, limits: Limits) -> None:
+        self._query = query
+        self._submitter = submitter
+        self._router = submitter.router
+        self._pages = pages
+        self._limits = limits
+        self._rivals = Rivals()
+
+    async def patch(
+        self, request: PatchFirstRequest, topology: Topology, deadline: float, user: Permissions | None
+    ) -> PatchFirstResponse:
+        """Raises as a query and as a patch."""
+        call = await self._checked(request, topology, deadline, user)
+        identity = await self._identity(call)
+        notes = Notes(router=self._router, key=call.home_key, request=identity, topology=topology, deadline=deadline)
+        try:
+            with self._rivals.joined(call.home_key):
+                record = await self._run_rounds(call, notes)
+        except InDoubt as error:  # it names one of the commands, which the caller can neither repeat nor resolve
+            raise in_doubt(error.message, identity.request_id, identity.anchor_ms, call.home_key) from error
+        header = header_of(partition_of(call.home_key, topology.partitions), topology, notes.log_time_ms)
+        return PatchFirstResponse(record=record, header=header)
+
+    async def _checked(
+        self, request: PatchFirstRequest, topology: Topology, deadline: float, user: Permissions | None
+    ) -> FirstCall:
+        """Raises InvalidRequest and Unsupported."""
+        criteria, limits = request.criteria, self._limits
+        check_enabled(encode_operation(NOTE, b"any"), topology.feature_level)
+        if not criteria.filter:  # often a variable that was not set
+            raise invalid_filter("a patch needs a filter; {} matches all records")
+        check_criteria(criteria, topology, limits)
+        limits.check_request_id(request.request_id)
+        checked_ttl(request.edits.new_ttl_ms)
+        fit_to_level(request.edits, topology.feature_level)
+        wanted = parse_filter(criteria.filter)
+        operand = requested_edits(request.edits, limits, filter_text=wanted.text)
+        await refuse_filter_notation(request.edits.merge)
+        return FirstCall(request, wanted, operand, home_key_of(criteria), topology, deadline, user)
+
+    async def _identity(self, call: FirstCall) -> Command:
+        """The request id, the anchor and the owner, which are chosen as for any mutation."""
+        request_id, anchor_ms = call.request.request_id, call.request.anchor
+        if anchor_ms in NO_ANCHORS and request_id:
+            home = group_of_key(call.home_key, call.topology.partitions)
+            (anchor_ms,) = await first_attempts_ms(self._router, home, [request_id], call.owner, call.deadline)
+            if call.request.anchor == ANCHOR_WANTED:
+                raise wanted_anchor(anchor_ms)
+        elif anchor_ms in NO_ANCHORS:
+            ((anchor_ms, _),) = await self._pages.anchored([call.home_key], call.topology, call.deadline)
+        return Command(request_id or self._pages.new_request_id(), anchor_ms, owner=call.owner)
+
+    async def _run_rounds(self, call: FirstCall, notes: Notes) -> kv_pb2.Record | None:
+        for round_ in range(ROUNDS_MAX):
+            candidate = await self._free_candidate(call)
+            with nullcontext() if candidate is None else self._rivals.attempting(candidate.key):
+                # Even None is noted: else an attempt whose caller has given up could still take a record.
+                own = None if candidate is None else await self._choice_of(call, candidate)
+                if (choice := (await notes.agree(round_, Note(call.checksum, own))).choice) is None:
+                    return None
+                if (record := await self._patched(call, choice)) is not None:
+                    if choice == own:
+                        self._rivals.succeeded(record.key, record.version, record.value)
+                    return record
+        message = f"nothing was changed: {ROUNDS_MAX} times, another write has changed the first match before this one"
+        raise error_for(Reason.CONDITION_NOT_MET, message)
+
+    async def _free_candidate(self, call: FirstCall) -> Candidate | None:
+        """The first match, when no other call here is patching it. It passes only records that have ceased to match."""
+        while candidates := await self._first_matches(call):
+            for key, found_version in candidates:
+                version = found_version
+                while (rival := self._rivals.after(key, version)) is not None:
+                    await self._wait_for(rival, call.deadline)
+                    is_gone = rival.version > version and not await with_pauses(call.wanted.matches_sliced(rival.value))
+                    if is_gone or call.request.order_by or not rival.version:
+                        break
+                    version = max(version, rival.version)
+                else:
+                    return Candidate(key, version)
+                if not is_gone:
+                    break  # it may have another place now, or be changed through another gateway
+        return None
+
+    async def _wait_for(self, rival: Attempt, deadline: float) -> None:
+        """Raises Overloaded."""
+        try:
+            async with asyncio.timeout(deadline - self._router.clock.now()):
+                await rival.ended.wait()
+        except TimeoutError:
+            message = "other calls were still patching the first matches; nothing was applied"
+            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
+
+    async def _first_matches(self, call: FirstCall) -> list[Candidate]:
+        """In the order of the query, with some for each rival. Empty only if no record has matched all the time."""
+        limit = min(2 * self._rivals.count(call.home_key) - 1, CANDIDATES_MAX, self._limits.page_items_max)
+        while True:
+            query = QueryRequest(criteria=call.request.criteria, order_by=call.request.order_by, limit=limit)
+            if (page := await self._page_with_matches(call, query)).records:
+                return [Candidate(each.key, each.version) for each in page.records]
+            # One page reads each partition at one moment. Between two, a record can move behind the position.
+            if not query.page_token or not await self._has_match(call):
+                return []
+
+    async def _has_match(self, call: FirstCall) -> bool:
+        """By the walk, which no record can evade."""
+        walk = QueryRequest(criteria=call.request.criteria, limit=1, walk=True)
+        walk.criteria.allow_scan = True  # the query may have read a whole index, which serves only with its order
+        return bool((await self._page_with_matches(call, walk)).walked.keys)
+
+    async def _page_with_matches(self, call: FirstCall, query: QueryRequest) -> QueryResponse:
+        """Or else the last page. The query is left with the token of that page."""
+        while True:
+            if self._router.clock.now() >= call.deadline:
+                raise error_for(Reason.TIMED_OUT, "the first match was not found in time; nothing was applied")
+            try:
+                page = await self._query(query, call.topology, call.deadline, call.user)
+            except Incomplete as error:  # of a mutation, that would say that a part is applied
+                raise error_for(Reason.NO_QUORUM, f"{error.message}; nothing was applied", error.details) from error
+            if page.records or page.walked.keys or not page.next_page_token:
+                return page
+            query.page_token = page.next_page_token
+
+    async def _choice_of(self, call: FirstCall, candidate: Candidate) -> Choice:
+        """A record that has changed may still match, but no longer be the first. Without an order, any match is."""
+        ((anchor_ms, key),) = await self._pages.anchored([candidate.key], call.topology, call.deadline)
+        return Choice(key, candidate.version if call.request.order_by else 0, self._pages.new_request_id(), anchor_ms)
+
+    async def _patched(self, call: FirstCall, choice: Choice) -> kv_pb2.Record | None:
+        """The new record, or None if another write was first. A transaction, because its outcome keeps the record."""
+        key = choice.key
+        condition = Condition(ConditionKind.VERSION, choice.version) if choice.version else None
+        steps = [encode_edit(key, call.operand, condition, call.request.edits.new_ttl_ms), encode_operation(READ, key)]
+        operations = encode_transaction(key, (), steps, ())
+        command = Command(choice.request_id, choice.anchor_ms, operations, 1, owner=call.owner, has_patches=True)
+        group = group_of_key(key, call.topology.partitions)
+        try:
+            applied = await self._submitter.submit(group, command, call.deadline)
+            outcome = applied_outcome(applied, changes=None)
+        except RingholdError as failure:
+            raise error_for(failure.reason, failure.message, details_of(failure)) from failure
+        if has_lost(outcome):
+            return None
+        if outcome.results and outcome.results[-1].refusal:
+            error = refusal_of(outcome.results[-1], applied.log_time_ms, call.user)
+            message = f"the first match, {format_key(key)}, refuses the patch: {error.message}"
+            raise error_for(error.reason, message, {**details_of(error), "key": key.hex()})
+        try:
+            _, read = outcome.results
+            fill_record(record := kv_pb2.Record(), key, decode_row(read.row or b""))
+        except ValueError as problem:
+            raise unreadable("the outcome of the command", problem) from problem
+        return record
+
+
+def details_of(error: RingholdError) -> dict[str, str]:
+    """For an error of the record's partition. A client would take its log time for that of the home."""
+    return {name: each for name, each in error.details.items() if name != "log_time_ms"}
