@@ -260,6 +260,7 @@ class Trial:
             for _ in range(rounds):
                 for call in (self.query, self.order, self.aggregate, self.find, self.delete_matches, *edits):
                     await self._judge(call)
+        await self._judge(self.patch_first)
         for each in await self.client.list_indexes():
             await self.client.drop_index(each.name)
 
@@ -408,6 +409,18 @@ class Trial:
     async def patch_matches(self, wanted: Any, keys: list[bytes]) -> Any:
         patch = self.records.patch_matches
         return await self._changed_by(lambda **it: patch(wanted, {"group": "h"}, allow_scan=True, **it), keys)
+
+    async def patch_first(self, wanted: Any, keys: list[bytes]) -> Any:
+        """The patch ends the match, so the calls take all matches."""
+        query = self.records.query({"$and": [wanted, {"group": "g"}]}, allow_scan=True)
+
+        async def drain(*, dry_run: bool = False) -> int:
+            if dry_run:
+                return int(await query.count())
+            taken = [await query.patch_first({"group": "h"}) for _ in range(len(keys) + 1)]
+            return sum(each is not None and each.value.group == "h" for each in taken)
+
+        return await self._changed_by(drain, keys)
 
     def _edits(self, shape: Shape, old: Any) -> list[tuple[str, Any, Any]]:
         """Each with its operand, and the value that it gives the field."""

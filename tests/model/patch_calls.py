@@ -1,8 +1,10 @@
-"""`patch_matches` and the delete of a query in the model test."""
+"""The patches and the delete of a query in the model test."""
 
 import json
 from dataclasses import dataclass
 from typing import Any, Self
+
+from ringhold import RingholdError
 
 from . import filters
 from .calls import Failure, Part, Session
@@ -36,8 +38,8 @@ class PatchMatches(QuietQuery):
     async def send(self, session: Session) -> Any:
         name, path, operand = self.edit
         refused: dict[bytes, Any] = {}
-        options = {"prefix": self.prefix, "allow_scan": True, "dry_run": self.dry_run, name: {path: operand}}
-        count = await session.client.patch_matches(self.filter, on_refused=refused.__setitem__, **options)
+        query = session.client.query(self.filter, prefix=self.prefix, allow_scan=True)
+        count = await query.patch(on_refused=refused.__setitem__, dry_run=self.dry_run, **{name: {path: operand}})
         return count, sorted((key, error.reason) for key, error in refused.items())
 
     def parts(self, result: Any, world: World) -> list[list[Part]]:
@@ -94,3 +96,54 @@ class DeleteQuery(QuietQuery):
             model.check_writable()
             model.remove(key)
         return len(keys)
+
+
+@dataclass(frozen=True, repr=False)
+class PatchFirst(QuietQuery):
+    """Without an order any match may be the first, so the model is told which one was."""
+
+    seconds_max = 5.0
+
+    filter: str
+    edit: tuple[str, str, Any]
+    prefix: bytes = b""
+
+    @classmethod
+    def draw(cls, palette: Palette) -> Self:
+        like = PatchMatches.draw(palette)
+        return cls(like.filter, like.edit, like.prefix)
+
+    async def send(self, session: Session) -> Any:
+        name, path, operand = self.edit
+        query = session.client.query(self.filter, prefix=self.prefix, allow_scan=True)
+        try:
+            record = await query.patch_first(**{name: {path: operand}})
+        except RingholdError as error:
+            if "refuses the patch" not in error.message:
+                raise
+            return bytes.fromhex(error.details["key"]), error.reason
+        return record and (record.key, record)
+
+    def parts(self, result: Any, world: World) -> list[list[Part]]:
+        chosen = None if isinstance(result, Failure) or result is None else result[0]
+        return [[Part(lambda model: self._patch(model, chosen), result)]]
+
+    def expect(self, model: Model, world: World) -> Any:
+        return self._patch(model, None)
+
+    def _patch(self, model: Model, chosen: bytes | None) -> Any:
+        if model.is_read_only:
+            return Refused("READ_ONLY")
+        records = model.records.items()
+        keys = [key for key, it in records if key.startswith(self.prefix) and filters.matches(self.filter, it.value)]
+        if chosen not in keys:
+            return f"one of {keys}" if keys else None
+        trial = model.copy()
+        try:
+            Patch(chosen, None, edits=(self.edit,)).change(trial)
+        except Refused as error:
+            return chosen, error.args[0]
+        if trial.has_duplicates():
+            return chosen, "DUPLICATE_VALUE"
+        Patch(chosen, None, edits=(self.edit,)).change(model)
+        return chosen, model.get(chosen)

@@ -16,7 +16,7 @@ from .calls import CANCELLED, Call, Failure, Session, plain
 from .checker import Checker, Observed
 from .cluster import Cluster
 from .guarded_calls import Tally
-from .patch_calls import DeleteQuery, PatchMatches
+from .patch_calls import DeleteQuery, PatchFirst, PatchMatches
 from .planned_calls import PLANNED_CALLS
 from .query_calls import QUERY_CALLS, CreateIndex, ReadWatches, Watch
 from .record_calls import RECORD_CALLS, Batch, GetMany, Transact, bound
@@ -81,6 +81,9 @@ def draw_steps(world: World) -> list[Step]:
             steps.append((draw_start(0), *(draw_start(dice.uniform(0, call_s)) for _ in range(others))))
     if (shard_dice := Dice(f"rooms {world.seed}")).chance(TALLIED_CHANCE):
         steps = list(with_tallies(steps, replace(palette, dice=shard_dice), call_s))
+    first_dice = Dice(f"first patches {world.seed}")
+    for _ in range(first_dice.choice((0, 0, 3))):
+        steps.insert(first_dice.randint(3, len(steps)), (Start(PatchFirst.draw(replace(palette, dice=first_dice))),))
     # They have dice of their own, so that the other seeds keep their runs. No point fits into an attempt on slow disks.
     own_dice = Dice(f"freezes {world.seed}")
     if own_dice.chance(FOLLOWED_CHANCE) and not world.has_slow_disks:

@@ -15,6 +15,7 @@ from bson import Decimal128
 from mongodb import generated
 from mongodb.generated import any_filter, as_bson
 from mongodb.server import running_mongodb
+from pymongo import ReturnDocument
 from pymongo.errors import WriteError
 
 from ringhold import Conflict, InvalidRequest
@@ -32,6 +33,7 @@ ORDERS = 1_500
 SUMS = 1_500
 LIST_CHANGES = 1_500
 CHANGES_BY_FILTER = 50
+FIRST_CHANGES = 300
 
 INDEXES = (
     *(["number"], ["text"], ["mixed"], ["price:number"], ["time:datetime"], ["uuid:uuid"], ["inner.number"]),
@@ -268,3 +270,21 @@ def test_changes_by_filter(client, mongodb, random):
         for view in views:
             assert view.patch_matches(drawn, add={"number": 1}, allow_scan=True) == count, drawn
             assert {int(each.key): loaded(each) for each in view.scan()} == expected, drawn
+
+
+def test_first_changes(client, mongodb, random):
+    """As findOneAndUpdate. The patch moves its record in the order, and no two ever have the same place there."""
+    ranks = random.sample(range(DOCUMENTS), DOCUMENTS)
+    documents = [generated.document(random) | {"number": rank} for rank in ranks]
+    (view,) = stored(client, mongodb.first, ("changed/",), documents)
+    changed = 0
+    for _ in range(FIRST_CHANGES):
+        drawn = {"number": {"$gte": 0}, "$and": [any_filter(random, 1)]}
+        sign = random.choice(("", "-"))
+        update = {"$inc": {"number": DOCUMENTS}}
+        options = {"sort": [("number", int(f"{sign}1"))], "return_document": ReturnDocument.AFTER}
+        expected = mongodb.first.find_one_and_update(as_bson(drawn), update, {"uuid": 0}, **options)
+        found = view.query(drawn, order_by=f"{sign}number").patch_first(add={"number": DOCUMENTS})
+        assert (found and (int(found.key), loaded(found))) == (expected and (expected.pop("_id"), comparable(expected)))
+        changed += found is not None
+    assert FIRST_CHANGES / 3 < changed < FIRST_CHANGES

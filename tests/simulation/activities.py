@@ -61,6 +61,7 @@ from .machines import PARTITIONS
 from .membership_nemesis import newest_topology
 from .model_client import ModelClient
 from .patches import patched
+from .queue_workload import Queue, QueueWorker
 from .quota_workload import QuotaKeeper, check_tallies
 from .record_model import KeyOperation, check_operations
 from .search import SearchAborted
@@ -665,6 +666,29 @@ class Bookings(Activity):
         return self._rooms.violations()
 
 
+class Jobs(Activity):
+    """Workers take each job of a queue once, in its order, and get none only if none waits (queue_workload.py)."""
+
+    shrunk = FAST_SNAPSHOTS
+
+    def __init__(self, cluster: MixedCluster) -> None:
+        super().__init__(cluster)
+        self._queue = Queue()
+        self.clients = cluster.adopt(
+            *(QueueWorker(f"worker{each}", cluster.simulator, self._queue) for each in range(3))
+        )
+
+    async def start(self) -> None:
+        if not self._draw.has("documents"):  # they expect no further index, so the jobs are then scanned and sorted
+            await self.clients[0].create_index()
+
+    async def finish(self) -> None:
+        await self.clients[0].read_jobs()
+
+    def check(self) -> Iterable[str]:
+        return self._queue.violations()
+
+
 class Backups(Activity):
     """Backups of all keys, while a chain of numbers is written. With `restores`, the documents come back from them."""
 
@@ -771,6 +795,7 @@ ACTIVITIES: Mapping[str, type[Activity]] = {
     "lists": ListAppends,
     "bank": Bank,
     "bookings": Bookings,
+    "queue": Jobs,
     "foreign_restores": ForeignRestores,
     "continuous_backup": ContinuousBackup,  # before the backups, which wait until no journal is left
     "backups": Backups,

@@ -38,9 +38,11 @@ FOUND_BY_FEW_SEEDS = frozenset(
     [
         "dedupe_table_ignored",
         "frozen_home_commits",
+        "lost_job_taken_for_none",
         "old_replica_id_accepted",
         "quorum_too_small",
         "replica_destroyed_before_commit",
+        "retry_chooses_again",
         "snapshot_without_dedupe_table",
         "staleness_counted_from_receipt",
         "standby_step_ignored",

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from ringhold.api.errors import error_for
-from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.statemachine.catalog import INDEX_COMMAND, parse_index_command
 from ringhold.node.statemachine.operations import Command
 from ringhold.node.statemachine.steps import ATTEMPT_BYTES
@@ -24,6 +24,7 @@ GIVE_UP_CHANCE = 0.15
 GIVEN_UP = {
     **dict.fromkeys([kv_pb2.TransactRequest, kv_pb2.SetRequest, kv_pb2.PatchRequest], GIVE_UP_CHANCE),
     kv_pb2.BatchRequest: 0.45,  # it has several commands, between any of which the time may end
+    queries_pb2.PatchFirstRequest: 0.3,  # so has this one
 }
 """The requests that may take locks, each with the chance that an attempt is given up."""
 

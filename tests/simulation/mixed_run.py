@@ -39,6 +39,7 @@ READ_IN_BACKGROUND = (
     "lists",
     "bank",
     "bookings",
+    "queue",
     "backups",
     "foreign_restores",
     "continuous_backup",

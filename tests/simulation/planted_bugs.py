@@ -25,6 +25,7 @@ from .copy_bugs import COPY_BUGS
 from .index_bugs import INDEX_BUGS
 from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
 from .patches import patched
+from .queue_bugs import QUEUE_BUGS
 from .raft_bugs import RAFT_BUGS, RARE_RAFT_BUGS
 from .rebalance_bugs import RARE_REBALANCE_BUGS, REBALANCE_BUGS
 from .resolve_bugs import RESOLVE_BUGS
@@ -234,6 +235,7 @@ BUGS: dict[str, PlantedBug] = {
         *BACKUP_BUGS,
         *JOURNAL_BUGS,
         *STANDBY_BUGS,
+        *QUEUE_BUGS,
     )
 }
 

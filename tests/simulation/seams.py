@@ -20,10 +20,12 @@ from ringhold.node.backups.leader import BackupLeader
 from ringhold.node.datadir import verification
 from ringhold.node.gateway import key_pages
 from ringhold.node.gateway.delete_range import RangeDeletes
+from ringhold.node.gateway.first_notes import Notes
 from ringhold.node.gateway.leader import local_claims, local_query
 from ringhold.node.gateway.leader.local_claims import LocalClaims
 from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.leader.passes import Passes
+from ringhold.node.gateway.patch_first import FirstPatches
 from ringhold.node.gateway.queries import coverage
 from ringhold.node.gateway.queries.coverage import PageQuestion
 from ringhold.node.gateway.routing import ordered_commands
@@ -167,6 +169,7 @@ DEDUPE_TABLE_REFUSAL = method(DedupeTable._refusal)
 DEDUPE_TABLE_REPEATED = method(DedupeTable._repeated)
 DELETE_MATCHES_ENCODE_OPERATION = used_by(key_pages, operations.encode_operation)
 EXPIRY_INDEX_ATTACH = method(ExpiryIndex.attach)
+FIRST_PATCHES_FREE_CANDIDATE = method(FirstPatches._free_candidate)
 GROUPS_CHECK_UNLOCKED = method(Groups._check_unlocked)
 GROUPS_READ = method(Groups.read)
 GROUPS_READ_STALE = method(Groups.read_stale)
@@ -208,6 +211,7 @@ MEMORY_ENGINE_TRY_SYNC = method(MemoryEngine.try_sync)
 MEMORY_ENGINE_WRITE = method(MemoryEngine.write)
 MERGE_UP_TO_FIRST_CUT = used_by(merge, merge._up_to_first_cut)
 NODE_ADMISSION_COMMIT_DIFFERENCES = method(NodeAdmission._commit_differences)
+NOTES_AGREE = method(Notes.agree)
 PAGES_PAGE_BYTES_MAX = constant(pages, "PAGE_BYTES_MAX")
 PAGE_TOKEN_QUERY_CHECKSUM = used_by(page_token, page_token.query_checksum)
 PAGE_CALLS_HAS_EACH_PARTITION_ONCE = used_by(page_calls, page_calls.has_each_partition_once)

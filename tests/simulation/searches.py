@@ -10,6 +10,7 @@ from .index_scripts import draw_for_indexes, index_is_built_twice
 from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
 from .mixed_run import MixedRun, MixedScript
 from .planted_bugs import PlantedBug
+from .queue_bugs import QUEUE_BUGS
 from .standby_scripts import draw_for_standby, rivals_share_a_standby
 from .swarm import Draw, Drawing
 from .transaction_bugs import TRANSACTION_BUGS
@@ -33,7 +34,13 @@ def draw_for_copies(seed: int) -> Draw:
     return Draw.only(seed, "registers", "slow_copies", limits=["views", "copies"], faults_s=0)
 
 
+def draw_for_queue(seed: int) -> Draw:
+    return Draw.only(seed, "queue", "impatient_callers", faults_s=0)
+
+
 def search_for(bug: PlantedBug) -> Search:
+    if bug in QUEUE_BUGS:
+        return Search(draw_for_queue)
     if bug in COPY_BUGS:
         return Search(draw_for_copies)
     if bug in INDEX_BUGS:

@@ -87,6 +87,7 @@ FEATURES: Mapping[str, Feature] = {
     "joined_queries": Feature(0.4, needs=("documents",)),
     "sorts": Feature(0.5, needs=("planned_queries",)),  # and offsets
     "bookings": Feature(0.2, excludes=("previous_level",)),
+    "queue": Feature(0.2, excludes=("previous_level",)),
 }
 """Each row comes after those that it names."""
 
@@ -252,7 +253,7 @@ class Draw:
             _, needs, excludes = FEATURES[name]
             if not self.features.issuperset(needs) or self.features.intersection(excludes):
                 raise ValueError(f"{name} needs {list(needs)}, and excludes {list(excludes)}")
-        if self.features.isdisjoint({*WITH_CLIENTS, "backups", "continuous_backup"}):
+        if self.features.isdisjoint({*WITH_CLIENTS, "queue", "backups", "continuous_backup"}):
             raise ValueError("none of these features has a client")
 
     @classmethod

@@ -18,6 +18,7 @@ from ringhold.node.statemachine.operations import (
     DELETE_RANGE,
     KEEP_ELASTIC_HISTORY,
     KEEP_HISTORY,
+    NOTE,
     READ,
     TRANSACT,
     Command,
@@ -63,7 +64,7 @@ def operation(choices: Choices) -> bytes:
             return encode_operation(TRANSACT, key, BRANCH_SIZES.pack(choices.byte() % 3, choices.byte() % 3))
         case 7:
             return encode_operation(
-                choices.pick((KEEP_HISTORY, DELETE_RANGE, KEEP_ELASTIC_HISTORY, DELETE_RANGE)), key, choices.octets()
+                choices.pick((KEEP_HISTORY, DELETE_RANGE, KEEP_ELASTIC_HISTORY, NOTE)), key, choices.octets()
             )
         case _:
             value = choices.pick((b"7", choices.octets()))

@@ -16,12 +16,15 @@ from ringhold.api._internal.indexes.index_values import encode_index_value
 from ringhold.api._internal.indexes.selections import selects_whole_index
 from ringhold.api._internal.slicing import finished
 from ringhold.api._internal.wire import page_token
+from ringhold.api._internal.wire.hash_tags import home_key_of
 from ringhold.api.errors import InvalidRequest, RingholdError
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import QueryRequest, Request
 from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.gateway.queries.selections import equal_values, selected_ranges
+from ringhold.node.gateway.transactions.plans import group_of_key
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
+from ringhold.node.statemachine.operations import NOTE, Command, encode_operation
 from ringhold.node.statemachine.projection import chosen_by, project_row
 
 VALUES = (b"", b"v", b"1", b"1\x00", b"-1e999", b"true", b"2026-01-31", b"\xf8", b"\xfb", b"\xff", b"\xfdv\x00")
@@ -100,6 +103,30 @@ async def ask_as_client(choices: Choices, cluster: SmallCluster) -> None:
             deletion.page_token = choices.pick((token, forged))
             await gateway.delete_matches(deletion, cluster.deadline)
     await patch_with_any_token(choices, cluster)
+    await patch_any_first(choices, cluster)
+
+
+async def patch_any_first(choices: Choices, cluster: SmallCluster) -> None:
+    """A node may have stored any note under the id of the request, which is then also resolved."""
+    gateway = cluster.nodes["a"].gateway
+    request = queries_pb2.PatchFirstRequest(criteria={"filter": "{}", "allow_scan": True}, edits={"merge": b'{"a":2}'})
+    request.MergeFrom(choices.message(queries_pb2.PatchFirstRequest))
+    request.criteria.prefix = b"{"
+    request.request_id = b"first"
+    home_key = home_key_of(request.criteria)
+    home = group_of_key(home_key, gateway._topology().partitions)
+    request.anchor = max(1, (await gateway.router.read(home, (), cluster.deadline)).log_time_ms)
+    if choices.byte() % 2:
+        choice = [choices.pick((KEPT, b"")), choices.number(64), bytes(16), choices.number(64)]
+        note = choices.pick((msgspec.msgpack.encode([choices.octets(), choice]), choices.octets()))
+        command = Command(request.request_id, request.anchor, encode_operation(NOTE, home_key, note), 1, owner=b"")
+        await gateway.router.propose(home, command, cluster.deadline)
+    with suppress(RingholdError):
+        await gateway.patch_first(request, cluster.deadline)
+    with suppress(RingholdError):
+        resolve = kv_pb2.ResolveRequest(request_id=request.request_id, anchor=request.anchor, key=home_key)
+        await gateway.resolve(resolve, cluster.deadline)
+    assert b'"a":1.5' in (await gateway.get(kv_pb2.GetRequest(key=KEPT), cluster.deadline)).value
 
 
 async def patch_with_any_token(choices: Choices, cluster: SmallCluster) -> None:
