@@ -39,7 +39,7 @@ async def test_workers_share_a_query_and_get_each_record_once_in_its_order(sourc
 async def test_what_it_would_ignore_is_refused(source):
     async with tasks_through(source) as query:
         await anext(page := query(OPEN, limit=1))
-        for options in ({"limit": 0}, {"page_token": page.next_page_token}):
+        for options in ({"limit": 0}, {"offset": 1}, {"page_token": page.next_page_token}):
             with pytest.raises(InvalidRequest, match="takes no"):
                 await query(OPEN, **options).patch_first(TAKEN)
         for wrong in (query(allow_scan=True).patch_first(TAKEN), query(OPEN).patch_first()):
@@ -52,6 +52,18 @@ async def test_what_it_would_ignore_is_refused(source):
         with pytest.raises(TypeError):
             await query(OPEN).patch_first(TAKEN, request_id="no bytes")
         assert await query(OPEN).count() == 5
+
+
+@everywhere
+@virtual_time
+async def test_it_takes_a_sorted_order_and_several_indexes(source):
+    async with tasks_through(source) as query:
+        by_tries = query(OPEN, order_by=["tries", "-rank"])
+        assert [rank_of(await by_tries.patch_first(add={"tries": 1})) for _ in range(2)] == [5, 4]
+        either = query({"$or": [{"state": "done"}, {"tries": 1}]}, order_by="rank")
+        assert len((await either.explain()).indexes) == 2
+        taken = [await either.patch_first({"state": "taken", "tries": 2}) for _ in range(4)]
+        assert [each and rank_of(each) for each in taken] == [0, 4, 5, None]
 
 
 @virtual_time

@@ -16,7 +16,7 @@ OPEN = {"state": "open"}
 
 @dataclass
 class Task:
-    __indexes__: ClassVar = (Index("by_state", "state", "rank"),)
+    __indexes__: ClassVar = (Index("by_state", "state", "rank"), Index("by_tries", "tries"))
 
     rank: int
     state: str = "open"
@@ -56,6 +56,7 @@ async def test_first_heeds_the_order_and_the_page_and_leaves_the_iterator(source
         second = query(OPEN, order_by="-rank", limit=2, page_token=top.next_page_token)
         assert rank_of(await second.first()) == rank_of(await anext(second)) == 3
         assert rank_of(await query(OPEN, order_by="-rank", limit=2, page_token=second.previous_page_token).first()) == 5
+        assert rank_of(await query(OPEN, order_by=["tries", "-rank"], offset=2).first()) == 3
         assert await query(OPEN, limit=0).first() is await query({"state": "late"}).first() is None
 
 
@@ -81,7 +82,13 @@ async def test_what_an_action_would_ignore_is_refused(source):
     async with tasks_through(source) as query:
         await anext(page := query(OPEN, limit=1))
         actions = (lambda it: it.delete(), lambda it: it.patch({"state": "late"}), lambda it: it.aggregate(TOTAL))
-        for name, given in (("limit", 0), ("limit", 2), ("order_by", "rank"), ("page_token", page.next_page_token)):
+        for name, given in (
+            ("limit", 0),
+            ("limit", 2),
+            ("offset", 1),
+            ("order_by", "rank"),
+            ("page_token", page.next_page_token),
+        ):
             for action in actions:
                 with pytest.raises(InvalidRequest, match=f"takes no {name}"):
                     await action(query(OPEN, **{name: given}))
