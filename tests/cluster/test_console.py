@@ -368,7 +368,7 @@ def test_a_filter_skips_the_pages_without_a_match(served: Served) -> None:
         ("GET record", "key=a&key=b", "given twice"),
         ("GET records", "page=AAAA", "token"),
         ("GET filter", "filter=%7Ba:1%7D", "FILTER_INVALID"),
-        ("GET filter", "allow_scan=on&order=a,-b", "QUERY_INVALID"),
+        ("GET filter", "allow_scan=on&order=a,-a", "QUERY_INVALID"),
         ("GET records", "columns=" + ",".join("abcdefghijklmnopq"), "at most 16 columns"),
         ("GET ring", "from=-1", "not a whole number"),
         ("GET plan", "action=add_nodes", "action is one of"),

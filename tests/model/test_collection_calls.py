@@ -408,7 +408,8 @@ async def test_a_decimal_that_a_serializer_writes_as_text_keeps_its_index(field)
 
 @virtual_time
 async def test_an_index_of_texts_orders_times_with_a_warning():
-    async with client_of() as client:
+    """Also if the client does not know of the index yet, and begins with a sort that is beyond the limit."""
+    async with client_of(sort_examined_max=1) as client:
         bills = client.collection(Bill, prefix="b/")
         await bills.batch([Set(str(n), Bill("open", PRICES[0], NOON + n * MINUTE)) for n in range(4)])
         latest = partial(bills.query, {"state": "open"}, order_by="-due", limit=2, page_size=1)
