@@ -13,7 +13,7 @@ from xxhash import xxh32_digest
 from ....ring.hashing import hashed_part
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import KIB, MIB
-from ...proto.ringhold.v1.kv_pb2 import ReadRanges
+from ...proto.ringhold.v1.kv_pb2 import Comparison, ReadRanges
 from ...proto.ringhold.v1.queries_pb2 import Criteria
 from .hash_tags import has_hash_tag, tag_of
 
@@ -62,6 +62,19 @@ def decode_read_token(token: bytes) -> ReadRanges:
 
 def damaged_read_token() -> InvalidRequest:
     return InvalidRequest(Reason.CONDITION_INVALID, "the read token is damaged: give it as the query has returned it")
+
+
+def reads_in(comparisons: Sequence[Comparison]) -> list[ReadRanges]:
+    """The contents of their read tokens. Raises InvalidRequest."""
+    return [decode_read_token(each.read_token) for each in comparisons if each.HasField("read_token")]
+
+
+def with_shard_first(keys: Sequence[bytes], comparisons: Sequence[Comparison]) -> list[bytes]:
+    """These keys and those of the comparisons, which have a read token. Raises InvalidRequest."""
+    reads = reads_in(comparisons)
+    compared = [each.key for each in comparisons if not each.HasField("read_token")]
+    shards = [key_of_shard(each.prefix, each.hash_tag) for each in reads]
+    return sorted([*keys, *compared, *shards], key=lambda key: not has_hash_tag(key, reads[0].hash_tag))
 
 
 def check_reads_together(reads: Sequence[ReadRanges]) -> None:

@@ -4,8 +4,6 @@ from collections.abc import Mapping
 from typing import Literal, TypeAlias
 
 from ...proto.ringhold.v1 import kv_pb2
-from .hash_tags import has_hash_tag
-from .read_tokens import decode_read_token, key_of_shard
 
 Operator: TypeAlias = Literal["<", "<=", ">", ">=", "==", "!="]
 
@@ -29,16 +27,9 @@ def keys_of_transaction(request: kv_pb2.TransactRequest) -> list[bytes]:
     for operation in (*request.then[:], *request.otherwise[:]):
         if kind := operation.WhichOneof("kind"):
             (read if kind == "get" else changed).append(getattr(operation, kind).key)
-    keys, tag = changed + read, b""
-    for comparison in request.when[:]:
-        if comparison.HasField("read_token"):
-            ranges = decode_read_token(comparison.read_token)
-            keys.append(key_of_shard(ranges.prefix, tag := ranges.hash_tag))
-        else:
-            keys.append(comparison.key)
-    return sorted(keys, key=lambda key: not has_hash_tag(key, tag)) if tag else keys
+    comparisons = request.when[:]
+    if any(each.HasField("read_token") for each in comparisons):
+        from .read_tokens import with_shard_first  # most programs start faster without it
 
-
-def reads_of_transaction(request: kv_pb2.TransactRequest) -> list[kv_pb2.ReadRanges]:
-    """The contents of its read tokens. Raises InvalidRequest."""
-    return [decode_read_token(each.read_token) for each in request.when[:] if each.HasField("read_token")]
+        return with_shard_first(changed + read, comparisons)
+    return changed + read + [comparison.key for comparison in comparisons]

@@ -22,10 +22,10 @@ from ...errors import (
 )
 from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
 from .._core.conflicts import transaction_pause_s
+from .._core.hints import running
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
 from .._core.retry_state import without_doubt
-from .._core.running_functions import running
 from .._core.value_codecs import Codec, Decoded
 from .._transport.channels import now_s
 from ..operations import (

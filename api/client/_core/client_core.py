@@ -49,10 +49,10 @@ from .calls import (
 )
 from .cluster_operations import ClusterOperation
 from .config import ClientConfig
+from .hints import warn_if_in_transaction
 from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id, is_drawn, warn_of_missing_anchor
 from .routing import Routing
-from .running_functions import warn_if_in_transaction
 from .split_batch import SplitBatch
 from .usage import Usage, UsageCall, usage_of
 from .watch_stream import WatchMultiplexer, WatchStreamCall

@@ -5,8 +5,10 @@ import re
 import warnings
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from decimal import Decimal
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal, Protocol, TypeAlias
 
 from ..._internal.arguments import NoDefault
 from ..operations import AnyOf, Between
@@ -16,6 +18,11 @@ PACKAGE = __name__.partition(".")[0]
 MOVING_RECORDS = (
     "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
     "run `ringhold cluster upgrade`"
+)
+
+UNPROTECTED = (
+    "this query is no part of the transaction whose function makes it, so the commit succeeds even if its result has "
+    "changed: use txn.query(...), or make the query before the transaction and read its keys with txn.get"
 )
 
 Suspicion: TypeAlias = Literal[
@@ -142,3 +149,28 @@ def warn_program(message: str) -> None:
         frame = frame.f_back
         level += 1
     warnings.warn(message, UserWarning, stacklevel=level)
+
+
+class Run(Protocol):
+    """Of the function of a transaction."""
+
+    has_ended: bool
+
+
+_RUNNING: ContextVar[Run | None] = ContextVar("ringhold_transaction", default=None)
+
+
+@contextmanager
+def running(run: Run | None) -> Iterator[None]:
+    """With None, queries are those of the client itself."""
+    token = _RUNNING.set(run)
+    try:
+        yield
+    finally:
+        _RUNNING.reset(token)
+
+
+def warn_if_in_transaction() -> None:
+    """A task that a function has created keeps its context after the run."""
+    if (run := _RUNNING.get()) is not None and not run.has_ended:
+        warn_program(UNPROTECTED)

@@ -12,9 +12,8 @@ from ....api._internal.documents.relations import check_relation, is_converting
 from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ....api._internal.wire.filtered import FILTERS_LEVEL
-from ....api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_shard
+from ....api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_shard, reads_in
 from ....api._internal.wire.status import to_operation_error
-from ....api._internal.wire.transactions import reads_of_transaction
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
@@ -51,7 +50,7 @@ def operations_of(request: kv_pb2.TransactRequest, limits: Limits) -> tuple[list
     """The comparisons and the two branches, as the log stores them. Raises InvalidRequest."""
     check_transaction_size(request, limits)
     limits.check_request_id(request.request_id)
-    check_reads_together(reads_of_transaction(request))
+    check_reads_together(reads_in(request.when[:]))
     when = []
     for each in request.when[:]:
         if each.HasField("read_token"):
