@@ -33,6 +33,8 @@ SINGLY_ENDED_SESSIONS_MAX = 4_096
 """Of all tokens, without the first id of each. An id takes 27 bytes."""
 BEFORE_ALL_SESSIONS = bytes(SESSION_ID_BYTES)
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}", re.ASCII)
+UNKNOWN_RIGHT_PREFIX = "unknown-"
+NUMBERED_RIGHT = re.compile(UNKNOWN_RIGHT_PREFIX + "([1-9][0-9]{0,8})")
 
 
 class InvalidAccessRules(ValueError):
@@ -40,7 +42,11 @@ class InvalidAccessRules(ValueError):
 
 
 class Right(StrEnum):
-    """What a grant allows. `READ`, `WRITE`, `WATCH` and `QUOTA` concern keys, `QUERY` and `INDEX` index names."""
+    """What a grant allows. `READ`, `WRITE`, `WATCH` and `QUOTA` concern keys, `QUERY` and `INDEX` index names.
+
+    A right of a later release is no member. It has its number in the API, as in `Right("unknown-12")`, and clients and
+    backups carry it unchanged.
+    """
 
     READ = "read"
     WRITE = "write"
@@ -61,7 +67,21 @@ class Right(StrEnum):
     __hash__ = str.__hash__
     """That of Enum is a Python function, which each request would call."""
 
+    @classmethod
+    def _missing_(cls, value: object) -> "Right | None":
+        """A number that this release knows gives its member, so it reads the backups of a release that did not."""
+        if not isinstance(value, str) or (numbered := NUMBERED_RIGHT.fullmatch(value)) is None:
+            return None
+        from ..proto.ringhold.v1 import auth_pb2  # the ring needs no protobuf otherwise
 
+        if known := auth_pb2.Right.DESCRIPTOR.values_by_number.get(int(numbered[1])):
+            return cls[known.name.removeprefix("RIGHT_")]
+        right = str.__new__(cls, value)
+        right._name_, right._value_ = f"UNKNOWN_{numbered[1]}", value
+        return right
+
+
+KNOWN_RIGHTS = frozenset(Right)
 SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH, Right.INDEX, Right.QUOTA})
 
 
@@ -73,7 +93,7 @@ class Grant:
     prefix: bytes = b""
 
     def __post_init__(self) -> None:
-        if self.prefix and self.right not in SCOPED_RIGHTS:
+        if self.prefix and self.right not in SCOPED_RIGHTS and self.right in KNOWN_RIGHTS:
             raise InvalidAccessRules(f"the right {self.right} has no prefix")
         if len(self.prefix) > SCOPE_BYTES_MAX:
             raise InvalidAccessRules(f"a prefix has at most {SCOPE_BYTES_MAX} bytes, not {len(self.prefix)}")
@@ -390,7 +410,7 @@ def permissions_of(user: str, grants: Iterable[Grant]) -> Permissions:
     prefixes: dict[Right, list[bytes]] = {right: [] for right in Right}
     for grant in grants:
         for right in Right if grant.right is Right.ADMIN else (grant.right,):
-            prefixes[right].append(grant.prefix)
+            prefixes.setdefault(right, []).append(grant.prefix)  # a client can have a right of a later release
     return Permissions(user, {right: tuple(some) for right, some in prefixes.items()})
 
 

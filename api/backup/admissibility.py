@@ -8,7 +8,6 @@ from .._internal.indexes.index_definitions import (
     DEFINITIONS_PER_KEY_MAX,
     FIRST_DEFINITIONS_MAX,
     LATEST_RULES_LEVEL,
-    IndexDefinition,
     crowded_prefix,
 )
 from .._internal.indexes.index_derivation import Deriver, NotIndexable, check_total
@@ -16,6 +15,7 @@ from .._internal.indexes.index_values import COMPOUND, split_fields
 from .._internal.indexes.prefix_table import PrefixTable
 from .._internal.wire.commands import NEW_UNIQUE_VALUES_MAX
 from ..client import AnyOf, Client, DeclaredIndex
+from ..client._core.declared_indexes import definition_of
 from ..errors import InvalidRequest, format_key
 from ..proto.ringhold.v1.backups_pb2 import BackupRecord
 from .contents import ArchivedIndex
@@ -134,10 +134,6 @@ def refusal(key: bytes, problem: str) -> RestoreRefused:
     return RestoreRefused(
         f"the cluster would reject {format_key(key)}: {problem}. Remove the index with `ringhold index drop`"
     )
-
-
-def definition_of(index: DeclaredIndex | ArchivedIndex) -> IndexDefinition:
-    return IndexDefinition.parse(index.name, index.prefix, index.fields, index.unique, index.rules, index.filter or "")
 
 
 def check_room(indexes: Sequence[DeclaredIndex | ArchivedIndex], level: int) -> None:

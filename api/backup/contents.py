@@ -124,7 +124,10 @@ class ArchivedIndex(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omi
     filter: str | None = None
 
     def __post_init__(self) -> None:
-        IndexDefinition.parse(self.name, self.prefix, self.fields, self.unique, self.rules, self.filter or "")
+        if self.rules <= FIRST_RULES:
+            IndexDefinition.parse(self.name, self.prefix, self.fields, self.unique, self.rules, self.filter or "")
+        else:  # the rules, fields and filter may be those of a later release, which only a restore must understand
+            IndexDefinition.parse(self.name, self.prefix, map(str, range(len(self.fields))))
 
 
 @dataclass(frozen=True, slots=True)

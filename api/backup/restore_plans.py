@@ -14,8 +14,9 @@ from .._internal.indexes.time_zones import NAMED_ZONES_LEVEL
 from .._internal.restore_positions import RestorePosition, position_in, position_key
 from .._internal.values.paths import VALUES_LEVEL
 from ..client import Client, DeclaredIndex
+from ..client._core.declared_indexes import definition_of
 from ..errors import Reason, format_key
-from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, definition_of, holders_of
+from .admissibility import IndexCheck, LimitCheck, check_no_rebuild, check_room, holders_of
 from .chains import BackupChain
 from .contents import ArchivedIndex, ArchivedRecord
 from .continuous.listings import TimelineReader

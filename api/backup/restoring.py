@@ -15,8 +15,9 @@ from .._internal.indexes.index_definitions import why_outdated
 from .._internal.wire.changes import OPERATIONS_MAX
 from .._internal.wire.commands import REQUEST_ID_BYTES
 from ..client import Client
+from ..client._core.declared_indexes import definition_of
 from ..errors import Reason, RingholdError, format_key
-from .admissibility import check_no_rebuild, definition_of
+from .admissibility import check_no_rebuild
 from .batch_writer import BatchWriter
 from .contents import ArchivedIndex, ArchivedRecord
 from .errors import BackupDamaged, BackupError, BackupInterrupted, BackupStopped, RestoreRefused, RestoreSuperseded

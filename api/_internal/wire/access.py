@@ -5,6 +5,8 @@ from typing import Any
 
 from ...proto.ringhold.v1 import auth_pb2
 from ..access_rules import (
+    KNOWN_RIGHTS,
+    UNKNOWN_RIGHT_PREFIX,
     AccessOperation,
     AccessRules,
     DeleteAllUsers,
@@ -78,7 +80,16 @@ def message_of(operation: AccessOperation) -> auth_pb2.AccessOperation:
 
 
 def operations_of(request: auth_pb2.ChangeAccessRequest) -> list[AccessOperation]:
-    """Raises InvalidRequest if the number of operations or one of them is invalid."""
+    """For a node, which must store no right that it can't enforce. Raises InvalidRequest."""
+    operations = carried_operations_of(request)
+    for grant in (grant for each in operations if isinstance(each, Role) for grant in each.grants):
+        if grant.right not in KNOWN_RIGHTS:
+            raise change_invalid(f"this version does not know the right {number_of(grant.right)}")
+    return operations
+
+
+def carried_operations_of(request: auth_pb2.ChangeAccessRequest) -> list[AccessOperation]:
+    """They may have rights of a later release. Raises InvalidRequest if their number or one of them is invalid."""
     if not 1 <= len(request.operations) <= OPERATIONS_MAX:
         raise change_invalid(f"a change has 1 to {OPERATIONS_MAX} operations, not {len(request.operations)}")
     try:
@@ -118,16 +129,20 @@ def role_of(message: auth_pb2.Role) -> Role:
 
 
 def grant_messages(grants: Iterable[Grant]) -> list[auth_pb2.Grant]:
-    return [auth_pb2.Grant(right=RIGHT_NUMBERS[each.right], prefix=each.prefix) for each in grants]
+    return [auth_pb2.Grant(right=number_of(each.right), prefix=each.prefix) for each in grants]
 
 
 def grants_of(messages: Iterable[auth_pb2.Grant]) -> tuple[Grant, ...]:
-    """Raises InvalidAccessRules for a right that this version does not know."""
+    """Raises InvalidAccessRules for a number that is a right in no release."""
     return tuple(Grant(right_of(message.right), message.prefix) for message in messages)
 
 
 def right_of(number: int) -> Right:
-    right = RIGHT_NAMES.get(number)
-    if right is None:
-        raise InvalidAccessRules(f"this version does not know the right {number}")
-    return right
+    try:
+        return RIGHT_NAMES.get(number) or Right(f"{UNKNOWN_RIGHT_PREFIX}{number}")
+    except ValueError:
+        raise InvalidAccessRules(f"this version does not know the right {number}") from None
+
+
+def number_of(right: Right) -> Any:
+    return RIGHT_NUMBERS.get(right) or int(right.removeprefix(UNKNOWN_RIGHT_PREFIX))

@@ -12,8 +12,8 @@ from typing import Any
 import msgspec
 
 from ...client import Client, DeclaredIndex
+from ...client._core.declared_indexes import definition_of
 from ...errors import format_key
-from ..admissibility import definition_of
 from ..contents import ArchivedIndex
 from ..index_creation import create_archived_index
 from ..patience import Patience

@@ -39,7 +39,10 @@ def show_health(
     while (status := status_or_outage(options)).health in ("DEGRADED", "NOT_SERVING") and time.monotonic() < end:
         time.sleep(HEALTH_POLL_INTERVAL_S)
     if status.health not in HEALTH_EXIT_CODES:
-        raise UsageError("the node that answered runs another release and does not report health: upgrade it")
+        raise UsageError(
+            "the node that answered runs another release and does not report health in a way that this command knows: "
+            "upgrade the older of the two"
+        )
     options.show(health_view(status))
     raise typer.Exit(HEALTH_EXIT_CODES[status.health])
 

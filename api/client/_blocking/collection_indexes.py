@@ -23,7 +23,7 @@ from ...errors import (
 )
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core.clock_gaps import has_gaps
-from .._core.declared_indexes import DeclaredIndex, IndexListing
+from .._core.declared_indexes import DeclaredIndex, IndexListing, is_understood
 from .._core.hints import warn_program
 from .._core.model_checks import MissedRecords, RecordChecker, misplacement
 from .._core.model_declarations import indexes_of_model
@@ -170,7 +170,9 @@ class CollectionIndexes:
         declared = {each.definition.name for each in self._indexes.values()}
         prefix = self._keys.indexed_prefix
         nearby = [each for each in existing if prefix.startswith(each.prefix) or each.prefix.startswith(prefix)]
-        return [each for each in nearby if each.name not in declared and each.state != "DROPPING"]
+        return [
+            each for each in nearby if each.name not in declared and each.state != "DROPPING" and is_understood(each)
+        ]
 
     def with_present(self, selection: PlannedSelection, timeout: Duration | None) -> PlannedSelection:
         """The same selection, for all indexes that the cluster has now."""
@@ -251,7 +253,9 @@ class CollectionIndexes:
     def _warn_of_missed_records(
         self, existing: Mapping[str, DeclaredIndex], limit: int | None, timeout: Duration | None
     ) -> None:
-        missed = MissedRecords(RecordChecker(keys=self._keys, indexes=self._indexes, existing=existing))
+        # The records can't be compared with an index that has the rules of a later release.
+        indexes = {name: it for name, it in self._indexes.items() if is_understood(existing[it.definition.name])}
+        missed = MissedRecords(RecordChecker(keys=self._keys, indexes=indexes, existing=existing))
         records = self._client.scan(prefix=self._keys.prefix, limit=limit, timeout=timeout)
         with suppress(RingholdError):  # the indexes are ready, also for a user who may not scan
             while (page := records._next_page()) is not None:

@@ -10,8 +10,8 @@ from hashlib import sha256
 
 from ..._internal.access_rules import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
 from ..._internal.arguments import check_seconds, check_str, wrong_type
-from ..._internal.wire.access import RIGHT_NAMES, grants_of, message_of, operations_of, role_of
-from ...errors import InvalidRequest, Reason, Unsupported
+from ..._internal.wire.access import carried_operations_of, grants_of, message_of, role_of
+from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import auth_pb2
 
 TOKEN_BYTES = 32
@@ -106,25 +106,16 @@ def token_operation(token: str, user: str, expires_in_s: float | None, descripti
 def change_access_request(operations: tuple[AccessOperation, ...]) -> auth_pb2.ChangeAccessRequest:
     """Raises InvalidRequest if an operation is invalid in every cluster, TypeError if it is none."""
     request = auth_pb2.ChangeAccessRequest(operations=map(message_of, operations))
-    operations_of(request)
+    carried_operations_of(request)
     return request
 
 
-def check_rights_known(grants: Iterable[auth_pb2.Grant]) -> None:
-    """Raises Unsupported for a right of a later release. Left out, it would be lost when its role is written back."""
-    for grant in grants:
-        if grant.right not in RIGHT_NAMES:
-            raise Unsupported(Reason.UNIMPLEMENTED, f"this client does not know the right {grant.right}: upgrade it")
-
-
 def authenticated_user_of(answer: auth_pb2.WhoAmIResponse) -> AuthenticatedUser:
-    check_rights_known(answer.grants)
     limits = answer.requests_per_s_max, answer.written_bytes_per_s_max
     return AuthenticatedUser(answer.user, grants_of(answer.grants), *limits)
 
 
 def access_list_of(answer: auth_pb2.ListAccessResponse) -> AccessList:
-    check_rights_known(grant for role in answer.roles for grant in role.grants)
     return AccessList(
         users=tuple(User(user.name, tuple(user.roles)) for user in answer.users),
         roles=tuple(map(role_of, answer.roles)),

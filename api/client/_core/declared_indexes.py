@@ -3,9 +3,12 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import lru_cache
+from typing import Protocol
 
 from ..._internal.arguments import Text, check_bool, to_bytes, wrong_type
 from ..._internal.indexes.index_definitions import (
+    DEFINITIONS_MAX,
     FIRST_RULES,
     LATEST_RULES,
     POSITION_RULES,
@@ -14,7 +17,7 @@ from ..._internal.indexes.index_definitions import (
 )
 from ..._internal.indexes.index_fields import with_resolved_zone
 from ..._internal.indexes.time_zones import abbreviated, changed_zones, have_other_transitions
-from ...errors import Conflict, Reason, format_key
+from ...errors import Conflict, InvalidRequest, Reason, Unsupported, format_key
 from ...proto.ringhold.v1 import indexes_pb2
 from ..operations import Filter
 
@@ -115,6 +118,48 @@ def declared_index_of(message: indexes_pb2.DeclaredIndex) -> DeclaredIndex:
     )
 
 
+class WrittenIndex(Protocol):
+    """A definition in the words of a cluster or a backup, which may be those of a later release."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def prefix(self) -> bytes: ...
+    @property
+    def fields(self) -> tuple[str, ...]: ...
+    @property
+    def unique(self) -> bool: ...
+    @property
+    def rules(self) -> int: ...
+    @property
+    def filter(self) -> str | None: ...
+
+
+def definition_of(index: WrittenIndex) -> IndexDefinition:
+    """Raises Unsupported for rules, conversions, options and operators of a later release."""
+    try:
+        return IndexDefinition.parse(
+            index.name, index.prefix, index.fields, index.unique, index.rules, index.filter or ""
+        )
+    except InvalidRequest as error:
+        message = f"this client can't read the definition of index {index.name!r} ({error.message}): upgrade it"
+        raise Unsupported(Reason.UNIMPLEMENTED, message) from error
+
+
+def is_understood(index: DeclaredIndex) -> bool:
+    """Whether `definition_of` succeeds. An index of a later release must not disturb a program that does not use it."""
+    return _can_parse(index.fields, index.rules, index.filter or "")
+
+
+@lru_cache(DEFINITIONS_MAX)  # a collection asks for each query
+def _can_parse(fields: tuple[str, ...], rules: int, filter_text: str) -> bool:
+    try:
+        IndexDefinition.parse("any", b"", fields, rules=rules, filter_text=filter_text)
+    except InvalidRequest:
+        return False
+    return True
+
+
 def checked_name(name: str) -> str:
     if not isinstance(name, str):
         raise wrong_type("name", "a str", name)
@@ -213,14 +258,14 @@ def rebuilt_index(wanted: DeclaredIndex, index: DeclaredIndex | None) -> Declare
 
 def outdated_text(index: DeclaredIndex) -> str:
     """How the answers of an index can differ from those under the latest rules and zones. Empty if they can't."""
-    if index.state is DeclaredIndexState.DROPPING:
+    if index.state is DeclaredIndexState.DROPPING or not is_understood(index):
         return ""
     if zones := changed_zones((index.filter or "", *index.fields)):
         remedy = "give its fields and its filter again when you rebuild it"
         return f"has other transitions of {', '.join(zones)} than this machine's database: {remedy}"
     if index.rules >= POSITION_RULES:
         return ""
-    reasons = why_outdated(IndexDefinition.parse(index.name, index.prefix, index.fields, index.unique, index.rules))
+    reasons = why_outdated(definition_of(index))
     return f"has the rules of an earlier release: it {', and '.join(reasons)}" if reasons else ""
 
 

@@ -15,7 +15,7 @@ from ..._internal.wire.access import RIGHT_NUMBERS
 from ..._internal.wire.changes import HEALING_OPERATIONS
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
-from ...proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchMatchesRequest
+from ...proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, PatchFirstRequest, PatchMatchesRequest
 
 _WITH_PATHS = (kv_pb2.PatchRequest, kv_pb2.TransactRequest, kv_pb2.BatchRequest, PatchMatchesRequest)
 
@@ -91,8 +91,9 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
     """Names the cause if a node of release 8549a2d has refused a part that it lacks. Returns other errors."""
     if error.reason == Reason.CROSS_PARTITION and "ringhold cluster upgrade" not in error.message:
         return error_for(error.reason, f"{error.message}; or {HOW_TO_UPGRADE}", error.details)
-    if error.reason == Reason.UNIMPLEMENTED and isinstance(request, PatchFirstRequest):
-        message = f"patch_first needs feature level 4, and this node runs an earlier release: {HOW_TO_UPGRADE}"
+    if error.reason == Reason.UNIMPLEMENTED and isinstance(request, PatchFirstRequest | DeleteByCriteriaRequest):
+        method = "patch_first" if isinstance(request, PatchFirstRequest) else "the delete of a query"
+        message = f"{method} needs feature level 4, and this node runs an earlier release: {HOW_TO_UPGRADE}"
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "4"})
     is_unknown_method = error.reason == Reason.UNIMPLEMENTED and hasattr(request, "criteria")
     is_of_operand = error.reason == Reason.CONDITION_INVALID and "false, null or a number" in error.message

@@ -17,7 +17,7 @@ from ..._internal.indexes.index_values import encode_index_value, large_floats, 
 from ...errors import InvalidRequest, format_key
 from ..results import Record
 from .clock_gaps import gap_at
-from .declared_indexes import DeclaredIndex
+from .declared_indexes import DeclaredIndex, definition_of
 from .hints import warn_program
 from .model_conditions import ObjectTests, decoded_filter
 from .model_descriptors import descriptor_at, is_naive
@@ -83,9 +83,7 @@ class RecordChecker:
         for name, index in indexes.items():
             found = existing.get(index.definition.name)
             if found is not None and found.prefix == prefix and len(found.fields) == len(index.fields):
-                self._definitions[name] = IndexDefinition.parse(
-                    found.name, prefix, found.fields, rules=found.rules, filter_text=found.filter or ""
-                )
+                self._definitions[name] = definition_of(found)
 
     def problems(self, record: Record) -> list[RecordProblem]:
         """At most one for each index."""

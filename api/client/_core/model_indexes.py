@@ -21,7 +21,7 @@ from ...errors import ChangeRefused, InvalidRequest, Reason
 from ..operations import AnyOf, Between, FieldSelection, Filter, IndexSelection, StartsWith
 from ..results import Record, Value
 from .clock_gaps import gap_at, in_zone
-from .declared_indexes import DeclaredIndex, definition_text, has_other_zones, warn_of_other_zones
+from .declared_indexes import DeclaredIndex, definition_of, definition_text, has_other_zones, warn_of_other_zones
 from .hints import TypedSelection, warn_program
 from .model_paths import reads_numbers_from_text, with_substitutes
 from .models import (
@@ -303,7 +303,7 @@ class ModelIndex:
         wanted = self.definition
         if not self._has_same_records(found) or len(found.fields) != len(wanted.fields):
             return False
-        return all(map(ModelIndexField.is_found_by, self.fields.values(), map(IndexField.parse, found.fields)))
+        return all(map(ModelIndexField.is_found_by, self.fields.values(), definition_of(found).fields))
 
     def _has_same_records(self, found: DeclaredIndex) -> bool:
         wanted = self.definition
@@ -351,7 +351,7 @@ class ModelIndex:
 
     def check_for_deleting(self, found: DeclaredIndex) -> None:
         """Raises ChangeRefused if an existing index may have a record under a value that the model does not show."""
-        folded = [IndexField.parse(text).is_caseless for text in found.fields]
+        folded = [each.is_caseless for each in definition_of(found).fields]
         folds_more = any(its and not own.is_caseless for its, own in zip(folded, self.definition.fields, strict=False))
         if folds_more or not self._has_same_filter(found):
             raise ChangeRefused(

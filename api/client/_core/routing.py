@@ -9,10 +9,20 @@ from dataclasses import dataclass
 from math import inf
 from typing import TypeAlias
 
+from .... import __version__
 from ....ring.hashing import partition_of, partition_of_whole_key
 from ..._internal.backoff import longest_pause_s
 from ..._internal.wire.addresses import is_dns_name, is_ip, with_ip
-from ...errors import CLUSTER_ID_KEY, ClusterMismatch, InDoubt, Reason, RingholdError, Unavailable, cluster_mismatch
+from ...errors import (
+    CLIENT_RELEASE_KEY,
+    CLUSTER_ID_KEY,
+    ClusterMismatch,
+    InDoubt,
+    Reason,
+    RingholdError,
+    Unavailable,
+    cluster_mismatch,
+)
 from ...proto.ringhold.v1 import cluster_pb2
 from ...proto.ringhold.v1.kv_pb2 import Header
 from .config import ClientConfig
@@ -73,6 +83,7 @@ class Routing:
 
     `cluster_id` is the cluster that the client belongs to: that of the first topology that it received. It is empty
     until then, and never changes. `metadata` names it in every request, so that nodes of another cluster refuse them.
+    It also names the client's release, so that later nodes can answer in its terms.
     It also has the `credentials`.
     """
 
@@ -102,7 +113,7 @@ class Routing:
         """The highest that a topology has named."""
         self.is_first_release = False
         """Whether the cluster runs release 21e0793. Its upgrade gives it another id."""
-        self.metadata = credentials
+        self.metadata: Metadata = (*credentials, (CLIENT_RELEASE_KEY, __version__))
         self.mixed_endpoints_error: ClusterMismatch | None = None
         """Set if the client was created with endpoints of different clusters. Then no call succeeds."""
         self.endpoints_to_check = list(self._endpoints)

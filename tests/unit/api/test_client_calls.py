@@ -20,6 +20,7 @@ from support.client_core import (
     topology,
 )
 
+from ringhold import __version__
 from ringhold.api.client._core.calls import (
     AttemptFailed,
     Call,
@@ -97,7 +98,7 @@ def test_every_request_names_the_cluster() -> None:
     """A node of another cluster refuses it, so it never answers."""
     effect = core_with_topology().get("k", None).start(0.0)
     assert isinstance(effect, SendRequest)
-    assert effect.metadata == (("ringhold-cluster-id", "c"),)
+    assert effect.metadata == (("ringhold-client-release", __version__), ("ringhold-cluster-id", "c"))
 
 
 def test_an_endpoint_of_another_cluster_is_left() -> None:

@@ -9,7 +9,6 @@ from surface.facts import RELEASES
 
 from ringhold import InvalidRequest, Patch, Unsupported
 from ringhold.api._internal.wire.changes import check_change
-from ringhold.api.client._core.access import access_list_of, authenticated_user_of
 from ringhold.api.client._core.calls import AttemptFailed
 from ringhold.api.client._core.earlier_nodes import (
     LAST_FIELD_OF_FIRST_RELEASE,
@@ -18,7 +17,7 @@ from ringhold.api.client._core.earlier_nodes import (
     is_of_first_release,
     refusal_for_first_release,
 )
-from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
+from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2, queries_pb2
 
 
 def test_the_table_has_the_fields_of_the_first_release():
@@ -50,13 +49,11 @@ def test_the_first_release_has_no_hash_tags():
     assert {routing.partition_of(b"{tag}%d" % number) for number in range(50)} == set(range(PARTITIONS))
 
 
-def test_a_right_of_a_later_release_asks_for_an_upgrade():
-    """It is no internal error, and is not left out."""
-    grants = [{"right": 99}]
-    with pytest.raises(Unsupported, match="upgrade"):
-        access_list_of(auth_pb2.ListAccessResponse(roles=[{"name": "later", "grants": grants}]))
-    with pytest.raises(Unsupported, match="upgrade"):
-        authenticated_user_of(auth_pb2.WhoAmIResponse(grants=grants))
+@pytest.mark.parametrize(
+    ("kind", "level"), [(queries_pb2.QueryRequest, "3"), (queries_pb2.DeleteByCriteriaRequest, "4")]
+)
+def test_an_unknown_method_names_the_level_that_has_it(kind, level):
+    assert explained(error("UNIMPLEMENTED"), kind()).details["needed_level"] == level
 
 
 def test_a_node_without_healing_says_what_to_upgrade():
