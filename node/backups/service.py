@@ -1,5 +1,6 @@
 """The service Backups: takes, reads and ends instants and journals, and restores records. Any gateway serves it."""
 
+from collections.abc import Callable
 from contextlib import suppress
 
 from ...api._internal.access_rules import Permissions
@@ -58,14 +59,26 @@ class BackupService:
         return {kind: in_task(handler) for kind, handler in self._peers.handlers.items()}
 
     async def begin(
-        self, request: pb2.BeginInstantRequest, deadline: float, _author: Author | None = None
+        self,
+        request: pb2.BeginInstantRequest,
+        deadline: float,
+        _author: Author | None = None,
+        *,
+        refusal_of: Callable[[pb2.BeginInstantResponse], RingholdError | None] = lambda _: None,
     ) -> pb2.BeginInstantResponse:
+        """`refusal_of` says why the caller can't use the instant. That is then ended, since the caller lacks its id."""
         lease_ms = checked_lease(request.lease_ms)
         if len(request.request_id) != REQUEST_BYTES:
             raise invalid(f"the request_id of an instant has {REQUEST_BYTES} bytes, not {len(request.request_id)}")
         self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL if request.begins_journal else BACKUPS_LEVEL)
         wanted = WantedInstant(request.request_id, lease_ms, request.begins_journal)
-        return await self._coordinator.begin(wanted, deadline)
+        begun = await self._coordinator.begin(wanted, deadline)
+        if (refusal := refusal_of(begun)) is None:
+            return begun
+        await self.end(pb2.EndInstantRequest(instant=begun.instant), deadline)
+        if request.begins_journal:
+            await self.end_journal(pb2.EndJournalRequest(journal=begun.instant), deadline)
+        raise refusal
 
     async def take_point(self, request: pb2.TakePointRequest, deadline: float) -> pb2.TakePointResponse:
         lease_ms = checked_lease(request.lease_ms)

@@ -36,15 +36,20 @@ def latest_rules_at(feature_level: int) -> int:
     return LATEST_RULES if feature_level >= LATEST_RULES_LEVEL else FIRST_RULES
 
 
-def new_definition(sent: indexes_pb2.IndexDefinition, feature_level: int) -> IndexDefinition:
-    """The definition of an index that is about to be built. Raises InvalidRequest and FEATURE_NOT_ENABLED."""
+def new_definition(
+    sent: indexes_pb2.IndexDefinition, feature_level: int, rules_max: int = POSITION_RULES
+) -> IndexDefinition:
+    """The definition of an index that is about to be built, for a client that knows the rules up to `rules_max`.
+
+    Raises InvalidRequest and FEATURE_NOT_ENABLED.
+    """
     wanted = parse_requested(sent)
     check_notation_enabled(wanted, feature_level)
     check_defaults(wanted)
     if sent.rules != FIRST_RULES:  # a restore brings back whatever version 0.2.0 has accepted
         for field in wanted.fields:
             field.check_notation()
-    if not sent.rules and wanted.has_positions and feature_level >= VALUES_LEVEL:
+    if not sent.rules and wanted.has_positions and feature_level >= VALUES_LEVEL and rules_max >= POSITION_RULES:
         return replace(wanted, rules=POSITION_RULES)
     if feature_level >= level_of_rules(wanted.rules):
         return wanted
@@ -53,9 +58,10 @@ def new_definition(sent: indexes_pb2.IndexDefinition, feature_level: int) -> Ind
     return replace(wanted, rules=FIRST_RULES)
 
 
-def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition) -> bool:
+def asks_for(sent: indexes_pb2.IndexDefinition, existing: IndexDefinition, rules_max: int = POSITION_RULES) -> bool:
     """Whether a request repeats an existing definition. A program does that at each start, also after an upgrade."""
-    return _compared(parse_requested(sent)) == _compared(existing) and sent.rules in (0, existing.rules)
+    has_rules = sent.rules in (0, existing.rules, min(existing.rules, rules_max))
+    return _compared(parse_requested(sent)) == _compared(existing) and has_rules
 
 
 def asks_for_successor(sent: indexes_pb2.IndexDefinition, successor: IndexDefinition) -> bool:

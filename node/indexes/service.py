@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from ...api._internal.access_rules import Permissions, Right
-from ...api._internal.indexes.index_definitions import FIRST_RULES
+from ...api._internal.indexes.index_definitions import FIRST_RULES, POSITION_RULES
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
@@ -83,7 +83,12 @@ class IndexService:
         )
 
     async def create(
-        self, request: pb2.CreateIndexRequest, deadline: float, author: Author | None = None
+        self,
+        request: pb2.CreateIndexRequest,
+        deadline: float,
+        author: Author | None = None,
+        *,
+        rules_max: int = POSITION_RULES,
     ) -> pb2.CreateIndexResponse:
         sent = sent_definition(request)
         name = parse_requested(sent).name
@@ -95,7 +100,7 @@ class IndexService:
             if entry is None:
                 check_may_constrain(user, sent.prefix)
                 level = self._context.topology_store.topology.feature_level
-                wanted = new_definition(sent, level)
+                wanted = new_definition(sent, level, rules_max)
                 check_room_for_index(user, wanted, catalog, level)
                 check_new_name(name, wanted.rules, catalog)
                 await self._quotas.check(user, wanted.prefix, deadline)
@@ -112,7 +117,7 @@ class IndexService:
                 continue
             if entry.is_dropped:
                 raise error_for(Reason.CHANGE_REFUSED, f"index {name!r} is still being dropped: try again later")
-            if not asks_for(sent, definition_of(entry)):
+            if not asks_for(sent, definition_of(entry), rules_max):
                 message = f"index {name!r} has another definition: drop it first, or rebuild it"
                 raise error_for(Reason.CHANGE_REFUSED, message)
             index = describe_with_successor(entry, catalog, copies, user)
@@ -184,7 +189,12 @@ class IndexService:
                 self._context.log("index_dropped", index=entry.name)
 
     async def rebuild(
-        self, request: pb2.RebuildIndexRequest, deadline: float, author: Author | None = None
+        self,
+        request: pb2.RebuildIndexRequest,
+        deadline: float,
+        author: Author | None = None,
+        *,
+        rules_max: int = POSITION_RULES,
     ) -> pb2.RebuildIndexResponse:
         self.catalogs.check_enabled(REBUILDS_LEVEL)
         level = self._context.topology_store.topology.feature_level
@@ -201,7 +211,7 @@ class IndexService:
                     raise error_for(Reason.CHANGE_REFUSED, f"another request has changed index {request.name!r}")
                 return pb2.RebuildIndexResponse(index=index)
             sent = changed_definition(current, request)
-            wanted = new_definition(sent, level)
+            wanted = new_definition(sent, level, max(rules_max, current.rules))  # an index never loses its positions
             check_reads_all(user, wanted.prefix)
             check_may_constrain(user, wanted.prefix)
             if successor is not None and not successor.has_failed:

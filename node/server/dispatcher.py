@@ -6,6 +6,7 @@ A front makes a `Caller`, and has it admitted before it receives the request. Th
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import aclosing, closing, contextmanager
+from functools import partial
 from math import inf
 from typing import Any, TypeAlias, cast, overload
 
@@ -143,6 +144,9 @@ class Dispatcher:
                 self._access.authorize(method, message, caller)
 
             handler = self.handlers[method]
+            # Only gRPC and direct connections pass bytes. REST and the console share no code with earlier clients.
+            if method.for_unnamed is not None and isinstance(request, bytes) and not caller.release:
+                handler = partial(method.for_unnamed, handler)
             if method.kind == "change":
                 response = await self._access.run_change(method, message, caller, deadline, handler)
             elif user is None or not method.takes_user:

@@ -44,7 +44,7 @@ from ..gateway.transactions.requests import check_transaction_size
 from ..gateway.turns import check_key_count
 from ..indexes.service import IndexService
 from ..rebalance.admin_commands import AdminCommands
-from . import deprecated
+from . import deprecated, earlier_clients
 from .access import rights
 from .access.rights import AccessPolicy, anybody, needs, needs_for_key, needs_for_range
 from .access.token_cipher import with_encrypted_tokens
@@ -105,6 +105,8 @@ class Method(AccessPolicy):
     """A request may use a part of the reserve even if its caller has used up the limit."""
     unwrap: Callable[[Any], Message] | None = None
     """Undoes a form that only serves to make earlier releases refuse the request. Runs before all checks."""
+    for_unnamed: Callable[..., Any] | None = None
+    """Serves a client that names no release, in the terms of 0.3.0. It gets the handler, and then its arguments."""
     check_lists: Callable[[Any, Limits], object] | None = None
     """Raises InvalidRequest if a list is too long, without looping over it. Runs before `check`, which may do so."""
     long_list_reason: Reason = Reason.MESSAGE_TOO_LARGE
@@ -183,7 +185,7 @@ METHODS: Final = {method.name: method for method in (
     Method(f"{QUERIES}/Query", queries_pb2.QueryRequest,
            lambda node: with_encrypted_tokens(node.gateway.query, node.secrets),
            check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
-           check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID),
+           check_lists=check_query_lists, long_list_reason=Reason.QUERY_INVALID, for_unnamed=earlier_clients.query),
     # Its tokens need no cipher: they have only keys with the prefix.
     Method(f"{QUERIES}/Aggregate", queries_pb2.AggregateRequest, lambda node: node.gateway.aggregate,
            check=rights.needs_for_criteria(Right.READ), takes_user=True, lane="queries",
@@ -234,20 +236,20 @@ METHODS: Final = {method.name: method for method in (
                    check_lists=check_access_change, long_list_reason=Reason.CHANGE_INVALID),
 
     Method(f"{INDEXES}/CreateIndex", indexes_pb2.CreateIndexRequest, lambda node: node.indexes.create,
-           kind="change", check=rights.check_index_creation, lane="queries",
+           kind="change", check=rights.check_index_creation, lane="queries", for_unnamed=earlier_clients.declare,
            long_list_reason=Reason.INDEX_DEFINITION_INVALID),
     Method(f"{INDEXES}/ListDefinitions", indexes_pb2.ListDefinitionsRequest, lambda node: node.indexes.list_definitions,
-           check=anybody, takes_user=True, lane="queries"),
+           check=anybody, takes_user=True, lane="queries", for_unnamed=earlier_clients.list_definitions),
     Method(f"{INDEXES}/DropIndex", indexes_pb2.DropIndexRequest, lambda node: node.indexes.drop, kind="change",
            check=rights.check_index_drop, lane="queries"),
     Method(f"{INDEXES}/RebuildIndex", indexes_pb2.RebuildIndexRequest, lambda node: node.indexes.rebuild,
-           kind="change", check=rights.check_index_rebuild, lane="queries",
+           kind="change", check=rights.check_index_rebuild, lane="queries", for_unnamed=earlier_clients.declare,
            long_list_reason=Reason.INDEX_DEFINITION_INVALID),
     Method(f"{INDEXES}/CancelRebuild", indexes_pb2.CancelRebuildRequest, lambda node: node.indexes.cancel_rebuild,
            kind="change", check=rights.check_index_rebuild, lane="queries"),
 
     administration(f"{BACKUPS}/BeginInstant", backups_pb2.BeginInstantRequest, lambda node: node.backups.begin,
-                   kind="change", check=needs(Right.BACKUP)),
+                   kind="change", check=needs(Right.BACKUP), for_unnamed=earlier_clients.begin_instant),
     # It has no lane, which would take its pauses for overload. The replicas limit their readers.
     Method(f"{BACKUPS}/ReadInstant", backups_pb2.ReadInstantRequest, lambda node: node.backups.read,
            check=needs(Right.BACKUP)),
@@ -258,7 +260,7 @@ METHODS: Final = {method.name: method for method in (
     administration(f"{BACKUPS}/RecordBackup", backups_pb2.RecordBackupRequest, lambda node: node.backups.record,
                    kind="change", check=needs(Right.BACKUP)),
     administration(f"{BACKUPS}/TakePoint", backups_pb2.TakePointRequest, lambda node: node.backups.take_point,
-                   check=needs(Right.BACKUP)),
+                   check=needs(Right.BACKUP), for_unnamed=earlier_clients.take_point),
     Method(f"{BACKUPS}/ReadJournal", backups_pb2.ReadJournalRequest, lambda node: node.backups.read_journal,
            check=needs(Right.BACKUP)),
     administration(f"{BACKUPS}/EndJournal", backups_pb2.EndJournalRequest, lambda node: node.backups.end_journal,

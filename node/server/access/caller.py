@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from ....api._internal.access_rules import AccessRules, Permissions
+from ....api.errors import CLIENT_RELEASE_KEY
 from ...tls.subject import Subject
 
 
@@ -31,6 +32,11 @@ class Caller(msgspec.Struct):
     def name(self) -> str:
         """Who shares limits: a user, or all clients at a host if there are no users."""
         return self.address().rpartition(":")[0] if self.permissions is None else self.permissions.user
+
+    @property
+    def release(self) -> str:
+        """The release that the client names, unchecked. Empty for one of 0.3.0 or earlier, and for most other ones."""
+        return next((str(value) for name, value in self.headers if name == CLIENT_RELEASE_KEY), "")
 
 
 def peer_address(host: str, port: int) -> str:

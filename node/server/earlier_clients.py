@@ -1,0 +1,80 @@
+"""Serves a client that names no release in the terms of 0.3.0, the last one that did not.
+
+Such a client fails at what it does not know, or misreads it. See docs/reference/grpc.md, "Releases of clients".
+"""
+
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeAlias
+
+from ...api._internal.indexes.index_definitions import LATEST_RULES, IndexDefinition
+from ...api.errors import Reason, RingholdError, error_for
+from ...api.proto.ringhold.v1 import backups_pb2, indexes_pb2, queries_pb2
+
+RULES_MAX = LATEST_RULES
+"""The last rules of indexes that 0.3.0 knows."""
+
+SIGNS_OF_LATER_NOTATION = ("~", "$size", "$type")
+"""A definition without any of these needs no parsing, which each point would repeat for up to a thousand indexes."""
+
+Handler: TypeAlias = Callable[..., Awaitable[Any]]
+
+
+async def query(handler: Handler, request: queries_pb2.QueryRequest, *arguments: object) -> Any:
+    """A collection of 0.3.0 does not say how to read the fields of an order, so a sort would misplace its defaults.
+
+    Only Ringhold's own clients send a `stored_format`. They get INDEX_NEEDED, as from their own nodes.
+    """
+    if request.stored_format:
+        request.never_sort = True
+    return await handler(request, *arguments)
+
+
+async def declare(handler: Handler, *arguments: object) -> Any:
+    """CreateIndex and RebuildIndex. The client gets no index that its own backup commands would refuse."""
+    response = await handler(*arguments, rules_max=RULES_MAX)
+    _show_known_rules(response.index)
+    return response
+
+
+async def list_definitions(handler: Handler, *arguments: object) -> Any:
+    response = await handler(*arguments)
+    for index in response.indexes:
+        _show_known_rules(index)
+    return response
+
+
+def _show_known_rules(index: indexes_pb2.DeclaredIndex) -> None:
+    """The later rules only add entries for positions in arrays, of which a model of 0.3.0 has none."""
+    index.definition.rules = min(index.definition.rules, RULES_MAX)
+    if index.HasField("successor"):
+        _show_known_rules(index.successor)
+
+
+async def begin_instant(handler: Handler, *arguments: object) -> Any:
+    return await handler(*arguments, refusal_of=_refusal_of)
+
+
+async def take_point(handler: Handler, *arguments: object) -> Any:
+    response = await handler(*arguments)
+    if refusal := _refusal_of(response.point):
+        raise refusal
+    return response
+
+
+def _refusal_of(instant: backups_pb2.BeginInstantResponse) -> RingholdError | None:
+    """A backup without an index, or with other rules, would succeed, and lose a constraint when it is restored."""
+    for index in instant.definitions:
+        if _is_later(index):
+            message = f"index {index.name!r} has a definition that version 0.3.0 can't back up: upgrade this client"
+            return error_for(Reason.UNIMPLEMENTED, message)
+    return None
+
+
+def _is_later(index: backups_pb2.BackupDefinition) -> bool:
+    if index.rules > RULES_MAX:
+        return True
+    fields = index.fields or index.partial_fields
+    if not any(sign in text for text in (index.filter, *fields) for sign in SIGNS_OF_LATER_NOTATION):
+        return False
+    parsed = IndexDefinition.parse(index.name, index.prefix, fields, filter_text=index.filter)
+    return parsed.has_named_zone or parsed.has_later_operators
