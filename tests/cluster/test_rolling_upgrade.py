@@ -23,9 +23,11 @@ def restart_with(cluster, node, release):
     cluster.restart(node)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("engine", "going_back"), [("sqlite", 3), ("rocksdb", 1)])
+@pytest.mark.parametrize(
+    ("engine", "going_back"),
+    [pytest.param("sqlite", 3, marks=pytest.mark.exhaustive), pytest.param("rocksdb", 1, marks=pytest.mark.long)],
+)
 def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised(tmp_path, engine, going_back):
     """No operation fails and the history is linearizable, through the upgrade, the way back and the raised level."""
     with changing_cluster(tmp_path, 3, "--partitions", "8", "--engine", engine, release=FORMAT_2) as cluster:
