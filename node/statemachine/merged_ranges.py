@@ -6,7 +6,6 @@ like any others. The ranges may also be those of united indexes. See docs/intern
 
 from bisect import insort
 from collections.abc import Sequence
-from itertools import compress, count
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -15,6 +14,7 @@ from ..storage.engine import EngineView
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, bounds_after, escape, leading_fields, prefix
 from .queries import PAIR_WORK, SEEK_WORK, GroupPair, selected_by_key
 from .query_spec import QuerySpec
+from .sparse_ranges import SparseRanges
 from .united_indexes import BranchOrder
 
 HEADS_MAX = 1_024
@@ -47,13 +47,12 @@ class Head(NamedTuple):
 
 
 class MergedRanges:
-    """The pairs of one page. It seeks once in each range of each group, and reads on only in those that come first."""
+    """The pairs of one page. It seeks once in each range of each group, and reads on in those that come first."""
 
     def __init__(self, *, view: EngineView, groups: Sequence[int], spec: QuerySpec) -> None:
-        self._view = view
+        self._reader = SparseRanges(view)
         self._groups = groups
         self._source = spec.source
-        self._prefixes = {group: prefix(Kind.INDEX, group) for group in groups}
         self._first_chunk = min(CHUNK_MAX, 1 + 2 * spec.limits.matches_max // (len(groups) * len(spec.source.ranges)))
         self._heads: list[Head] = []
         """In ascending order. With their strands they have all pairs up to the horizon."""
@@ -62,7 +61,6 @@ class MergedRanges:
         self._wanted = spec.source.bounds
         self._has_begun = False
         self._last = b""
-        self._seeks = 0
 
     def next_pairs(self, spec: QuerySpec) -> Sliced[tuple[list[GroupPair], int, bytes]]:
         """As `first_pairs`, by the test and the limits of `spec`. Each call goes on behind the pairs of the last."""
@@ -74,7 +72,7 @@ class MergedRanges:
         skipped = 0
         while len(found) <= spec.limits.matches_max and (self._heads or self._horizon):
             if not self._heads:
-                if self._seeks >= SEEKS_PER_PAGE_MAX:
+                if self._reader.seeks >= SEEKS_PER_PAGE_MAX:
                     return found, len(found) + skipped, self._horizon
                 self._wanted = bounds_after(self._source.bounds, self._horizon, descending=descending)
                 self._horizon = b""
@@ -82,7 +80,8 @@ class MergedRanges:
                 continue
             pair, group, strand, chunk = self._heads.pop(-1 if descending else 0)
             if chunk:
-                yield self._read([strand], [group], bounds_after(self._wanted, pair, descending=descending), chunk)
+                rest = bounds_after(self._wanted, pair, descending=descending)
+                yield from self._read([strand], [group], rest, chunk)
             if pair == self._last:  # a record that has several of the leading values has the same pair in their ranges
                 continue
             self._last = pair
@@ -93,14 +92,11 @@ class MergedRanges:
         return found, len(found) + skipped, b""
 
     def _seek_all(self) -> Sliced[None]:
-        ranges = self._source.ranges
-        seeks = per_slice(SEEK_WORK)
-        for first_group in range(0, len(self._groups), seeks):
-            groups = self._groups[first_group : first_group + seeks]
-            step = seeks // len(groups)
-            for first in range(0, len(ranges), step):
-                strands = [self._strand_of(each) for each in ranges[first : first + step] if each.start < each.end]
-                yield self._read(strands, groups, self._wanted, self._first_chunk)
+        ranges = [each for each in self._source.ranges if each.start < each.end]
+        for some in self._source.portions_of(ranges, per_slice(SEEK_WORK)):
+            strands = list(map(self._strand_of, some))
+            yield len(strands) * SEEK_WORK
+            yield from self._read(strands, self._groups, self._wanted, self._first_chunk)
 
     def _strand_of(self, bounds: Bounds) -> Strand:
         source = self._source
@@ -115,25 +111,28 @@ class MergedRanges:
         last = end[len(leading) :] if end.startswith(leading) else b"\xff\xff"
         return Strand(escape(index.encode()) + leading, Bounds(start[len(leading) :], last), order)
 
-    def _read(self, strands: Sequence[Strand], groups: Sequence[int], wanted: Bounds, chunk: int) -> int:
-        """Adds the first `wanted` pairs of each strand in each group to the heads. Returns the work."""
-        begins = [self._prefixes[group] for group in groups]
-        within = [(strand, bounds) for strand in strands if (bounds := _entries_within(strand, wanted))]
-        ranges = [(begin + start, begin + end) for _, (start, end) in within for begin in begins]
-        scans = self._view.scan_keys(ranges, limit=chunk, reverse=self._source.descending)
-        self._seeks += len(ranges)
-        read = 0
-        for place in compress(count(), scans):
-            strand, group, keys = within[place // len(groups)][0], groups[place % len(groups)], scans[place]
-            for number, key in enumerate(keys, 1):
-                rest = key[PREFIX_BYTES + len(strand.before) :]
-                pair = rest if strand.order is None else strand.order.pair_of(rest)
-                next_chunk = min(2 * chunk, CHUNK_MAX) if number == chunk else 0
-                insort(self._heads, Head(pair, group, strand, next_chunk), key=_pair_of)
-            read += len(keys)
-        if len(self._heads) > HEADS_MAX:
-            self._drop_last_heads()
-        return (len(ranges) + len(strands)) * SEEK_WORK + read * 4 * PAIR_WORK
+    def _read(self, strands: Sequence[Strand], groups: Sequence[int], wanted: Bounds, chunk: int) -> Sliced[None]:
+        """Adds the first `wanted` pairs of each strand in each group to the heads."""
+        within = {bounds: strand for strand in strands if (bounds := _entries_within(strand, wanted))}
+        ranges = list(within)
+        reader = self._reader
+        step = per_slice(SEEK_WORK * max(1, len(ranges)))
+        for first in range(0, len(groups) if ranges else 0, step):
+            seeks_before, keys_before = reader.seeks, reader.keys
+            begins = [prefix(Kind.INDEX, group) for group in groups[first : first + step]]
+            found = reader.first_keys(begins, ranges, limit=chunk, reverse=self._source.descending)
+            for (group_place, range_place), keys in found.items():
+                self._add_heads(within[ranges[range_place]], groups[first + group_place], keys, chunk)
+            if len(self._heads) > HEADS_MAX:
+                self._drop_last_heads()
+            yield (reader.seeks - seeks_before) * SEEK_WORK + (reader.keys - keys_before) * 4 * PAIR_WORK
+
+    def _add_heads(self, strand: Strand, group: int, keys: Sequence[bytes], chunk: int) -> None:
+        for number, key in enumerate(keys, 1):
+            rest = key[PREFIX_BYTES + len(strand.before) :]
+            pair = rest if strand.order is None else strand.order.pair_of(rest)
+            next_chunk = min(2 * chunk, CHUNK_MAX) if number == chunk else 0
+            insort(self._heads, Head(pair, group, strand, next_chunk), key=_pair_of)
 
     def _drop_last_heads(self) -> None:
         if self._source.descending:

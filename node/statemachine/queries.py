@@ -18,7 +18,6 @@ from typing import NamedTuple, TypeAlias
 from msgspec.structs import replace
 
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
-from ...api._internal.keys import prefix_end
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.hash_tags import has_hash_tag
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
@@ -38,6 +37,7 @@ from .encoding import ROW_HEAD_BYTES, split_indexes
 from .expiry import ReadTime
 from .projection import chosen_by, project_row
 from .query_spec import Edges, QuerySpec, Source
+from .sparse_ranges import SparseRanges
 from .united_indexes import united_pairs
 
 CHUNK_SPARE = 3
@@ -352,15 +352,15 @@ def count_in_slices(
 def _occupied_ranges(view: EngineView, group: int, source: Source, parts: Sequence[Bounds]) -> Sliced[list[KeyRange]]:
     """The stored ranges of the parts in a group. Of many most are empty, which is found faster for all together."""
     count = per_slice(SEEK_WORK)
-    if len(parts) <= count or not source.index:
+    if len(parts) <= count or not source.index or source.descending or not all(end for _, end in parts):
         return [each for bounds in parts for each in replace(source, bounds=bounds).stored_ranges([group])]
     begin = index_prefix(group, source.index)
+    reader = SparseRanges(view)
     occupied: list[KeyRange] = []
-    for first in range(0, len(parts), count):
-        some = parts[first : first + count]
-        ranges = [(begin + start, begin + end if end else prefix_end(begin)) for start, end in some]
-        occupied += compress(ranges, view.scan_keys(ranges, limit=1))
-        yield len(ranges) * SEEK_WORK
+    for some in source.portions_of(parts, count):
+        found = reader.first_keys([begin], some, limit=1)
+        occupied += [(begin + some[place].start, begin + some[place].end) for _, place in found]
+        yield len(some) * SEEK_WORK
     return occupied
 
 

@@ -4,8 +4,8 @@ These are structs because each layer narrows them, and `dataclasses.replace` wou
 See docs/internals/pages.md.
 """
 
-from collections.abc import Callable, Mapping, Sequence
-from itertools import chain
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain, groupby
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
@@ -105,6 +105,12 @@ class Source(Struct, frozen=True):
         cut = [Bounds(max(start, low), min(end, high) if end and high else end or high) for start, end in self.ranges]
         kept = [each for each in cut if not each.end or each.start < each.end]
         return kept[::-1] if self.descending else kept
+
+    def portions_of(self, ranges: Sequence[Bounds], count: int) -> Iterator[list[Bounds]]:
+        """So many of its ranges at a time, all of one stored index."""
+        for _, of_one_index in groupby(ranges, lambda each: each.start[:1] if self.united else b""):
+            listed = list(of_one_index)
+            yield from (listed[first : first + count] for first in range(0, len(listed), count))
 
     def pair_offset(self) -> int:
         """The position of the pair in a stored key."""

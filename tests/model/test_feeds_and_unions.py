@@ -14,6 +14,7 @@ from model.test_planned_queries import by_pages, keys_of, store
 from support.virtual_time import virtual_time
 
 from ringhold import Conflict, Index, InvalidRequest, Unsupported
+from ringhold.node.statemachine import sparse_ranges
 from ringhold.node.storage.memory import MemoryView
 from ringhold.ring.topology import FEATURE_LEVEL
 
@@ -38,8 +39,12 @@ def reads(monkeypatch):
     return counts
 
 
+@pytest.mark.parametrize("is_dense", [pytest.param(True, marks=pytest.mark.long), False])
 @virtual_time
-async def test_a_feed_examines_its_page_beyond_one_seek_for_each_value(reads):
+async def test_a_feed_examines_its_page_beyond_one_seek_for_each_value(reads, monkeypatch, is_dense):
+    """A partition with fewer entries than values needs fewer seeks. A dense one behaves like one that never tries."""
+    if is_dense:
+        monkeypatch.setattr(sparse_ranges, "FAILURES_AHEAD_MAX", 0)
     posts = {b"p/%d" % n: {"author": n * 37 % 300, "created": n, "rare": n % 20 == 0} for n in range(600)}
     newest = [key for key, each in reversed(posts.items()) if each["author"] % 2 == 0]
     async with client_of() as client:
@@ -50,7 +55,8 @@ async def test_a_feed_examines_its_page_beyond_one_seek_for_each_value(reads):
         explained = await feed().explain()
         assert (explained.index, explained.ranges, explained.matches, explained.examined) == ("feed", 2_000, 20, 20)
         seeks = len(FOLLOWED) * explained.partitions
-        assert seeks <= reads["seeks"] <= seeks + 21
+        seeks = seeks if is_dense else seeks // 10
+        assert reads["seeks"] <= seeks + 21
 
         first = feed()
         assert await keys_of(first) == newest[:20]

@@ -1,0 +1,67 @@
+"""Finds the first keys of many ranges of one index. Where it has fewer entries than that, it reads them all instead.
+
+A feed of 2,000 authors has 2,000 ranges in each group, also in a group of a hundred posts.
+"""
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from itertools import compress
+from operator import itemgetter
+
+from ..storage.engine import EngineView, KeyRange
+
+RANGES_MIN = 16
+"""Fewer are always read by a seek each."""
+
+KEYS_PER_SEEK = 2
+"""So many adjacent keys are read and sorted into their ranges in less than the time of a seek."""
+
+FAILURES_AHEAD_MAX = 4
+"""Once it has found too many entries so much more often than not, it only seeks."""
+
+_start_of = itemgetter(0)
+
+
+class SparseRanges:
+    """For one page. `seeks` and `keys` count what it has read."""
+
+    def __init__(self, view: EngineView) -> None:
+        self._view = view
+        self._failures_ahead = 0
+        self.seeks = 0
+        self.keys = 0
+
+    def first_keys(
+        self, begins: Sequence[bytes], ranges: Sequence[KeyRange], *, limit: int, reverse: bool = False
+    ) -> dict[tuple[int, int], list[bytes]]:
+        """As `scan_keys` of each of the ascending `ranges` behind each of the `begins`, by the places of both.
+
+        Empty ranges are left out.
+        """
+        found: dict[tuple[int, int], list[bytes]] = {}
+        dense: Sequence[int] = range(len(begins))
+        if len(ranges) >= RANGES_MIN and self._failures_ahead < FAILURES_AHEAD_MAX:
+            dense = []
+            keys_max = KEYS_PER_SEEK * len(ranges)
+            spans = self._scan([(each + ranges[0][0], each + ranges[-1][1]) for each in begins], keys_max + 1, reverse)
+            for place, keys in enumerate(spans):
+                self._failures_ahead += 1 if len(keys) > keys_max else -1
+                if len(keys) > keys_max:
+                    dense = [*dense, place]
+                    continue
+                for key in keys:
+                    rest = key[len(begins[place]) :]
+                    if rest < ranges[within := bisect_right(ranges, rest, key=_start_of) - 1][1]:
+                        found.setdefault((place, within), []).append(key)
+            found = {places: keys[:limit] for places, keys in found.items()}
+        stored = [(begins[place] + start, begins[place] + end) for place in dense for start, end in ranges]
+        scans = self._scan(stored, limit, reverse) if stored else []
+        for number in compress(range(len(scans)), scans):
+            found[dense[number // len(ranges)], number % len(ranges)] = scans[number]
+        return found
+
+    def _scan(self, ranges: Sequence[KeyRange], limit: int, reverse: bool) -> list[list[bytes]]:
+        scans = self._view.scan_keys(ranges, limit=limit, reverse=reverse)
+        self.seeks += len(ranges)
+        self.keys += sum(map(len, scans))
+        return scans
