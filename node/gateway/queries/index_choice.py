@@ -33,8 +33,6 @@ CONDITION_WORK_BYTES = 256
 VALUE_WORK_BYTES = 512
 """Work is counted in bytes that are parsed. To look at a condition, and to encode a value, count as so many."""
 
-RANGES_PER_STEP = per_slice(VALUE_WORK_BYTES)
-
 Strength: TypeAlias = tuple[int, int, int]
 """How closely an index selects: by a unique value, by equalities, and by the ends of a range. Lower is better."""
 
@@ -163,9 +161,9 @@ class Access(NamedTuple):
         return (compound_bounds(values, *span) for values in combinations for span in last.spans)
 
     def ranges_in_slices(self) -> Sliced[list[Bounds]]:
-        unread = self.ranges()
-        ranges = list(islice(unread, RANGES_PER_STEP))
-        while some := list(islice(unread, RANGES_PER_STEP)):
+        unread, count = self.ranges(), per_slice(VALUE_WORK_BYTES)
+        ranges = list(islice(unread, count))
+        while some := list(islice(unread, count)):
             ranges += some
             yield VALUE_WORK_BYTES * len(some)
         return ranges

@@ -62,6 +62,8 @@ class UnionSearch:
 
     def best(self, rival: Access | None) -> Sliced[list[ServedBranch]]:
         """Empty if there is none, or if it is no better than the `rival`, which serves the whole filter."""
+        if rival is not None and rival.definition.unique and rival.has_whole_values:
+            return []  # only the claims find a unique value that moves (P19)
         union = yield from self._divided([], parts_of(self._wanted.root), rival)
         accesses = [each.access for each in union]
         if len({each.fields_of(self._order) for each in chain(accesses, [rival] if rival else [])}) > 1:
