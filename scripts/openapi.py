@@ -41,6 +41,7 @@ EXAMPLES = {
     "RebuildIndex": {"fields": ["customer", "total:number"]},
     "CreateIndex": {"prefix": "order/", "fields": ["customer", "created:datetime"]},
     "Patch": {"add_missing": {"tags": ["gift"]}, "maximum": {"rating": 5}},
+    "Query": {"filter": {"status": {"$in": ["open", "paid"]}}},
     "DeleteByCriteria": {"filter": {"status": "void"}, "prefix": "order/", "allow_scan": True},
     "PatchFirst": {"filter": {"state": "open"}, "prefix": "job/", "allow_scan": True, "merge": {"state": "taken"}},
     "PatchMatches": {"filter": {"status": "open"}, "prefix": "order/", "allow_scan": True, "add": {"reminders": 1}},

@@ -1,8 +1,9 @@
 """The routes that select records by a filter, for which the cluster chooses the index."""
 
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeVar
 
 from msgspec import UNSET, Meta, UnsetType
+from msgspec.structs import replace
 
 from ....api._internal.documents.json_forms import parse_token, token_text
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
@@ -20,6 +21,8 @@ from .problems import malformed
 from .queries import CountJson, ExplanationJson, Limit, count_pages, explanation_json
 from .records import JsonObject
 from .values import consistency_of, raw_bytes
+
+Given = TypeVar("Given", bound=CriteriaParameters)
 
 
 class PlannedParameters(CriteriaParameters, kw_only=True):
@@ -72,6 +75,12 @@ class DeleteByCriteriaJson(models.RequestModel, kw_only=True):
     hash_tag: models.Bytes | None = None
     allow_scan: bool = False
     page_token: str | None = None
+
+
+class FilterJson(models.RequestModel, kw_only=True):
+    """A filter that may be too long for a URL."""
+
+    filter: JsonObject
 
 
 class DeletedPageJson(models.AnswerModel, kw_only=True):
@@ -137,6 +146,23 @@ async def count_records(call: RestCall, given: CriteriaParameters) -> CountJson:
     return await count_pages(call, request)
 
 
+async def with_posted_filter(call: RestCall, given: Given) -> Given:
+    if given.filter != "{}":
+        raise malformed("the filter stands in the body, so the URL must have none")
+    body = await json_body(call, FilterJson)
+    return replace(given, filter=bytes(body.filter).decode(errors="surrogateescape"))
+
+
+async def query_by_body(call: RestCall, given: PlannedParameters) -> QueryPageJson:
+    """Read a page of the records that match a long filter."""
+    return await query(call, await with_posted_filter(call, given))
+
+
+async def count_by_body(call: RestCall, given: CriteriaParameters) -> CountJson:
+    """Count the records that match a long filter."""
+    return await count_records(call, await with_posted_filter(call, given))
+
+
 async def delete_by_criteria(call: RestCall, _given: Parameters) -> DeletedPageJson:
     """Delete one page of the records that match a filter.
 
@@ -153,6 +179,8 @@ async def delete_by_criteria(call: RestCall, _given: Parameters) -> DeletedPageJ
 ROUTES: Final = (
     Route("GET", "/v1/query", "Query", query, service=QUERIES),
     Route("GET", "/v1/query-count", "Query", count_records, service=QUERIES),
+    Route("POST", "/v1/query", "Query", query_by_body, service=QUERIES, body=FilterJson),
+    Route("POST", "/v1/query-count", "Query", count_by_body, service=QUERIES, body=FilterJson),
     Route(
         "POST", "/v1/query-delete", "DeleteByCriteria", delete_by_criteria, service=QUERIES, body=DeleteByCriteriaJson
     ),

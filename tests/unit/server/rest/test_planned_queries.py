@@ -52,6 +52,17 @@ async def test_a_sorted_page_has_its_offset_once():
         assert keys == [["a/7"], ["a/6", "a/5"], ["a/4", "a/3"]]
 
 
+async def test_a_filter_that_is_too_long_for_a_url_is_posted():
+    body = {"filter": {"n": {"$in": [2, 5, "ü%41", *(f"{each:036}" for each in range(2_000))]}}}
+    async with rest_node() as node:
+        await fill(node)
+        await node.cluster.store(set_request("a/text", json.dumps({"n": "ü%41"}), {}))
+        found = (await node.ask("POST /v1/query?allow_scan=true&limit=2", body)).json
+        assert [each["key"] for each in found["records"]] == ["a/2", "a/5"]
+        assert (await node.ask("POST /v1/query-count?allow_scan=true", body)).json["count"] == 3
+        assert (await node.ask("POST /v1/query?filter=%7B%22n%22:1%7D", body)).problem[1] == "MESSAGE_MALFORMED"
+
+
 @pytest.mark.parametrize(
     ("parameters", "reason"),
     [
