@@ -1,6 +1,6 @@
 """`python -m benchmarks.feeds`: what a page of a feed and of an `$or` costs on each engine.
 
-Three nodes with 32 partitions run on this machine. See docs/operate/performance.md.
+Three nodes with 32 partitions run on this machine. See docs/internals/benchmarks.md.
 """
 
 import json

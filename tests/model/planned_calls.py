@@ -11,7 +11,7 @@ from . import filters
 from .calls import Session
 from .query_calls import QuietQuery
 from .reference import Model, Refused, derived, rank
-from .worlds import PREFIXES, Palette, World
+from .worlds import PREFIXES, Dice, Palette, World
 
 INDEXED_CONDITIONS = (
     {"u": "a"},
@@ -53,6 +53,11 @@ class PlannedQuery(QuietQuery):
     def draw(cls, palette: Palette) -> Self:
         dice = palette.dice
         parts = dice.few([dice.choice(INDEXED_CONDITIONS), filters.draw_filter(dice)], 1, 2)
+        own = Dice(json.dumps(parts))  # so that recorded seeds keep their draws
+        if own.chance(0.4):
+            parts[0] = {"$or": [parts[0], *own.few(INDEXED_CONDITIONS, 1, 2)]}
+        elif own.chance(0.1):
+            parts.append({"u": {"$in": ["a", "b", *range(300)]}})
         return cls(json.dumps({"$and": parts}), dice.choice(PREFIXES), dice.choice((1, 2, 20)), dice.maybe(0.1, [b"a"]))
 
     async def send(self, session: Session) -> Any:

@@ -120,6 +120,13 @@ async def test_pages_counts_sums_and_changes_meet_each_record_of_a_union_once(li
         assert await by_pages(ordered, 4) == (newest, newest)
         assert (await ordered().explain()).indexes == ("a", "b")
 
+        by_sorting = partial(query, order_by="-at")  # the index of the mail has no such order
+        assert await by_pages(by_sorting, 9) == (newest, newest)
+        how = await by_sorting().explain()
+        assert (how.indexes, how.sorted_by) == (("a", "b", "mail"), ("-at",))
+        assert "the one on mail has none" in how.advice
+        assert await keys_of(ordered(offset=5)) == newest[5:]
+
         # Each patched record moves to a later place of the union.
         assert await query().patch({"a": 0, "b": 3}, add={"at": 100}) == len(MATCHING)
         assert await keys_of(client.scan(filter={"at": {"$gte": 100, "$lt": 200}})) == MATCHING
@@ -132,9 +139,12 @@ async def test_a_union_is_chosen_only_if_each_branch_is_better_than_one_index():
     async with client_of() as client:
         await with_indexes(client)
         await client.create_index("at", prefix="r/", fields=["at"])
+        await client.create_index("pair", prefix="r/", fields=["mail", "a"], unique=True)
         for wanted, indexes in (
             ({"at": {"$gt": 5}, "$or": [{"a": 1}, {"b": 2}]}, ("a", "b")),
             ({"at": 5, "$or": [{"mail": {"$gt": "1"}}, {"b": 2}]}, ("at",)),
+            ({"mail": "1@x", "$or": [{"a": 1}, {"a": 2}]}, ("pair",)),
+            ({"mail": "1@x", "$or": [{"a": 1}, {"at": 7}]}, ("mail",)),
             ({"$or": [{"a": 1}, {"a": 2, "b": 2}]}, ("a",)),
             ({"$or": [{"a": 1}, {"c": 1, "$or": [{"b": 2}, {"mail": "1@x"}]}]}, ("a", "b", "mail")),
             ({"$or": [{"a": {"$in": []}}, {"b": {"$in": []}}]}, ("a", "b")),

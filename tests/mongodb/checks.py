@@ -8,6 +8,7 @@ import os
 from contextlib import suppress
 from datetime import datetime
 from decimal import Context, Decimal
+from functools import partial
 from random import Random
 
 import pytest
@@ -30,6 +31,7 @@ SEED = int(os.environ.get("MONGODB_SEED", "0"))
 DOCUMENTS = 80
 FILTERS = 6_000
 ORDERS = 1_500
+UNIONS = 300
 SUMS = 1_500
 LIST_CHANGES = 1_500
 CHANGES_BY_FILTER = 50
@@ -151,6 +153,27 @@ def test_sorts(views, mongodb, random):
         found = numbers_of(random.choice(views).query(drawn, allow_scan=True, **options))
         assert len(set(found)) == len(found), (drawn, options)
         assert [values[each] for each in found] == list(values.values())[offset:][:limit], (drawn, options)
+
+
+def test_unions_and_long_lists(views, mongodb, random):
+    """Each branch has another index. Half of the queries have an order that all of these indexes give."""
+    united = 0
+    for _ in range(UNIONS):
+        is_ordered = random.random() < 0.5
+        fields = ("text", "number") if is_ordered else random.sample(("number", "text", "price", "time", "texts"), 3)
+        values = {field: random.sample(generated.PATHS[field], 2) for field in fields}
+        values[fields[0]] += [f"unused {number}" for number in range(random.choice((0, 0, 0, 300)))]
+        bound = {random.choice(("$lt", "$gte")): values[fields[1]][0]}
+        drawn = {"$or": [{field: bound if field == fields[1] else {"$in": values[field]}} for field in fields]}
+        drawn |= {"$and": [any_filter(random, 1)]} if random.random() < 0.3 else {}
+        expected = {each["_id"]: each.get("number") for each in mongodb.read.find(as_bson(drawn)).sort("number", -1)}
+        order_by = "-number" if is_ordered else None
+        query = partial(views[0].query, drawn, order_by=order_by, allow_scan=True, page_size=random.choice((5, 100)))
+        found = numbers_of(query())
+        assert (sorted(found), query().count()) == (sorted(expected), len(expected)), drawn
+        assert not is_ordered or [expected[each] for each in found] == list(expected.values()), drawn
+        united += len(query().explain().indexes) > 1
+    assert united > UNIONS / 2
 
 
 def field_of(document, path):

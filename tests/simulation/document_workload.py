@@ -233,6 +233,7 @@ class DocumentClient(WorkloadClient):
             (self._find_together, 3, "joined_queries"),
             (self._query, 14, "planned_queries"),
             (self._sorted_query, 8, "sorts"),
+            (self._use_union, 12, "unions"),
             (self._look_up, 12, "unique_indexes"),
             (self._count_by_value, 4, "plain_indexes"),
             (self._write_batch, 24, "batches"),
@@ -673,13 +674,19 @@ class DocumentClient(WorkloadClient):
         order = self._rng.choice((("n", "-write"), ("-n", "write"), ("write",), ("-write", "-n")))
         await self._read_explained(query._replace(order_by=order, offset=self._rng.choice((0, 0, 1, 3))))
 
+    async def _use_union(self) -> None:
+        query = PlannedQuery.draw_union(self._rng, TEXTS)
+        uses = [self._read_explained, self._read_explained, partial(self._read_by_shares, page_size=4), self._count]
+        await self._rng.choice([*uses, *[self._delete_matches_of] * self._draw.has("deletes_by_query")])(query)
+
     async def _read_explained(self, query: PlannedQuery) -> None:
         pages, began, records = query.pages(self._rng.choice([4, 12, 200])), self._now, []
         while (request := pages.next_request()) is not None:
             matches = await self._outcome(b"query", self._core.query(request, self._settings.timeout_s, pages.accept))
             if isinstance(matches, RingholdError):
                 if pages.explanation and pages.explanation.index:
-                    self._check_query_failure(IndexQuery((Selection(pages.explanation.index),)), matches, began)
+                    used = IndexQuery(tuple(map(Selection, pages.explanation.indexes)))
+                    self._check_query_failure(used, matches, began)
                 elif not (query.order_by and matches.reason in ("INDEX_NEEDED", "INDEX_NOT_READY")):
                     self._check_failure(matches, Incomplete)
                 return
@@ -687,6 +694,7 @@ class DocumentClient(WorkloadClient):
         is_lookup = pages.explanation.route == "CLAIM"
         self._report(query, query.problems(self._ledger, began, records, is_lookup=is_lookup))
         self._trace.count("found by a chosen index" if pages.explanation.index else "found by a scan", len(records))
+        self._trace.count("found by united indexes", len(records) * (len(pages.explanation.indexes) > 1))
         self._trace.count("sorted by the nodes", len(records) * bool(pages.explanation.sorted_by))
 
     async def _criteria_page(self, request: queries_pb2.QueryRequest, accept: Callable[..., Any]) -> Any:
@@ -711,10 +719,15 @@ class DocumentClient(WorkloadClient):
         self._report(query, query.problems(self._ledger, began, records, is_lookup="email" in query.filter))
 
     async def _count_query(self) -> None:
-        """Between its pages it moves matches. One hash tag keeps the bounds of the count close together."""
-        rng, began, count = self._rng, self._now, 0
+        """One hash tag keeps the bounds of the count close together."""
+        rng = self._rng
         wanted = {rng.choice(("city", "city", "tags")): {"$gte": ""}, "write": {"$prefix": "#"}}
         query = PlannedQuery(wanted, b"order/", None, str(rng.choice(self._tags)) if rng.random() < 0.7 else None)
+        await self._count(query)
+
+    async def _count(self, query: PlannedQuery) -> None:
+        """Between its pages it moves matches."""
+        rng, began, count = self._rng, self._now, 0
         request = query.pages(1, explain=False).request
         request.count_only = True
         while (page := await self._criteria_page(request, lambda response, _=(): response)) is not None:
@@ -730,7 +743,10 @@ class DocumentClient(WorkloadClient):
                 await self._send_one(self._set_of(rng.choice(certain), {"city": rng.choice(TEXTS)}))
 
     async def _delete_query(self) -> None:
-        query, began = PlannedQuery.draw(self._rng, TEXTS, self._address()), self._now
+        await self._delete_matches_of(PlannedQuery.draw(self._rng, TEXTS, self._address()))
+
+    async def _delete_matches_of(self, query: PlannedQuery) -> None:
+        began = self._now
         request = queries_pb2.DeleteByCriteriaRequest(criteria=query.pages(1).request.criteria)
         if await self._delete_pages(request, lambda key, state: query.selects(key, state.value)):
             self._report(query, (f"{key!r} is not deleted" for key in query.matching_keys(self._ledger, began)[0]))

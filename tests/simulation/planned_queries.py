@@ -38,6 +38,16 @@ class PlannedQuery(NamedTuple):
         hash_tag = str(rng.choice(TAGS)) if rng.random() < 0.25 else None
         return cls(wanted | own, rng.choice((b"", b"order/", b"order/")), None, hash_tag)
 
+    @classmethod
+    def draw_union(cls, rng: random.Random, texts: Sequence[str]) -> Self:
+        """An `$or` over the first fields of two indexes, at times with more values than a short list has."""
+        start, end = sorted(rng.sample(texts, 2))
+        many = [*rng.sample(texts, 2), *map(str, range(100, 100 + rng.choice((0, 0, 0, 260))))]
+        paths = rng.sample(("city", "tags", "address.zip", "items.sku"), 2)
+        branches = [{path: rng.choice((start, {"$in": many}, {"$gt": start, "$lte": end}))} for path in paths]
+        hash_tag = str(rng.choice(TAGS)) if rng.random() < 0.25 else None
+        return cls({"$or": branches, "write": {"$prefix": "#"}}, b"order/", None, hash_tag)
+
     def pages(self, page_size: int, *, explain: bool = True) -> QueryPages:
         criteria = criteria_of(self.filter, self.prefix, self.hash_tag, allow_scan=True)
         request = query_request(criteria, self.order_by, None)

@@ -88,6 +88,7 @@ FEATURES: Mapping[str, Feature] = {
     "sorts": Feature(0.5, needs=("planned_queries",)),  # and offsets
     "bookings": Feature(0.2, excludes=("previous_level",)),
     "queue": Feature(0.2, excludes=("previous_level",)),
+    "unions": Feature(0.3, needs=("planned_queries", "plain_indexes")),
 }
 """Each row comes after those that it names."""
 

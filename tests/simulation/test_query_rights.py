@@ -141,6 +141,30 @@ async def test_pages_counts_and_errors_are_the_same_with_and_without_the_records
 
 
 @virtual_time
+async def test_a_union_hides_the_keys_of_each_index_and_needs_the_right_for_each(monkeypatch):
+    async with cluster(1) as made:
+        node = made.node(0)
+        monkeypatch.setattr(node.gateway._coverage, "limits", Limits(page_examined_max=3))
+        for name, prefix, field in (("shared own", b"ann/", "a"), ("shared", b"", "b"), ("private", b"", "c")):
+            definition = {"name": name, "prefix": prefix, "fields": [field, "n"]}
+            await node.indexes.create(indexes_pb2.CreateIndexRequest(definition=definition), soon(node), None)
+            await settled(node)
+        for owner, number in product((b"ann", b"bob"), range(12)):
+            value = json.dumps({"a": number % 6, "b": number % 4, "c": 0, "n": number}).encode()
+            await node.gateway.mutate(kv_pb2.SetRequest(key=b"%b/%d" % (owner, number), value=value), soon(node))
+        wanted = {"$or": [{"a": 0}, {"b": 0}]}
+        for order, numbers in (([], (0, 6, 4, 8)), (["-n"], (8, 6, 4, 0))):
+            page = await node.gateway.query(request(wanted, order_by=order, limit=5, explain=True), soon(node), ANN)
+            assert [each.key for each in page.records] == [b"ann/%d" % each for each in numbers]
+            assert (page.examined, page.next_page_token, page.explanation.nodes) == (0, b"", [])
+        page = await node.gateway.query(request(wanted, count_only=True), soon(node), ANN)
+        assert (page.count, page.next_page_token) == (4, b"")
+        with pytest.raises(InvalidRequest, match="the one on c has none") as refused:
+            await node.gateway.query(request({"$or": [{"a": 0}, {"c": 0}]}), soon(node), ANN)
+        assert "private" not in refused.value.message
+
+
+@virtual_time
 async def test_an_empty_range_has_no_matches_for_a_restricted_user():
     async with cluster(1) as made:
         node = made.node(0)
