@@ -104,6 +104,42 @@ async def test_a_value_that_moves_between_the_answers_of_two_partitions_is_found
             assert not settles or set(right) <= set(found)
 
 
+def after_one_read(monkeypatch, write):
+    settled, writes = Settling.settled, [write]
+
+    async def settle_and_write(*arguments):
+        page = await settled(*arguments)
+        if writes:
+            await writes.pop()()
+            await pass_time(0.1)
+        return page
+
+    monkeypatch.setattr(Settling, "settled", settle_and_write)
+
+
+@pytest.mark.parametrize("counts", [False, True], ids=["sort", "count"])
+@virtual_time
+async def test_a_record_that_moves_between_the_reads_of_one_answer_is_in_it_once(counts, monkeypatch):
+    """Each read is full after one record, as with large ones."""
+    page = pipeline.Pipeline.page
+
+    def of_one(it, selection, spec, asking):
+        return page(it, selection, spec if spec.result.sorting else spec.with_limits(matches_max=1), asking)
+
+    monkeypatch.setattr(pipeline.Pipeline, "page", of_one)
+    options = {"count_only": True} if counts else {"order_by": ["b"]}
+    request = by_filter({"a": {"$in": ["w", "x", "y", "z"]}}, **options)
+    async with cluster(1) as made:
+        await built(node := made.node(0))
+        for after in ({LATE: "w"}, {EARLY: "z"}, {EARLY: "y", LATE: "x"}):
+            await change(node, {EARLY: "x", LATE: "y"})
+            await pass_time(0.1)
+            with pytest.MonkeyPatch.context() as patch:
+                after_one_read(patch, lambda after=after: change(node, after))
+                found = await node.gateway.query(request, soon(node))
+            assert found.count == 2 if counts else sorted(it.key for it in found.records) == sorted([EARLY, LATE])
+
+
 @virtual_time
 async def test_values_that_keep_moving_are_in_each_page_of_each_gateway():
     async with cluster() as made:

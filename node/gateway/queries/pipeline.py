@@ -5,9 +5,11 @@ Scan (scan.py), GetByIndex (index_query.py) and Query (query_pages.py) are its e
 """
 
 from collections import Counter
+from itertools import chain
 
 from ....api._internal.wire.merge import Page
 from ....api._internal.wire.positions import position_in, token_of
+from ...replication.pending import keys_locked
 from ...runtime.slices import with_pauses
 from ...statemachine.queries import counted_values
 from ...statemachine.query_spec import QuerySpec, Sorting
@@ -69,9 +71,9 @@ class Pipeline:
             self.routes.add_lookup()
             held.count, held.page = len(held.page.matches), NO_PAGE
             return held
-        if not token and unique_values(selection, asking):
-            found = await self._count_holders(selection, spec, asking)
-        else:
+        lists_holders = not token and unique_values(selection, asking)
+        found = await self._count_holders(selection, spec, asking) if lists_holders else None
+        if found is None:
             count = visible_count if selection.hides_keys else count_page
             found = await count(self.coverage, selection, spec, asking, token, checksum)
             self.routes.add_read(has_tag=selection.has_tag)
@@ -79,23 +81,18 @@ class Pipeline:
             found.explanation = explained(selection)
         return found
 
-    async def _count_holders(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
-        """Unique values have so few matches that one call lists them all."""
-        limits, source = self.coverage.limits, spec.source
-        rest = spec.with_result(count_only=False, counted_fields=0).with_limits(
+    async def _count_holders(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found | None:
+        """None unless one page lists all matches: a record could move from one page to another."""
+        limits = self.coverage.limits
+        listing = spec.with_result(count_only=False, counted_fields=0).with_limits(
             matches_max=limits.page_examined_max, examined_max=limits.page_examined_max
         )
-        pairs: list[bytes] = []
-        examined = 0
-        while True:
-            found = await self.page(selection, rest, asking)
-            pairs += [pair for pair, _ in found.page.matches]
-            examined += found.examined
-            if not found.page.more or found.page.resume is None:
-                break
-            rest = rest.with_source(bounds=bounds_after(source.bounds, found.page.resume, descending=False))
-        keys = [bytes(source.pair_offset()) + pair for pair in pairs] if spec.result.counted_fields else []
-        return Found(examined=examined, count=len(pairs), values=Counter(counted_values(0, keys, spec)))
+        found = await self.page(selection, listing, asking)
+        if found.page.more:
+            return None
+        pairs = [pair for pair, _ in found.page.matches]
+        keys = [bytes(spec.source.pair_offset()) + pair for pair in pairs] if spec.result.counted_fields else []
+        return Found(examined=found.examined, count=len(pairs), values=Counter(counted_values(0, keys, spec)))
 
     async def walk(
         self, selection: Selection, asking: Asking, token: bytes, checksum: bytes
@@ -138,24 +135,52 @@ class Pipeline:
         return found
 
     async def _sorted_holders(self, selection: Selection, spec: QuerySpec, asking: Asking, sorting: Sorting) -> Found:
-        """Only a page in the order of unique values can be settled by their claims, so the gateway sorts such pages."""
-        page = SortedPage(spec=spec, sorting=sorting)
-        rest, descending = page.source, spec.source.descending
-        keys: set[bytes] = set()
+        """Only a page in the order of unique values can be settled by their claims, so the gateway sorts such pages.
+
+        A record can move from one of these pages to another. So with several, a walk must find no other one (P4).
+        """
+        lasting: set[bytes] | None = None
+        repeats = 0
+        while True:
+            found, pages = await self._sort_pages(selection, SortedPage(spec=spec, sorting=sorting), asking)
+            if len(pages) == 1:
+                return found
+            walked = await self._all_keys(selection, asking)
+            lasting = walked if lasting is None else lasting & walked  # so new records can't make it repeat forever
+            keys = set(chain.from_iterable(pages))
+            if lasting <= keys and len(keys) == sum(map(len, pages)):
+                return found
+            if not await self.coverage.router.retry_policy.pause(repeats, asking.deadline):
+                raise keys_locked()
+            repeats += 1
+
+    async def _sort_pages(
+        self, selection: Selection, page: SortedPage, asking: Asking
+    ) -> tuple[Found, list[list[bytes]]]:
+        """Also returns the keys in each page of the source."""
+        rest, source = page.source, page.source.source
+        pages: list[list[bytes]] = []
         earlier = None
         while True:
             found = await self.page(selection, rest, asking)
             found.add_work(earlier)
             earlier = found
-            by_key = {match[0].partition(END)[2]: match for match in found.page.matches}
-            await with_pauses(page.add([match for key, match in by_key.items() if key not in keys]))
-            keys.update(by_key)  # a record may move to a later value
+            await with_pauses(page.add(found.page.matches))
+            pages.append([pair.partition(END)[2] for pair, _ in found.page.matches])
             if not found.page.more or found.page.resume is None:
                 break
-            rest = rest.with_source(bounds=bounds_after(spec.source.bounds, found.page.resume, descending=descending))
+            rest = rest.with_source(bounds=bounds_after(source.bounds, found.page.resume, descending=source.descending))
         best = await with_pauses(page.answer())
         found.page = Page(list(best.matches), best.has_more, best.matches[-1][0] if best.has_more else None)
-        return found
+        return found, pages
+
+    async def _all_keys(self, selection: Selection, asking: Asking) -> set[bytes]:
+        walk = KeyWalk(coverage=self.coverage, selection=selection, deadline=asking.deadline)
+        keys, position = await walk.next_keys(None)
+        while position is not None:
+            more, position = await walk.next_keys(position)
+            keys += more
+        return set(keys)
 
     async def _visible(self, selection: Selection, spec: QuerySpec, asking: Asking) -> Found:
         """It tells nothing of the work, which would count the entries of hidden keys."""
