@@ -81,6 +81,19 @@ def test_every_page_is_listed() -> None:
     assert sorted(set((ROOT / "docs").rglob("*.md")) - linked - {contents}) == []
 
 
+def test_guides_describe_a_new_cluster() -> None:
+    """Only the page on upgrades speaks of releases and feature levels. The tag of an image is no such mention."""
+    earlier = re.compile(
+        r"feature[\s-]+level(?:\s+\d|s\b|\])|\blevel\s+[1-9]\b|storage\s+format\s+\d"
+        r"|(?<![\w.:])(?<!newTag: )0\.\d\.0\b(?!\.\d)|\b(?:earlier|older|previous)\s+releases?\b",
+        re.IGNORECASE,
+    )
+    assert len(earlier.findall("A node of 0.2.0, or at\nlevel 3. Not ringhold:0.3.0, 127.0.0.1 or 0.0.0.0.")) == 2
+    guides = [page for page in PAGES if page.parent.name in {"guide", "operate"} and page.name != "upgrade.md"]
+    assert len(guides) > 40
+    assert [(page.name, found) for page in guides for found in earlier.findall(page.read_text())] == []
+
+
 @pytest.mark.parametrize("kind", [Client, Admin])
 def test_every_method_is_listed(kind: type) -> None:
     """Without the site, the page of the Python client still names each method that is not deprecated."""
