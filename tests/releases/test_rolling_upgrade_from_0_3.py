@@ -67,6 +67,7 @@ FEATURES = {
     "count": (lambda it: all_jobs(it).count(), len(JOBS)),
     "patch": (lambda it: all_jobs(it).patch({"seen": True}), len(JOBS)),
     "delete": (delete_one, 1),
+    "patch_first": (lambda it: all_jobs(it, order_by="-number").patch_first({"seen": 1}).value["number"], JOBS[-1]),
     "transaction": (count_in_transaction, len(where(lambda it: it.team == 1))),
     "offset": (lambda it: numbers(all_jobs(it, order_by="number", offset=9)), [*JOBS[9:]]),
     "sort": (lambda it: numbers(all_jobs(it, order_by="rank")), BY_RANK),
