@@ -7,6 +7,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import NamedTuple
 
 from ...api.limits import KIB, MIB
 
@@ -14,6 +15,28 @@ KEPT_BYTES_MAX = 4 * MIB
 """Of the records that were patched last. A call that has read an earlier version of another one tries it in vain."""
 
 ENTRY_BYTES = KIB // 4
+
+
+class Candidate(NamedTuple):
+    """A record that has matched in this version."""
+
+    key: bytes
+    version: int
+
+
+class Cohort:
+    """Calls with the same query that share one read. It begins when the cohort `before` has `ended`.
+
+    No call joins a read that has begun, so it is of a moment within each call (P4). If it fails, each reads alone.
+    """
+
+    def __init__(self, before: "Cohort | None") -> None:
+        self.before = before
+        self.members = 0
+        self.has_begun = False
+        self.candidates: list[Candidate] | None = None
+        self.has_read = asyncio.Event()
+        self.ended = asyncio.Event()
 
 
 class Attempt:
@@ -30,17 +53,27 @@ class Rivals:
 
     def __init__(self) -> None:
         self._calls: Counter[bytes] = Counter()
+        self._cohorts: dict[bytes, Cohort] = {}
         self._running: dict[bytes, Attempt] = {}
         self._succeeded: dict[bytes, Attempt] = {}
         self._kept_bytes = 0
 
     @contextmanager
-    def joined(self, home_key: bytes) -> Iterator[None]:
-        """Counts a call."""
+    def joined(self, home_key: bytes, query: bytes) -> Iterator[Cohort]:
+        """Counts a call. `query` stands for all that its read depends on."""
+        cohort = self._cohorts.get(query)
+        if cohort is None or cohort.has_begun:
+            cohort = self._cohorts[query] = Cohort(before=cohort)
+        cohort.members += 1
         self._calls[home_key] += 1
         try:
-            yield
+            yield cohort
         finally:
+            cohort.members -= 1
+            if not cohort.members:
+                cohort.ended.set()
+                if self._cohorts.get(query) is cohort:
+                    del self._cohorts[query]
             self._calls[home_key] -= 1
             if not self._calls[home_key]:
                 del self._calls[home_key]

@@ -5,7 +5,7 @@ The notes make all attempts of a request send the same commands (first_notes.py)
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from typing import NamedTuple, TypeAlias
 
 from xxhash import xxh3_128_digest
@@ -36,7 +36,7 @@ from ..statemachine.operations import (
 )
 from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
 from .first_notes import ROUNDS_MAX, Choice, Note, Notes, has_lost
-from .first_rivals import Attempt, Rivals
+from .first_rivals import Attempt, Candidate, Cohort, Rivals
 from .key_pages import KeyPages
 from .mutations import checked_ttl, refusal_of, requested_edits
 from .outcomes import applied_outcome
@@ -49,14 +49,10 @@ from .transactions.plans import group_of_key
 CANDIDATES_MAX = 64
 """Of one read. Raising it: more rivals do without a second read, but each read is dearer."""
 
+GATHERING_S_MAX = 0.25
+"""How long calls gather for a read while the earlier ones are at work. Raising it: one slow call delays more others."""
+
 Query: TypeAlias = Callable[[QueryRequest, Topology, float, Permissions | None], Awaitable[QueryResponse]]
-
-
-class Candidate(NamedTuple):
-    """A record that has matched in this version."""
-
-    key: bytes
-    version: int
 
 
 class FirstCall(NamedTuple):
@@ -79,6 +75,12 @@ class FirstCall(NamedTuple):
         selection.criteria.hash_tag = request.criteria.hash_tag
         ttl = b"%d/" % request.edits.new_ttl_ms
         return xxh3_128_digest(xxh3_128_digest(selection.SerializeToString(deterministic=True)) + ttl + self.operand)
+
+    @property
+    def query(self) -> bytes:
+        """Equal for the calls that may share a read."""
+        query = QueryRequest(criteria=self.request.criteria, order_by=self.request.order_by)
+        return xxh3_128_digest(query.SerializeToString(deterministic=True)) + (self.owner or b"")
 
     @property
     def owner(self) -> bytes | None:
@@ -104,8 +106,8 @@ class FirstPatches:
         identity = await self._identity(call)
         notes = Notes(router=self._router, key=call.home_key, request=identity, topology=topology, deadline=deadline)
         try:
-            with self._rivals.joined(call.home_key):
-                record = await self._run_rounds(call, notes)
+            with self._rivals.joined(call.home_key, call.query) as cohort:
+                record = await self._run_rounds(call, notes, await self._read_together(call, cohort))
         except InDoubt as error:  # it names one of the commands, which the caller can neither repeat nor resolve
             raise in_doubt(error.message, identity.request_id, identity.anchor_ms, call.home_key) from error
         header = header_of(partition_of(call.home_key, topology.partitions), topology, notes.log_time_ms)
@@ -140,9 +142,24 @@ class FirstPatches:
             ((anchor_ms, _),) = await self._pages.anchored([call.home_key], call.topology, call.deadline)
         return Command(request_id or self._pages.new_request_id(), anchor_ms, owner=call.owner)
 
-    async def _run_rounds(self, call: FirstCall, notes: Notes) -> kv_pb2.Record | None:
+    async def _read_together(self, call: FirstCall, cohort: Cohort) -> list[Candidate]:
+        """`_first_matches`, by whichever member of the cohort gets here first."""
+        patience_s = min(GATHERING_S_MAX, (call.deadline - self._router.clock.now()) / 4)
+        if cohort.before is not None:
+            await wait_at_most(cohort.before.ended, patience_s)
+        if not cohort.has_begun:
+            cohort.has_begun = True
+            cohort.before = None
+            try:
+                cohort.candidates = await self._first_matches(call)
+            finally:
+                cohort.has_read.set()
+        await wait_at_most(cohort.has_read, (call.deadline - self._router.clock.now()) / 2)
+        return await self._first_matches(call) if cohort.candidates is None else cohort.candidates
+
+    async def _run_rounds(self, call: FirstCall, notes: Notes, found: list[Candidate]) -> kv_pb2.Record | None:
         for round_ in range(ROUNDS_MAX):
-            candidate = await self._free_candidate(call)
+            candidate = await self._free_candidate(call, await self._first_matches(call) if round_ else found)
             with nullcontext() if candidate is None else self._rivals.attempting(candidate.key):
                 # Even None is noted: else an attempt whose caller has given up could still take a record.
                 own = None if candidate is None else await self._choice_of(call, candidate)
@@ -155,9 +172,9 @@ class FirstPatches:
         message = f"nothing was changed: {ROUNDS_MAX} times, another write has changed the first match before this one"
         raise error_for(Reason.CONDITION_NOT_MET, message)
 
-    async def _free_candidate(self, call: FirstCall) -> Candidate | None:
+    async def _free_candidate(self, call: FirstCall, candidates: list[Candidate]) -> Candidate | None:
         """The first match, when no other call here is patching it. It passes only records that have ceased to match."""
-        while candidates := await self._first_matches(call):
+        while candidates:
             for key, found_version in candidates:
                 version = found_version
                 while (rival := self._rivals.after(key, version)) is not None:
@@ -170,20 +187,18 @@ class FirstPatches:
                     return Candidate(key, version)
                 if not is_gone:
                     break  # it may have another place now, or be changed through another gateway
+            candidates = await self._first_matches(call)
         return None
 
     async def _wait_for(self, rival: Attempt, deadline: float) -> None:
         """Raises Overloaded."""
-        try:
-            async with asyncio.timeout(deadline - self._router.clock.now()):
-                await rival.ended.wait()
-        except TimeoutError:
+        if not await wait_at_most(rival.ended, deadline - self._router.clock.now()):
             message = "other calls were still patching the first matches; nothing was applied"
-            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"}) from None
+            raise Overloaded(Reason.OVERLOADED, message, {"retry_after_ms": "50"})
 
     async def _first_matches(self, call: FirstCall) -> list[Candidate]:
         """In the order of the query, with some for each rival. Empty only if no record has matched all the time."""
-        limit = min(2 * self._rivals.count(call.home_key) - 1, CANDIDATES_MAX, self._limits.page_items_max)
+        limit = min(3 * self._rivals.count(call.home_key) // 2, CANDIDATES_MAX, self._limits.page_items_max)
         while True:
             query = QueryRequest(criteria=call.request.criteria, order_by=call.request.order_by, limit=limit)
             if (page := await self._page_with_matches(call, query)).records:
@@ -241,6 +256,15 @@ class FirstPatches:
         except ValueError as problem:
             raise unreadable("the outcome of the command", problem) from problem
         return record
+
+
+async def wait_at_most(event: asyncio.Event, seconds: float) -> bool:
+    """Returns whether the event is set."""
+    if not event.is_set():
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await event.wait()
+    return event.is_set()
 
 
 def details_of(error: RingholdError) -> dict[str, str]:

@@ -84,13 +84,14 @@ class Turns:
         """Raises InvalidRequest and Overloaded."""
         name, keys = user.user if user else "", self._keys_of(request, user)
         ticket = self._tickets.get((name, request.ticket_id))
-        if ticket is not None and (ticket.number, ticket.keys) != (request.number, keys):
+        number = request.number or (self._next_number(keys) if ticket is None else ticket.number)
+        if ticket is not None and (ticket.number, ticket.keys) != (number, keys):
             self._remove(ticket)
             ticket = None
         if not keys:
             return turns_pb2.TakeTurnResponse(is_first=True)
         if ticket is None:
-            ticket = Ticket(request.number, request.ticket_id, name, keys)
+            ticket = Ticket(number, request.ticket_id, name, keys)
             self._add(ticket)
         self._renew(ticket)
         wait_s = min(request.wait_ms / 1000, WAIT_S_MAX, deadline - self._clock.now())
@@ -104,6 +105,9 @@ class Turns:
         if (ticket := self._tickets.get((user.user if user else "", request.ticket_id))) is not None:
             self._remove(ticket)
         return turns_pb2.EndTurnResponse()
+
+    def _next_number(self, keys: dict[bytes, bool]) -> int:
+        return min(max(map(self.last_ticket, keys), default=0) + 1, 2**64 - 1)
 
     def _keys_of(self, request: turns_pb2.TakeTurnRequest, user: Permissions | None) -> dict[bytes, bool]:
         """Raises InvalidRequest."""

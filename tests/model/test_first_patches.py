@@ -139,9 +139,29 @@ async def test_a_collection_leaves_a_record_that_changes_after_it_was_read():
         await tasks.batch([Set(str(rank), Task(rank)) for rank in range(2)])
         store = tasks._store_patched
 
-        async def overtaken(*arguments):
+        async def overtaken(*arguments, **options):
             await tasks.patch("0", {"rank": 5})
-            return await store(*arguments)
+            return await store(*arguments, **options)
 
         tasks._store_patched = overtaken
         assert (await tasks.query(OPEN, order_by="rank").patch_first(TAKEN)).key == b"1"
+
+
+@virtual_time
+async def test_the_workers_of_a_collection_take_turns_instead_of_writing_in_vain():
+    async with client_of() as client:
+        tasks, writes = client.collection(Task, prefix="t/"), []
+        await tasks.ensure_indexes()
+        await tasks.batch([Set(str(rank), Task(rank)) for rank in range(40)])
+        store = tasks._store_patched
+        tasks._store_patched = lambda *arguments, **options: (writes.append(1), store(*arguments, **options))[1]
+
+        async def work():
+            count = 0
+            while await tasks.query(OPEN, order_by="rank").patch_first(TAKEN):
+                count += 1
+            return count
+
+        counts = await asyncio.gather(*(work() for _ in range(8)))
+        assert (sum(counts), min(counts) > 2) == (40, True)
+        assert len(writes) < 40 + 2 * 8

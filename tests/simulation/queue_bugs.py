@@ -31,9 +31,8 @@ def lost_job_taken_for_none() -> Iterator[None]:
 
 
 def giving_up(original: Any) -> Any:
-    async def free_candidate(patches: Any, call: Any) -> Any:
-        first = await patches._first_matches(call)
-        candidate = await original(patches, call)
+    async def free_candidate(patches: Any, call: Any, first: Any) -> Any:
+        candidate = await original(patches, call, first)
         return candidate if [candidate] == first[:1] else None
 
     return free_candidate

@@ -80,20 +80,18 @@ async def stalled(node, step, request):
 @virtual_time
 async def test_workers_take_each_job_once_and_those_of_one_gateway_try_none_in_vain(gateways, order_by):
     async with cluster() as made:
-        node, taken, tried = await with_jobs(made), [], []
+        node, taken, tried, reads = await with_jobs(made), [], [], []
 
         async def work(gateway):
             while key := await take(gateway, adding(order_by=order_by)):
                 taken.append(key)
             assert None not in await fields(node, keys=KEYS)
 
-        async def count():
-            tried.append(1)
-
-        before(node, "_patched", count)
+        before(node, "_patched", lambda: asyncio.sleep(0, tried.append(1)))
+        before(node, "_query", lambda: asyncio.sleep(0, reads.append(1)))
         await asyncio.gather(*(work(made.node(number % gateways)) for number in range(8)))
         assert (sorted(taken), await fields(node, keys=KEYS)) == (KEYS, [1] * len(KEYS))
-        assert gateways > 1 or (taken, len(tried)) == (KEYS, len(KEYS))
+        assert gateways > 1 or (taken, len(tried), len(reads) < len(KEYS)) == (KEYS, len(KEYS), True)
 
 
 @pytest.mark.parametrize("step", ["_choice_of", "_patched"], ids=["before its note", "after its note"])
@@ -113,7 +111,7 @@ async def test_a_retry_that_would_choose_another_record_agrees_with_a_slow_attem
 async def test_a_slow_attempt_takes_nothing_after_its_retry_has_found_none():
     async with cluster() as made:
         request = await repeatable(node := await with_jobs(made, {}), adding())
-        slow, go_on = await stalled(made.node(1), "_free_candidate", request)
+        slow, go_on = await stalled(made.node(1), "_read_together", request)
         assert not await take(node, request)
         await store(node, {KEYS[0]: 0})
         go_on.set()
@@ -224,7 +222,7 @@ async def test_the_job_of_a_caller_that_vanishes_goes_to_its_rival():
         go_on.set()
         assert await rival == KEYS[0]
         rivals = node.gateway._first_patches._rivals
-        assert not any([rivals._calls, rivals._running, rivals._succeeded])
+        assert not any([rivals._calls, rivals._cohorts, rivals._running, rivals._succeeded])
 
 
 @virtual_time

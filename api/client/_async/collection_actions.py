@@ -1,7 +1,8 @@
 """The actions of a collection's query, in the terms of its model (P21). See docs/internals/models.md."""
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
@@ -18,6 +19,7 @@ from .query_actions import timeout_in
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
+    from .._core.tickets import Ticket
     from .queries import AsyncQuery
 
 
@@ -79,17 +81,35 @@ class AsyncModelActions:
         deadline = now_s() + timeout_s
         await collection._before_write()
         await self._check_readings(reading)
+        store = partial(collection._store_patched, patch=patch, ttl_s=ttl_s, keep_ttl=keep_ttl, timeout=timeout_s)
+        ticket = collection.client._core.ticket()
+        try:
+            written = await self._store_first(store, ticket, reading, deadline)
+        finally:
+            if ticket.addresses:
+                with suppress(ValueError, RuntimeError):  # of a closed client; it would hide the write
+                    await collection.client._run(ticket.end())
+        return None if written is None else cast("Record[Any, Any]", collection.decoded(written))
+
+    async def _store_first(
+        self, store: Callable[..., Awaitable[Record]], ticket: "Ticket", reading: Mapping[str, Any], deadline: float
+    ) -> Record | None:
+        """Workers all want the same record. After a conflict they take turns, until one has not had to wait."""
+        key = self._selection.prefix or b"/"
         pauses = conflict_pauses()
-        while (found := await self._first_stored(reading, deadline)) is not None:
+        while True:
+            if ticket.has_rivals([key]) and not ticket.addresses:
+                has_waited = await self._collection.client._run(ticket.take_last(key, (now_s() + deadline) / 2))
+                ticket.note_rivals(key, are_there=has_waited)
+            if (found := await self._first_stored(reading, deadline)) is None:
+                return None
             try:
-                written = await collection._store_patched(found.key, found, patch, ttl_s, keep_ttl, timeout_s)
+                return await store(found.key, found)
             except ConditionNotMet:
                 if now_s() >= deadline:
                     raise
+                ticket.note_rivals(key, are_there=True)
                 await asyncio.sleep(next(pauses))
-            else:
-                return cast("Record[Any, Any]", collection.decoded(written))
-        return None
 
     async def _check_readings(self, reading: Mapping[str, Any]) -> None:
         """As before any patch by a filter. The selection is a new one, because the query may still be read."""

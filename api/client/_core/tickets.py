@@ -72,6 +72,16 @@ class Ticket:
         keys = dict.fromkeys(read, False) | dict.fromkeys(written, True)
         return cast("Call[bool]", TakeTurnCall(context=self._context, ticket=self, keys=keys, deadline=deadline))
 
+    def take_last(self, key: bytes, deadline: float) -> Call[bool]:
+        """As `take`, for one key that need not have a record. Its node chooses the number."""
+        call = self.take((), [key], deadline)
+        self.number = 0
+        return call
+
+    def note_rivals(self, key: bytes, *, are_there: bool) -> None:
+        """Sets what `has_rivals` says of a key that is not read."""
+        self._context.queued_keys.observe(key, int(are_there))
+
     def end(self) -> Call[None]:
         """The call that lets the next transactions run."""
         self.has_turn = False
