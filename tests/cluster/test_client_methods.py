@@ -45,6 +45,7 @@ GUIDES = (
     "recipes",
     "retries",
     "import-and-export",
+    "from-postgresql-and-mongodb",
 )
 PAGES = (ROOT / "README.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
 
