@@ -1,17 +1,14 @@
-"""Collections of models, and the example that uses them, on a real node."""
+"""Collections of models on a real node."""
 
 import asyncio
 import json
-import runpy
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum
-from pathlib import Path
 from typing import Annotated
 from uuid import UUID
 
-import httpx
 import msgspec
 import pydantic
 import pytest
@@ -30,7 +27,6 @@ from ringhold import (
     ModelMismatch,
 )
 
-EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "web" / "app.py"
 NOON = datetime(2026, 1, 31, 12, tzinfo=UTC)
 INDEXES = (Index("newest", "user_id", "created"), Index("rest", "state", "price", "home.zip_code", "days"))
 
@@ -315,28 +311,3 @@ async def test_concurrent_callers(shared_one):
         for call in (other.ensure_indexes, lambda: anext(other.find("newest"))):
             with pytest.raises(ChangeRefused, match=r"another definition: .* under 'many/', but .* under 'other/'"):
                 await call()
-
-
-async def test_the_shop(shared_one, monkeypatch):
-    """Orders are listed newest first in pages, and each is paid once."""
-    monkeypatch.setenv("RINGHOLD_ENDPOINTS", shared_one.grpc)
-    app = runpy.run_path(str(EXAMPLE))["app"]
-    web = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://shop")
-    async with app.router.lifespan_context(app), web:
-        assert [(await web.put("/users/ann", json={"name": "Ann"})).status_code for _ in range(2)] == [201, 409]
-        assert (await web.get("/users/ann")).json() == {"name": "Ann"}
-        order = {"items": ["tea"], "total": "4.50"}
-        assert (await web.post("/users/bob/orders", json=order)).status_code == 404
-        placed = [(await web.post("/users/ann/orders", json=order)).json() for _ in range(3)]
-        placed.sort(key=lambda each: (datetime.fromisoformat(each["created"]), each["id"]), reverse=True)
-        first = (await web.get("/users/ann/orders?limit=2")).json()
-        second = (await web.get("/users/ann/orders", params={"page_token": first["next_page_token"]})).json()
-        assert (first["orders"], second) == (placed[:2], {"orders": placed[2:], "next_page_token": None})
-        assert (await web.get("/users/ann/orders?page_token=wrong")).status_code == 422
-        payments = await asyncio.gather(*(web.post(f"/orders/{placed[0]['id']}/payment") for _ in range(3)))
-        assert sorted(each.status_code for each in payments) == [200, 409, 409]
-        assert [each["status"] for each in (await web.get("/users/ann/orders")).json()["orders"]] == [
-            "paid",
-            "open",
-            "open",
-        ]

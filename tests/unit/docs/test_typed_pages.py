@@ -103,7 +103,8 @@ def typed_keys(client: Client) -> Collection[User]:
 def programs() -> dict[str, str]:
     """Each Python block that imports from `ringhold`, by a file name for it."""
     found = {"records.py": f"from typing_extensions import assert_type\n{WITHOUT_RECORDS}"}
-    found |= {"typed_models.py": WITH_MODELS, "shop.py": (ROOT / "examples" / "web" / "app.py").read_text()}
+    found |= {"typed_models.py": WITH_MODELS}
+    found |= {path.name: path.read_text() for path in (ROOT / "examples" / "conduit").glob("*.py")}
     for page in PAGES:
         blocks = re.findall(r"^```python\n(.*?)^```", page.read_text(), re.DOTALL | re.MULTILINE)
         whole = [block for block in blocks if "from ringhold import" in block]
