@@ -188,6 +188,7 @@ async def test_the_ranges_of_an_index_that_is_gone_prove_nothing(change):
         ({"room": {"$in": [ATTIC, FAR]}}, "-end"),
         ({"$or": [{"room": ATTIC, "end": {"$lt": 4}}, {"code": "mine"}]}, "start"),
         ({"tags": "x"}, "end"),
+        ({"room": ATTIC, "end": {"$gt": 2}}, ["-tags", "start"]),
     ],
 )
 @virtual_time
@@ -333,6 +334,25 @@ async def test_the_keys_of_a_shard_serve_if_the_index_has_too_many_entries_of_ot
         assert await runs_with(bookings, ask, lambda: fill(bookings, [61], NEIGHBOR)) == [[20]]
         with replaced("EXAMINED_MAX", 25):
             assert await runs_with(bookings, ask, lambda: fill(bookings, [30])) == [[20], [30, 20]]
+
+
+@virtual_time
+async def test_the_entries_of_other_shards_do_not_use_up_the_limit_of_a_small_one():
+    """Each query alone would be within the limit. A shard that is larger than the ranges keeps to these."""
+    async with bookings_in() as bookings:
+        await bookings.client.create_index("ends", fields=["end"], prefix="b/")
+        await fill(bookings, range(200, 260), NEIGHBOR)
+        await fill(bookings, [220, 230])
+
+        async def ask(txn, starts=(198, 199)):
+            return [await ends_of(txn.query({"end": {"$gt": each}}, order_by="-end")) for each in starts]
+
+        with replaced("EXAMINED_MAX", 100):
+            assert await bookings.shard(ATTIC).transaction(ask) == [[230, 220]] * 2
+            await fill(bookings, range(1, 80))
+            assert await runs_with(bookings, lambda txn: ask(txn, [199]), lambda: fill(bookings, [90])) == [
+                [[230, 220]]
+            ]
 
 
 async def token_of(client, wanted=None):

@@ -56,6 +56,9 @@ FIRST_PAGE_MATCHES = 16
 PAGE_MATCHES_MAX = 1_000
 """A query with a limit begins with a small page, because it may end there."""
 
+SKIPPED_FEW = 32
+"""With more entries of other shards in the ranges of an index, the keys of the shard may be the smaller source."""
+
 EDGES_BYTES_MAX = TOKEN_BYTES_MAX // 2
 """The rest of a token is for its prefixes, and for the pair at which the query has ended."""
 
@@ -84,6 +87,7 @@ class Examination:
         self.matches: list[Match] = []
         self.examined = len(source.ranges) or 1
         self.examined_bytes = 0
+        self.skipped = 0
         self._asked = asked
         self._filter = wanted
         self._limit = limit
@@ -92,22 +96,28 @@ class Examination:
         self._tested: set[bytes] = set(asked.own_writes)
         self._ended_at: bytes | None = None
 
-    async def run(self, coverage: Coverage, groups: Sequence[int], gathering: Gathering) -> bool:
+    @property
+    def share(self) -> float:
+        """Of what the queries of a transaction may examine together."""
+        return max(self.examined / EXAMINED_MAX, self.examined_bytes / EXAMINED_BYTES_MAX)
+
+    async def run(self, coverage: Coverage, groups: Sequence[int], gathering: Gathering, share_max: float) -> bool:
         """Returns False if the source has too much. Raises as `Coverage.gather`."""
         source, asked = self.source, self._asked
         test = RecordTest((asked.request.criteria.prefix,), asked.tag) if source.index else RecordTest()
         count = min(max(FIRST_PAGE_MATCHES, self._limit) if self._limit else PAGE_MATCHES_MAX, PAGE_MATCHES_MAX)
         while True:
-            left = EXAMINED_MAX + 1 - self.examined
+            left = max(1, int(share_max * EXAMINED_MAX) + 1 - self.examined)
             limits = PageLimits(min(count, left), coverage.limits.page_bytes_max, examined_max=left)
             spec = QuerySpec(source, limits, test, Output(with_records=True))
             gathered = await coverage.gather(groups, spec, Reading(), asked.deadline)
             page = gathered.merge(spec, groups)
             gathering.add(response_bytes(page.matches))
             if source.index:  # the entries of other shards, and the few that were read beyond the page
-                self.examined += max(0, gathered.examined - len(page.matches))
+                self.skipped += (skipped := max(0, gathered.examined - len(page.matches)))
+                self.examined += skipped
             await with_pauses(self._examine(page.matches), pause=next_idle_slice)
-            if self.examined > EXAMINED_MAX or self.examined_bytes > EXAMINED_BYTES_MAX:
+            if self.share > share_max:
                 return False
             if self._ended_at is not None or not page.more or page.resume is None:
                 return True
@@ -211,15 +221,24 @@ class GuardedQueries:
         return response
 
     async def _examined(self, asked: Asked, gathering: Gathering, planned: QueryPlan) -> tuple[Examination, bool]:
-        """That of the first source which is small enough, and whether its matches are in the order of the query."""
+        """That of a source which is small enough, and whether its matches are in the order of the query.
+
+        All queries of a transaction share one limit, which the entries of other shards must not use up.
+        """
+        smallest: tuple[Examination, bool] | None = None
         limit = 0 if asked.request.count_only else asked.request.limit
         for source, is_in_order in sources_of(asked, planned):
             examination = Examination(
                 asked=asked, wanted=planned.filter, source=source, limit=limit if is_in_order else 0
             )
-            if await examination.run(self._coverage, planned.plan.groups, gathering):
-                return examination, is_in_order
-        raise examines_too_much(Reason.ANSWER_TOO_LARGE)
+            share_max = 1.0 if smallest is None else smallest[0].share
+            if await examination.run(self._coverage, planned.plan.groups, gathering, share_max):
+                smallest = examination, is_in_order
+                if examination.skipped <= SKIPPED_FEW:
+                    break
+        if smallest is None:
+            raise examines_too_much(Reason.ANSWER_TOO_LARGE)
+        return smallest
 
 
 def check_guarded(request: queries_pb2.QueryRequest, limits: Limits) -> None:
