@@ -10,7 +10,9 @@ ROOT = Path(__file__).parents[3]
 
 
 def make(folder: Path, *arguments: str) -> str:
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("MAKE")}
+    """Without the variables of a `make` that runs these tests, such as the DOSE of a release."""
+    own = re.findall(r"(\w+) \?=", (ROOT / "Makefile").read_text())
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("MAKE") and name not in own}
     ended = subprocess.run(
         ["make", *arguments], cwd=folder, env=environment, capture_output=True, text=True, check=True
     )
@@ -37,8 +39,9 @@ def test_demo_builds_the_wheel_once(tmp_path: Path) -> None:
     assert "-m venv" not in again
 
 
-def test_a_release_has_every_stage_and_hands_its_dose_on(tmp_path: Path) -> None:
+def test_a_release_has_every_stage_and_hands_its_dose_on(tmp_path: Path, monkeypatch) -> None:
     """The command line wins over a dose."""
+    monkeypatch.setenv("DOSE", "small")  # as when a release runs this test
     for name in ("Makefile", "setup.cfg", "pyproject.toml", "constraints.txt"):
         shutil.copy2(ROOT / name, tmp_path)
     stages = make(tmp_path, "--dry-run", "test-all").partition("stages.py")[2].strip()
