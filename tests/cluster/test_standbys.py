@@ -56,6 +56,7 @@ def test_a_ticket_gets_all_writes_or_changes_nothing(pair, monkeypatch):
     replica = copy_of(pair)
     backup.unfreeze_cluster(pair.source, pair.events)
     assert "has begun already" in pair.notes[-1]
+    assert "Use no earlier ticket" in pair.notes[-1]
     pair.source.set("last", "write")
     with_write = pair.point()
     ticket, mode = pair.freeze().ticket, calls.mode()
@@ -65,10 +66,10 @@ def test_a_ticket_gets_all_writes_or_changes_nothing(pair, monkeypatch):
             backup.promote_standby(pair.target, destination, **{"ticket": ticket, "wait_s": 0} | options)
         assert calls.mode() == mode
 
-    refused(backup.BackupNotFound, "lacks the point of the ticket")
+    refused(backup.BackupNotFound, "lacks the point of the ticket.*longer --wait")
     of_copied_disks = Ticket.parse(stale)._replace(created_ms=Ticket.parse(ticket).created_ms)
     refused(backup.BackupNotFound, "lacks the point of the ticket", ticket=str(of_copied_disks))
-    refused(backup.BackupNotFound, "none shows that the source is still frozen", ticket=stale)
+    refused(backup.BackupNotFound, "none shows that the source is still frozen.*--wait above the lag", ticket=stale)
     refused(backup.InvalidBackupOptions, "omit --at and --as-is", None)
     refused(backup.RestoreRefused, "was unfrozen", pair.destination, ticket=stale)
     refused(backup.InvalidBackupOptions, "omit --at", at=moment(with_write))

@@ -115,8 +115,9 @@ def unfreeze_cluster(client: Client, events: BackupEvents | None = None) -> None
     """Let a frozen cluster take writes again, which makes its tickets void. Raises WrongMode and RingholdError."""
     client.admin.backups.change_mode(next_mode(mode_unless_standby(client), ClusterMode.KIND_NORMAL))
     (events or BackupEvents()).note(
-        "warning: if a `promote` of its standby has begun already, that lacks the writes from now on. A later one "
-        "refuses the tickets so far"
+        "warning: if a `promote` of its standby has begun already, that lacks the writes from now on: stop it, and "
+        "check with `ringhold status` that the standby still is one. Use no earlier ticket: a `promote` whose clock "
+        "is behind may accept it"
     )
 
 

@@ -170,7 +170,9 @@ class PromotionPlanner:
         if self._ticket.earliest_ms_of(newest) < self._began_ms:
             raise BackupNotFound(
                 f"{destination} has the point of the ticket, but none shows that the source is still frozen. That "
-                "needs a running `ringhold backup follow`; if the source is gone and was never unfrozen, omit --ticket"
+                "needs the source and its `ringhold backup follow`. If both run, repeat `freeze` on this machine for a "
+                "new ticket, and give a --wait above the lag of the destination. Omit --ticket only if the source is "
+                "gone and was never unfrozen"
             )
         # Later points of the same freeze have the same writes, and may lack a token that was revoked since.
         with suppress(BackupDamaged):  # their files are still arriving; damage that matters is met again
@@ -184,7 +186,10 @@ class PromotionPlanner:
         when = time_text(self._ticket.created_ms)
         # Markers and steps come again in a source that was put back to a copy of its disks.
         if point is None or point.marker < self._ticket.marker or point.created_ms < self._ticket.created_ms:
-            raise BackupNotFound(f"{self._destination} lacks the point of the ticket, from {when}")
+            raise BackupNotFound(
+                f"{self._destination} lacks the point of the ticket, from {when}: give a longer --wait, or name the "
+                "destination that `freeze` has read. Without --ticket, acknowledged writes may be lost"
+            )
         if point.frozen_step != self._ticket.frozen_step:
             raise RestoreRefused(f"the source was unfrozen after the ticket from {when}: freeze it again for a new one")
 
