@@ -6,6 +6,7 @@ It keeps nothing but its files, so any process on any machine can continue. See 
 import dataclasses
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 from threading import Event
@@ -23,6 +24,7 @@ from ..destination import BackupDestination
 from ..errors import (
     BackupDamaged,
     BackupStopped,
+    DestinationFailed,
     FollowerSuperseded,
     InvalidBackupOptions,
     RestoreUnfinished,
@@ -36,7 +38,7 @@ from ..workers import BackupEvents, SegmentWorkers, pause_work
 from .listings import TimelineReader
 from .modes import has_moved_quotas, moved_from
 from .moments import time_text
-from .pacing import BEHIND_MS_MAX, ClockReading, pause_after_gap_s, time_of_point
+from .pacing import BEHIND_MS_MAX, BEHIND_STORE_MS_MAX, ClockReading, pause_after_gap_s, time_of_point
 from .points import BackupPoint, PointId, PointSegment, SeriesHead
 from .series import point_named, series_ids
 from .series_writer import SeriesWriter
@@ -214,6 +216,7 @@ class Archiver:
         stored = self._stored or self._find_start(lost=None)
         if self._stored is None:
             self._warn_of_shared_slot(stored.journal)
+            self._warn_of_late_clock()
         while (point := self._point_after(stored)) is None or not self._can_be_restored(point):
             lost = stored if point is None else stored_point(point)
             self._check_is_only_one()
@@ -230,6 +233,16 @@ class Archiver:
                 f"warning: the slot {self._slot} was that of other backups. If those are still followed, choose "
                 "another --slot: in one slot, each hides the lag of the other"
             )
+
+    def _warn_of_late_clock(self) -> None:
+        """Log time stands still while the cluster is down, so only another clock shows a step during an outage."""
+        with suppress(DestinationFailed):  # points need no date from it, and their writes report any other fault
+            behind_ms = 1000 * self._destination.store.now_s() - now_ms()  # in this order, a delay looks like no step
+            if behind_ms > BEHIND_STORE_MS_MAX:
+                self._events.note(
+                    f"warning: this machine's clock is {behind_ms / 1000:.0f} s behind that of {self._destination}. "
+                    "Until it is set, `restore --at` may give writes that began so much after its time"
+                )
 
     def _can_be_restored(self, point: BackupPoint) -> bool:
         """Asked once for each series. Without it, a lost file would make all points useless until the next backup."""

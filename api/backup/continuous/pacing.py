@@ -8,6 +8,9 @@ from ..._internal.backoff import longest_pause_s
 BEHIND_MS_MAX = 500
 """A clock that is further behind the times of the points gets a warning."""
 
+BEHIND_STORE_MS_MAX = 2_000
+"""The same for a clock that is behind that of the destination, which may tell only whole seconds."""
+
 STEP_MS_MAX = 3_600_000
 """Beyond this the clock is believed. Otherwise one that was once years ahead would spoil all later times."""
 

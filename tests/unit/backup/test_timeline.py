@@ -383,6 +383,15 @@ def test_a_step_while_no_archiver_runs_brings_no_later_write(site, behind_ms, ha
     assert site.point().created_ms <= site.now_ms("follow")
 
 
+@pytest.mark.parametrize("behind_ms", [0, 600_000])
+def test_the_destination_shows_a_step_that_log_time_hides(site, behind_ms):
+    """The cluster was down for as long as the clock has stepped back, so only the clock of the store has gone on."""
+    site.store.now_s = lambda: (site.clock.ms + behind_ms) / 1000
+    site.restart_archiver()
+    site.point()
+    assert any("600 s behind that of" in each for each in site.notes) == bool(behind_ms)
+
+
 @pytest.mark.parametrize("behind_ms", [0, 200, 3_000])
 def test_a_backup_whose_clock_is_behind_brings_no_later_write_silently(site, behind_ms):
     good = site.source.values()
