@@ -64,7 +64,7 @@ def test_an_index_serves_an_anchored_pattern_in_each_front(client, users, shared
     assert run("query", json.dumps(wanted), "--prefix", "user/", "--count", "-o", "plain").out == b"1\n"
 
 
-@pytest.mark.parametrize("text", [r"^Jo\w+$", "(?i)^i", "(?i)İ", r"b\Z", r"\B", r"s\b", "(?i)^an", "b$"])
+@pytest.mark.parametrize("text", [r"^Jo\w+$", "(?i)^i", "(?i)İ", r"b\Z", r"\B\w", r"s\b", "(?i)^an", "b$"])
 def test_through_a_collection_a_compiled_pattern_finds_what_python_finds(users, text):
     pattern = re.compile(text)
     expected = sorted(filter(pattern.search, NAMES))

@@ -16,6 +16,8 @@ REPEATS_MAX = 1_000
 SLOW_CLASS_EFFORT = 128
 """RE2 needs as long to read `\\pL`, or to fold the case of a wide range, as to write out so many repetitions."""
 
+LINE_START = "(?m:^)"
+
 _ESCAPE = r"\\(?:[pPx]\{[^}]{0,40}\}|[pP].|x[0-9a-fA-F]{2}|0[0-7]{0,2}|.)"
 _TOKEN = re.compile(
     r"(?P<quoted>\\Q.*?(?:\\E|\Z))"
@@ -155,7 +157,7 @@ class _Translator:
             case ".":
                 self._item("(?s:.)" if "s" in options else ".")
             case "^":
-                self._assertion("(?m:^)" if "m" in options else r"\A")
+                self._assertion(LINE_START if "m" in options else r"\A")
             case "$" if "m" in options:
                 self._assertion("(?m:$)")
             case "$":

@@ -59,8 +59,10 @@ class Pattern:
             end = min(start + stride + overlap, len(encoded))
             yield CALL_WORK + self.size * (end - start)
             # Anchors and `\b` see the text around the piece.
-            if _program(self.form.source).search(encoded, start, end):
-                return True
+            if found := _program(self.form.source).search(encoded, start, end):
+                # To PCRE no line begins after a last line feed, so that is like any other space.
+                is_after_last_line = encoded.endswith(b"\n") and found.start() == len(encoded)
+                return not is_after_last_line or _holds_between(self.form, b" ", b"")
         return False
 
     def _too_long(self, text_bytes: int) -> TextTooLong:
@@ -86,7 +88,14 @@ def parse_pattern(text: str, options: str, others: Collection[Pattern] = ()) -> 
     size = 1 if form.is_prefix else _program(form.source).programsize
     if size + sum(each.size for each in others) > INSTRUCTIONS_MAX:
         raise _too_large()
+    if r"\B" in form.escapes and _holds_between(form, b" ", b" ") and not _holds_between(form, b"a", b" "):
+        raise BadPattern(r"\B alone would also hold between the bytes of one character: put a character beside it")
     return Pattern(text, options, form, size)
+
+
+def _holds_between(form: Translated, before: bytes, after: bytes) -> bool:
+    """Whether it has a match without characters there."""
+    return bool(_program(form.source).search(before + after, len(before), len(before)))
 
 
 @lru_cache(maxsize=PROGRAMS_CACHED_MAX)

@@ -11,16 +11,19 @@ from typing import Any
 
 from ..._internal.filters.evaluation import compiled
 from ..._internal.filters.parsing import COMPILED, ConditionParser, invalid_filter
+from ..._internal.filters.pattern_syntax import LINE_START
 from ..._internal.filters.patterns import is_compiled, written_pattern
 from ..._internal.slicing import finished
 from .model_descriptors import FieldDescriptor, Written
 from .model_operands import is_text
 
 UNUSUAL_TEXT = {"$regex": r"[^\t\n\r -~]|\n\z|\A\z"}
-r"""Python has other classes and cases beyond ASCII, a `\Z` that holds only at the very end, and no `\B` in ""."""
+r"""Python has other classes and cases beyond ASCII, another `\Z` and `^` at a last line feed, and no `\B` in ""."""
 
 _UNLIKE_ESCAPES = frozenset(rf"\{each}" for each in "wWdDsSbBZ")
 _FOLDED_TO_ASCII = re.compile(r"[\u0130\u0131\u017f\u212a]|-\\?[^\x00-\u012f]")
+_UNLIKE_LAYOUT = re.compile(r"[\x85\u200e\u200f\u2028\u2029]|#.*\\\n|\(\?#[^)]*\\\)")
+"""To Python these are no spaces in a verbose pattern, and a comment goes on after a backslash."""
 
 
 class PythonPattern(dict[str, str]):
@@ -76,8 +79,11 @@ class FieldPattern:
     def doubts(self) -> list[Written] | None:
         """Like `FieldDescriptor.doubts`, for the records in which the nodes may find something else than Python."""
         form = self._pattern.form
-        if self._original is None or (not form.is_caseless and form.escapes.isdisjoint(_UNLIKE_ESCAPES)):
+        text = self._pattern.text
+        if self._original is None:
             return []
-        if form.is_caseless and _FOLDED_TO_ASCII.search(self._pattern.text):
+        if _UNLIKE_LAYOUT.search(text) or (form.is_caseless and _FOLDED_TO_ASCII.search(text)):
             return None
-        return self._field.with_value(UNUSUAL_TEXT)
+        if form.is_caseless or LINE_START in form.source or not form.escapes.isdisjoint(_UNLIKE_ESCAPES):
+            return self._field.with_value(UNUSUAL_TEXT)
+        return []

@@ -3,6 +3,7 @@
 import json
 import random
 import re
+from dataclasses import dataclass
 
 import pytest
 
@@ -12,6 +13,7 @@ from ringhold.api._internal.filters import patterns
 from ringhold.api._internal.filters.conditions import And, Prefix
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api._internal.slicing import finished
+from ringhold.api.client._core.model_selections import ModelFilter
 
 
 def holds(condition, value):
@@ -23,6 +25,9 @@ def holds(condition, value):
     [
         ("b$", "", ["ab", "ab\n"], ["ab\n\n", "b\na"]),
         ("^b$", "m", ["a\nb\nc"], ["ab"]),
+        (r"^\s*$", "m", ["", "\n", "a\n\n", "a\n \nb"], ["a\n", "a\nb\n"]),
+        (r"^x|\z", "m", ["a\n"], []),
+        (r"\Bb", "", ["ab"], ["aöb"]),
         (r"b\z", "", ["b"], ["b\n"]),
         ("a.b", "", ["aöb", "a😀b", "a\ud800b"], ["a\nb", "aööb"]),
         ("a.b", "s", ["a\nb"], ["ab"]),
@@ -68,6 +73,7 @@ def test_a_compiled_pattern_stands_where_pymongo_takes_it():
         ({"$regex": "*.txt"}, "nothing to repeat"),
         ({"$regex": "$5"}, r"write \$"),
         ({"$regex": "[z-a]"}, "range"),
+        ({"$regex": r"x|\B"}, "between the bytes"),
         ({"$regex": r"\C"}, "not known"),
         ({"$regex": "\ud800"}, "surrogate"),
         ({"$regex": "a", "$options": "g"}, "no option 'g'"),
@@ -111,9 +117,30 @@ def test_random_patterns_find_what_python_finds_also_in_small_pieces(monkeypatch
         for _ in range(10):
             subject = "".join(dice.choices("aAb😀\n", k=dice.randrange(40)))
             results.append(finished(pattern.search(subject)))
-            assert results[-1] == bool(re.search(f"(?a{options}){text}", subject)), (text, options, subject)
+            found = re.search(f"(?a{options}){text}", subject)
+            if not (found and options == "m" and found.start() == len(subject) and subject.endswith("\n")):
+                assert results[-1] == bool(found), (text, options, subject)
             assert subject.startswith(pattern.form.prefix) or not results[-1]
     assert 2_000 < sum(results) < len(results) - 2_000
+
+
+@dataclass
+class Note:
+    a: str
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["(?m)^$", "(?x)a\x85b", "(?x)a\u2028", "(?x)a # \\\n b", r"a(?#\)(b)", r"^\w+$", r"\d", r"a\b", "(?i)k", r"a\Z"],
+)
+def test_the_nodes_decide_only_the_texts_in_which_they_find_what_python_finds(text):
+    pattern = re.compile(text)
+    wanted = ModelFilter(model=Note, given={"a": pattern})
+    certain, _ = wanted.divided() or ('{"none": 1}', None)
+    for subject in ("a", "ab", "a\n", "a\x85b", "aé", "\u0663", "\u212a"):
+        record = json.dumps({"a": subject}).encode()
+        is_found = bool(pattern.search(subject))
+        assert parse_filter(certain).matches(record) <= is_found <= parse_filter(wanted.sent).matches(record), subject
 
 
 def test_no_step_searches_a_long_text_at_once():
