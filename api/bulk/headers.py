@@ -51,6 +51,8 @@ def warn_unless_header(header: Sequence[str], warnings: ImportWarnings) -> None:
     if values := list(filter(NUMBER_OR_DATE.fullmatch, header)):
         problem = f"the header has {quoted_names(values[:1])} as a name"
         warnings.add("no header", f"{problem}; if it is a row, it is not imported: put a line of names above it")
+    else:
+        warnings.note(f"the header is taken to be {quoted_names(header)}; if that is a row, put a line of names above")
 
 
 def width_of(cells: Sequence[str]) -> int:

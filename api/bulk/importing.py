@@ -219,7 +219,7 @@ class ImportRun:
         bad = self._bad
         rest: Iterator[NewRecord | BadRow] = dropwhile(lambda record: record.line <= self._start.line, records)
         if self._layout.number_rows:
-            rest = sparing_others(self._client, self._layout.prefix, rest)
+            rest = sparing_others(self._client, self._layout.prefix, rest, is_resumed=bool(self._start.line))
         loader = Loader(
             client=self._client,
             leaders=self._leaders,

@@ -4,16 +4,26 @@ Another file would get the same keys. So such an import replaces a record only b
 what it finds when it is repeated or resumed.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from ..client import Client, Record
 from ..errors import format_key
+from ..limits import MIB
 from .export_pages import page_size_of
 from .rows import BadRow, NewRecord, RowError
 
 DIGITS = 12
 """Leading zeros give the keys the order of the rows."""
+
+WAITING_BYTES_MAX = 64 * MIB
+ROW_BYTES = 512
+"""What a waiting row needs beside its key and its value."""
+
+REMEDY = "give this file a --prefix of its own, or first delete the records of the earlier import"
+
+_NUMBER = re.compile(rb"[0-9]{%d}" % DIGITS)
 
 
 def numbered_key(number: int) -> bytes:
@@ -25,29 +35,51 @@ def numbered_key(number: int) -> bytes:
     return b"%0*d" % (DIGITS, number)
 
 
-def sparing_others(client: Client, prefix: bytes, rows: Iterable[NewRecord | BadRow]) -> Iterator[NewRecord | BadRow]:
+def sparing_others(
+    client: Client, prefix: bytes, rows: Iterable[NewRecord | BadRow], *, is_resumed: bool
+) -> Iterator[NewRecord | BadRow]:
     """The same rows, up to the first that would replace another record. Raises RowError there, and RingholdError.
 
-    A row whose key is free is stored only if it still is, because another import may be running.
+    A row whose key is free is stored only if it still is, because another import may be running. If records with
+    higher numbers exist, it waits until one of them has turned out to be of this file.
     """
+    is_own = is_resumed
+    waiting: list[NewRecord | BadRow] = []
+    waiting_bytes = 0
+    other: bytes | None = None
+    for row, present in _beside_stored(client, prefix, rows):
+        free_or_same = row
+        if isinstance(row, NewRecord) and present is not None and present.key == row.key:
+            if present.value != row.value:
+                problem = f"line {row.line} would replace the record {format_key(row.key)}, which has another value"
+                raise RowError(f"{problem}: {REMEDY}")
+            is_own = True
+        elif isinstance(row, NewRecord):
+            free_or_same = replace(row, if_absent=True)
+            if other is None and present is not None and _NUMBER.fullmatch(present.key, len(prefix)):
+                other = present.key
+        waiting.append(free_or_same)
+        if is_own or other is None:
+            yield from waiting
+            waiting.clear()
+        elif (waiting_bytes := waiting_bytes + ROW_BYTES + getattr(row, "size", 0)) > WAITING_BYTES_MAX:
+            break
+    if waiting and other is not None:
+        raise RowError(f"the record {format_key(other)} may be a row of another file: {REMEDY}")
+
+
+def _beside_stored(
+    client: Client, prefix: bytes, rows: Iterable[NewRecord | BadRow]
+) -> Iterator[tuple[NewRecord | BadRow, Record | None]]:
+    """Each row with the first stored record from its key on."""
     stored: Iterator[Record] | None = None
     present: Record | None = None
     for row in rows:
-        if isinstance(row, BadRow):
-            yield row
-            continue
-        if stored is None:
-            end = prefix + numbered_key(10**DIGITS - 1) + b"\0"
-            stored = iter(client.scan(start=row.key, end=end, page_size=page_size_of(client, row.key, 1)))
-            present = next(stored, None)
-        while present is not None and present.key < row.key:
-            present = next(stored, None)
-        if present is None or present.key != row.key:
-            yield replace(row, if_absent=True)
-        elif present.value == row.value:
-            yield row
-        else:
-            raise RowError(
-                f"line {row.line} would replace the record {format_key(row.key)}, which has another value: give this "
-                "file a --prefix of its own, or first delete the records of the earlier import"
-            )
+        if isinstance(row, NewRecord):
+            if stored is None:
+                end = prefix + numbered_key(10**DIGITS - 1) + b"\0"
+                stored = iter(client.scan(start=row.key, end=end, page_size=page_size_of(client, row.key, 1)))
+                present = next(stored, None)
+            while present is not None and present.key < row.key:
+                present = next(stored, None)
+        yield row, present

@@ -91,6 +91,20 @@ def test_numbered_rows_keep_their_keys_when_a_file_is_mended_or_grows(client, ru
     assert "--prefix of its own" in other.err
 
 
+def test_another_file_fills_no_free_numbers(client, run):
+    words = ("import", "-", "--format", "csv", "--number-rows", "--prefix", "t/")
+    first = b"a,b\n1,x\n2,x\n3,x\n"
+    assert run(*words, stdin=first).code == 0
+    client.delete_range(start="t/", end="t/000000000003")
+    for rows in (1, 5):
+        other = run(*words, stdin=b"a,b\n" + b"9,q\n" * rows)
+        assert (other.code, list(stored(client)), "--prefix of its own" in other.err) == (1, [3], True)
+    assert (run(*words, stdin=first).code, list(stored(client))) == (0, [1, 2, 3])
+    client.delete_range(prefix="t/")
+    client.set("t/2026", "{}")
+    assert run(*words, stdin=first).code == 0
+
+
 def test_numbered_rows_are_resumed_with_their_keys(client, tmp_path):
     path = tmp_path / "rows.jsonl"
     path.write_text("".join(f'{{"n": {number}}}\n' for number in range(1, 1_001)))
@@ -134,3 +148,5 @@ def test_the_error_for_a_missing_key_names_the_option(run, key, form, text):
 def test_a_file_without_a_header_gets_a_warning(client, run):
     result = run("import", "-", "--format", "csv", "--number-rows", stdin=b"Ann,2026-01-31\nBob,2026-02-01\n")
     assert "if it is a row, it is not imported" in result.err
+    texts = run("import", "-", "--format", "csv", "--number-rows", "--prefix", "t/", stdin=b"Ann,Ulm\nBob,Rom\n")
+    assert "the header is taken to be 'Ann', 'Ulm'" in texts.err
