@@ -112,6 +112,23 @@ async def test_another_spelling_of_a_key_is_neither_taken_for_it_nor_skipped(goo
                 await anext(watch)
 
 
+@pytest.mark.parametrize("other", ["u/7/settings", "u/next"])
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda users: users.count(),
+        lambda users: users.delete_range(prefix=""),
+        lambda users: users.query({"team": "red"}, allow_scan=True).delete(),
+    ],
+)
+@virtual_time
+async def test_a_call_that_sees_no_keys_warns_of_those_of_another_type(call, other):
+    async with client_of() as client:
+        await client.batch([Set(key, '{"name": "ann"}') for key in ("u/7", "u/8", other)])
+        with pytest.warns(UserWarning, match=f"{other}.* is no int"):
+            await call(client.collection(User, prefix="u/", key_type=int))
+
+
 @virtual_time
 async def test_the_order_of_texts_does_not_pass_for_that_of_numbers():
     async with client_of() as client:

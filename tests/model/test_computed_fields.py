@@ -78,6 +78,8 @@ async def test_each_kind_of_write_stores_the_present_values(extra):
             (lambda: posts.patch(1, append={"tags": ["x"]}), "a-b", 12),
             (lambda: posts.patch_matches({"url_slug": "a-b", "is_public": True}, {"title": "C"}), "c", 12),
             (lambda: posts.query({}, allow_scan=True).patch(maximum={"likes": 5}), "c", 15),
+            (lambda: posts.query({}, order_by="-score").patch_first({"title": "E"}, add={"likes": 1}), "e", 16),
+            (lambda: posts.query({"score": 16}).patch_first(add={"likes": -1}), "e", 15),
             (lambda: posts.update(1, renamed), "third-one", 15),
             (lambda: posts.transaction(lambda txn: txn.patch(1, remove={"tags": ["x"]})), "third-one", 5),
             (lambda: posts.migrate(lambda document: document.update(likes=7)), "third-one", 7),
@@ -129,7 +131,17 @@ async def test_missing_and_outdated_values_are_found_and_mended_and_select_no_de
             await posts.ensure_indexes()
         problems = [(each.field, each.index) for each in await posts.check() if each.key == b"stale"]
         assert problems == [("is_public", "by_slug"), ("score", "by_score")]
-        assert await keys_of(posts.query({"score": 1})) == []
+        for read in (
+            lambda: keys_of(posts.query({"score": 1})),
+            lambda: keys_of(posts.find("by_score", 1)),
+            lambda: keys_of(posts.find("by_slug", "s")),
+            lambda: posts.count_matches("by_score", 1),
+            lambda: posts.count_by_value("by_score"),
+        ):
+            with pytest.warns(UserWarning, match="lacks the present value"):
+                assert not await read()
+        with pytest.warns(UserWarning, match="lacks the present value"):
+            await posts.query(order_by="score").first()
         assert await posts.delete_matches("by_score", 1) == await posts.delete_matches("by_slug", "s") == 0
         with pytest.warns(UserWarning, match="unique index"):
             (duplicate,) = (await posts.migrate()).problems
@@ -137,6 +149,41 @@ async def test_missing_and_outdated_values_are_found_and_mended_and_select_no_de
         assert await posts.check() == []
         assert (await posts.migrate()).rewritten == 0
         assert await keys_of(posts.find("by_score", 10)) == [b"stale"]
+
+
+@virtual_time
+async def test_sorts_and_transactions_with_typed_keys():
+    class Job(BaseModel):
+        __indexes__: ClassVar = (Index("by_cost", "team", "cost"),)
+
+        team: str = "a"
+        hours: int
+
+        @computed_field
+        @property
+        def cost(self) -> int:
+            return 10 * self.hours
+
+    async def raise_the_cheapest(txn):
+        cheapest = await txn.query(order_by="cost").first()
+        await txn.patch(cheapest.key, add={"hours": 5})
+        txn.set(3, Job(hours=4))
+        assert await txn.query({"cost": {"$gt": 30}}).count() == 2
+        assert await keys_of(txn.query(order_by=["-cost", "hours"])) == [0, 3, 10]
+        return await keys_of(txn.query({"team": "a", "cost": {"$gte": 20}}, order_by="cost"))
+
+    async with client_of() as client:
+        whole = client.collection(Job, prefix="j/", shard_key="team", key_type=int)
+        await whole.ensure_indexes()
+        jobs = whole.shard("a")
+        await jobs.batch([Set(0, Job(hours=1)), Set(10, Job(hours=2))])
+        assert await jobs.transaction(raise_the_cheapest) == [10, 3, 0]
+        assert await keys_of(jobs.query(order_by=["-cost", "hours"], offset=1, allow_scan=True)) == [3, 10]
+        patched = await jobs.query({}, order_by=["-cost", "hours"], allow_scan=True).patch_first({"hours": 0})
+        assert (patched.key, patched.value.cost, await whole.check()) == (0, 0, [])
+        await client.patch(jobs.key(3), {"hours": 9})
+        with pytest.warns(UserWarning, match="lacks the present value"):
+            assert not await jobs.transaction(lambda txn: txn.query({"cost": 40}).exists())
 
 
 class Line(BaseModel):

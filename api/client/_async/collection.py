@@ -45,6 +45,7 @@ from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import values_in, warn_program
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.model_checks import RecordProblem, SelectedEntries, has_several_entries
+from .._core.model_computed import indexes_with_computed
 from .._core.model_descriptors import descriptor_at
 from .._core.model_indexes import ModelIndex, ModelSelection
 from .._core.model_keys import bound_text, warn_of_text_order
@@ -125,6 +126,7 @@ from .deprecated import add_to_collection
 from .iterators import AsyncResults
 from .match_patches import AsyncMatchPatches
 from .migrations import AsyncPageMigration
+from .probes import warn_of_other_keys
 from .queries import AsyncQuery
 from .run import Result
 from .transaction_queries import ShardSelection
@@ -326,8 +328,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
         def in_order(order: ModelOrder, record: Record) -> Record[Model, Key]:
             found = self.decoded(record)
-            if not wanted.is_plain:
-                wanted.holds_for(found.value, record.key)  # `may_match` has kept a record for which this raises
+            wanted.holds_for(found.value, record)  # `may_match` has kept a record for which this raises
             order.check_next(found.value, record.key)
             return found
 
@@ -664,6 +665,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         check_options(given, ModelRangeOptions.__optional_keys__)
         options, wanted = self._range(given)
         self._namespace._select(options)
+        await warn_of_other_keys(self.client, self._keys)
         count = partial(self.client.count, **options)
         if wanted.sent is None:
             return await count()
@@ -679,6 +681,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         check_options(given, ModelRangeOptions.__optional_keys__)
         options, wanted = self._range(given)
         wanted.check_for_changes()
+        await warn_of_other_keys(self.client, self._keys)
         if wanted.sent is not None:
             options["filter"] = wanted.sent
         if wanted.is_plain:
@@ -779,6 +782,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         token = options.pop("page_token", None)
         wanted = ModelFilter(model=self.model, given=options.pop("filter", None))
         query, indexes = self._query(name, value, options, wanted)
+        self._leave_out_outdated(name, options, query, wanted)
 
         def begin(filtered: Mapping[str, Any]) -> AsyncResults[Any]:
             found = self.client.find(limit=limit, with_records=True, **query, **filtered)
@@ -950,6 +954,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
     ) -> int:
         """Returns the number of results that `find` has. The nodes count them if they can judge the filter."""
         query, wanted = await self._checked_query(name, value, options)
+        self._leave_out_outdated(name, options, query, wanted)
         count = partial(self.client.count_matches, **query)
         if wanted.is_plain:
             return await count()
@@ -961,6 +966,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
     ) -> list[ValueCount]:
         """Like `AsyncClient.count_by_value`. The values are those of the index, so an enum appears as its value."""
         query, wanted = await self._checked_query(name, value, options)
+        self._leave_out_outdated(name, options, query, wanted)
         if wanted.is_plain:
             return await self.client.count_by_value(**query)
 
@@ -993,9 +999,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
         query, wanted = await self._checked_query(name, value, options)
         wanted.check_for_changes()
         await self._indexes.check_for_deleting((name, *(options.get("where") or ())), options.get("timeout"))
-        others = map(self._indexes.named, options.get("where") or ())
-        selections = [(self._indexes.named(name), query["value"]), *zip(others, query["where"].values(), strict=True)]
-        entries = SelectedEntries(self.model, selections)
+        entries = self._selected_entries(name, options, query)
         if wanted.is_plain and entries.is_plain:
             return await self._namespace.delete_matches(whole_index=whole_index, dry_run=dry_run, **query)
         request = DeleteMatchesRequest(
@@ -1124,6 +1128,18 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             query["hash_tag"] = hash_tag
         return query, {index, *conditions}
 
+    def _selected_entries(self, name: str, options: ModelMatchOptions, query: Mapping[str, Any]) -> SelectedEntries:
+        others = map(self._indexes.named, options.get("where") or ())
+        selections = [(self._indexes.named(name), query["value"]), *zip(others, query["where"].values(), strict=True)]
+        return SelectedEntries(self.model, selections)
+
+    def _leave_out_outdated(
+        self, name: str, options: ModelMatchOptions, query: Mapping[str, Any], wanted: ModelFilter
+    ) -> None:
+        """An index has a computed field as it was stored, which only the object can confirm (P21)."""
+        if not indexes_with_computed(self.model).isdisjoint((name, *(options.get("where") or ()))):
+            wanted.require_of_outdated(self._selected_entries(name, options, query).stand_for)
+
     async def _checked_query(
         self, name: str, value: ModelSelection | NoDefault, options: ModelMatchOptions
     ) -> tuple[dict[str, Any], ModelFilter]:
@@ -1149,7 +1165,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
     ) -> Record[Model, Key] | None:
         try:
             found = self.decoded(record)
-            return found if wanted is None or wanted.is_plain or wanted.holds_for(found.value, record.key) else None
+            return found if wanted is None or wanted.holds_for(found.value, record) else None
         except ModelMismatch as error:
             if on_mismatch is None:
                 raise

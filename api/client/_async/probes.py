@@ -3,13 +3,18 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from ...errors import RingholdError
+from ...errors import RingholdError, format_key
 from .._core.declared_indexes import DeclaredIndex, DeclaredIndexState
-from .._core.hints import PROBE_TIMEOUT_S, warn_program
+from .._core.hints import PROBE_TIMEOUT_S, running, warn_program
 from .._core.model_indexes import ModelIndex
+from .._core.model_shards import CollectionKeys
+from .._core.models import ModelMismatch
 
 if TYPE_CHECKING:
     from .client import AsyncClient
+
+SAMPLE_KEYS = 50
+"""At each end of a collection."""
 
 
 async def warn_of_missing_unique(client: "AsyncClient", model: type, wanted: Iterable[ModelIndex]) -> None:
@@ -35,3 +40,32 @@ def why_not_unique(wanted: ModelIndex, found: DeclaredIndex | None) -> str | Non
     if not wanted.is_served_by(found):
         return "has another definition"
     return "has failed" if found.state is DeclaredIndexState.FAILED else None
+
+
+async def warn_of_other_keys(client: "AsyncClient", keys: CollectionKeys) -> None:
+    """Before the nodes count or change records whose keys the client does not see.
+
+    Words sort after all numbers, and keys such as 7/settings lie among their owners, so both show at the ends.
+    """
+    kind = keys.key_type.kind
+    if kind in (bytes, str) or not client._suspicions.take("key type", (keys.indexed_prefix, kind)):
+        return
+    key = b""
+    try:
+        with running(None):
+            for descending in (False, True):
+                async for key in client.scan(
+                    prefix=keys.prefix,
+                    descending=descending,
+                    limit=SAMPLE_KEYS,
+                    keys_only=True,
+                    timeout=PROBE_TIMEOUT_S,
+                ):
+                    keys.own(key)
+    except ModelMismatch:
+        warn_program(
+            f"{format_key(key)} lies in the collection of {keys.model.__name__}, but its key is no {kind.__name__}. "
+            "Counts, deletes and patches by a filter include such records: check() lists them"
+        )
+    except RingholdError:  # the call may need fewer partitions and rights than the scan
+        return

@@ -33,7 +33,7 @@ from .._core.model_shards import CollectionKeys, ShardedKeys
 from .._core.model_times import ZonedField, ordering_times
 from .._core.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
-from .probes import warn_of_missing_unique
+from .probes import warn_of_missing_unique, warn_of_other_keys
 from .queries import Send
 from .run import Result
 
@@ -269,6 +269,7 @@ class CollectionIndexes:
 
     def before_query(self, timeout: Duration | None) -> None:
         """Raises Conflict if the records are not under the keys at which a query will look for them."""
+        warn_of_other_keys(self._client, self._keys)
         if not self._trusts_keys:
             self._check_keys(timeout)
             self._trusts_keys = True

@@ -30,6 +30,7 @@ Suspicion: TypeAlias = Literal[
     "dotted name",
     "index name",
     "index value",
+    "key type",
     "numeric text",
     "ordered text",
     "unique index",

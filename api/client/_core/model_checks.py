@@ -189,9 +189,9 @@ class SelectedEntries:
             if is_in_doubt(wanted.doubts, present.value):
                 raise
             return not self._places or found.value == present.value
-        return not self._places or self._stand_for(found.value, value)
+        return not self._places or self.stand_for(found.value, value)
 
-    def _stand_for(self, found: bytes, value: Any) -> bool:
+    def stand_for(self, found: bytes, value: Any) -> bool:
         """Whether an object has the entries by which the record `found` was selected. Raises ModelMismatch."""
         written = written_json(value)
         for definition, place, field, described in self._places:

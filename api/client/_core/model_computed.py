@@ -109,6 +109,13 @@ def declared_computed(model: type) -> tuple[StoredComputed, ...]:
     return tuple(found.values())
 
 
+@lru_cache(MODELS_CACHED_MAX)
+def indexes_with_computed(model: type) -> frozenset[str]:
+    """The names of those that have such a field, also in their filter."""
+    declared = getattr(model, "__indexes__", ())
+    return frozenset(it.name for it in declared if any(_way_to_computed(model, names) for names in _paths_of(it)))
+
+
 def _paths_of(index: Any) -> list[tuple[str, ...]]:
     paths = []
     with suppress(AttributeError, ValueError, RecursionError, InvalidRequest):

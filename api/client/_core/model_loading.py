@@ -4,10 +4,12 @@ Functions raise ModelMismatch.
 """
 
 from codecs import BOM_UTF8
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 
+from .hints import warn_program
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
 from .models import (
@@ -22,6 +24,8 @@ from .models import (
     unfit,
 )
 from .nanoseconds import json_to_microseconds, rounds_up
+
+COMPUTING_ERRORS = (ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
 
 
 def load_model(model: Any, text: bytes, key: bytes | None = None) -> Any:
@@ -62,7 +66,7 @@ def with_computed(model: type, text: bytes) -> bytes:
         try:
             each.add_to(document, value)
             is_stable = is_same(each.shown_in(document, value), each.shown_in(document, again))
-        except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError) as error:
+        except COMPUTING_ERRORS as error:
             raise unfit(model, each.path, f"it can't be computed and stored: {error}") from error
         if not is_stable:
             raise unfit(model, each.path, "it has a new value at each read, so no index can have it")
@@ -82,5 +86,26 @@ def outdated_computed(model: type, stored: bytes, value: Any) -> list[StoredComp
         expected = parsed(written_json(value))
     except ModelMismatch as error:
         return [each for each in fields if each.path == error.field] or list(fields)
-    document = parsed(stored)
+    document = parsed(stored.removeprefix(BOM_UTF8))
     return [each for each in fields if each.stored_in(document) != each.stored_in(expected)]
+
+
+def warn_if_outdated(model: type, stored: bytes) -> bool:
+    """For a record that a query has met. Returns whether it has `outdated_computed` fields."""
+    if not (fields := stored_computed(model)):
+        return False
+    value = load_model(model, stored)  # the program's object must not get a cached property
+    with suppress(*COMPUTING_ERRORS):  # most records are as the model writes them, and need not be written again
+        document = parsed(stored.removeprefix(BOM_UTF8))
+        before = [each.stored_in(document) for each in fields]
+        for each in fields:
+            each.add_to(document, value)
+        if before == [each.stored_in(document) for each in fields]:
+            return False
+    outdated = outdated_computed(model, stored, value)
+    for each in outdated:
+        warn_program(
+            f"a record lacks the present value of the computed field {model.__name__}.{each.path}, so queries by its "
+            "index miss or misplace such records: check() lists them, and migrate() mends them"
+        )
+    return bool(outdated)

@@ -38,7 +38,7 @@ from .model_conditions import (
 from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
 from .model_indexes import CASELESS
-from .model_loading import load_model, written_json
+from .model_loading import load_model, warn_if_outdated, written_json
 from .model_operands import (
     Serialized,
     is_form_unknown,
@@ -105,6 +105,7 @@ class ModelFilter:
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
         self.unclear: list[ModelMismatch] = []
+        self._outdated_test: Callable[[bytes, Any], bool] = lambda *_: True
         whole = self._of_filter(checked_filter(given))
         self._test = whole.test
         self._readings = whole.test, whole.as_shown or whole.test
@@ -213,6 +214,11 @@ class ModelFilter:
         self._test = partial(all_hold, [self._test, test])
         self.doubts = None
 
+    def require_of_outdated(self, test: Callable[[bytes, Any], bool]) -> None:
+        """Adds a test of the value and the object of each record whose stored computed fields are outdated."""
+        self._outdated_test = test
+        self.doubts = None
+
     def _is_within_limits(self, written: Written) -> bool:
         """Below feature level 4 the limits are lower, and what the client adds must not exceed them."""
         try:
@@ -221,12 +227,14 @@ class ModelFilter:
             return False
         return not is_long or written == self._unwidened or self._as_written.is_long
 
-    def holds_for(self, value: Any, key: bytes) -> bool:
-        """For the object of the record with this whole key."""
+    def holds_for(self, value: Any, record: Record) -> bool:
+        """For the object of a record that the nodes have selected."""
         try:
-            return self._test(value)
+            if warn_if_outdated(self._model, record.value) and not self._outdated_test(record.value, value):
+                return False
+            return self.is_plain or self._test(value)
         except ModelMismatch as error:
-            raise ModelMismatch(f"in the record {format_key(key)}, {error}", error.field, key) from None
+            raise ModelMismatch(f"in the record {format_key(record.key)}, {error}", error.field, record.key) from None
 
     def matches(self, record: Record) -> bool:
         """A record that does not load has no object, so it is judged as it is stored, if that is possible."""
@@ -240,7 +248,7 @@ class ModelFilter:
             if self.unsent:
                 raise
             return True
-        return self.holds_for(value, record.key)
+        return self.holds_for(value, record)
 
     def may_match(self, record: Record) -> bool:
         """Also true for a record whose test raises, so that an iterator raises when it has come to that record."""
