@@ -229,7 +229,7 @@ def overload_remarks(runs: overload.Runs) -> str:
 
 
 def memory_table(reports: Mapping[str, Report]) -> str:
-    idle = figure_rows(reports["lifecycle"], {"idle_memory": "idle, MB", "idle_cpu": "idle, % of a core"})
+    idle = figure_rows(reports["lifecycle"], {"idle_memory": "idle, MB"})  # `capacities` has its CPU time
     peaks = [f"{memory.highest_peak_bytes(each, BUDGET_MIB, seconds=3.0) // MIB}" for each in ENGINES]
     return table(["one node", *ENGINES], [*idle, [f"peak with a budget of {BUDGET_MIB} MiB, MiB", *peaks]])
 
@@ -306,7 +306,7 @@ def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 
 
 def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
-    systems = plan.systems or ("rocksdb", "sqlite", "etcd", "mongodb")
+    systems = plan.systems or ("rocksdb", "sqlite", "etcd")
     large = replace(plan, stored=plan.stored or LARGE_RECORDS, systems=systems, rows=frozenset(CLIENT_ROWS))
     report = measure("comparison", large, machine)
     write(PAGE, {"large": ratios_to_others(report.rows)}, origin(machine, [report]))
