@@ -35,7 +35,6 @@ GUIDES = (
     "transactions",
     "declared-indexes",
     "queries",
-    "filters",
     "models",
     "changing-models",
     "aggregates",
@@ -47,7 +46,11 @@ GUIDES = (
     "import-and-export",
     "from-postgresql-and-mongodb",
 )
-PAGES = (ROOT / "README.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
+PAGES = (
+    ROOT / "README.md",
+    *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES),
+    ROOT / "docs" / "reference" / "find-and-scan.md",
+)
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)

@@ -1,4 +1,4 @@
-"""The object of a query whose index the cluster chooses. See docs/guide/filters.md."""
+"""The object of a query whose index the cluster chooses. See docs/guide/queries.md."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from copy import copy

@@ -1,5 +1,5 @@
 # Written by `make client` from _async/queries.py: change that module instead.
-"""The object of a query whose index the cluster chooses. See docs/guide/filters.md."""
+"""The object of a query whose index the cluster chooses. See docs/guide/queries.md."""
 
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy

@@ -1,4 +1,4 @@
-"""The requests of `query`, and the state between its pages. See docs/guide/filters.md."""
+"""The requests of `query`, and the state between its pages. See docs/guide/queries.md."""
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

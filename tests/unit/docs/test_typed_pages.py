@@ -25,7 +25,11 @@ GUIDES = (
     "retries",
     "import-and-export",
 )
-PAGES = (ROOT / "README.md", *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES))
+PAGES = (
+    ROOT / "README.md",
+    *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES),
+    ROOT / "docs" / "reference" / "find-and-scan.md",
+)
 
 WITHOUT_RECORDS = """
 from ringhold import AsyncClient, AsyncMatches, AsyncResults, Client, ClusterStatus, Match, Matches, Record
