@@ -187,7 +187,7 @@ def light(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 def test_light_client_runs_the_guides(light: Environment, whole: Environment) -> None:
     """Over gRPC alone, on new nodes of the wheel."""
-    pages = [ROOT / "docs" / "guide" / f"{name}.md" for name in (*GUIDES, "import-and-export")]
+    pages = [ROOT / "docs" / "guide" / f"{name}.md" for name in (*GUIDES, "patches", "import-and-export")]
     with whole.three_nodes(RINGHOLD_DIRECT="false") as endpoints:
         light.run("python", HERE / "guide_programs.py", *pages, RINGHOLD_ENDPOINTS=endpoints)
 

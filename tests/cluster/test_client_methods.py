@@ -38,7 +38,7 @@ GUIDES = (
     "models",
     "changing-models",
     "aggregates",
-    "patch-by-filter",
+    "patches",
     "shard-keys",
     "watches",
     "recipes",

@@ -1,4 +1,4 @@
-"""The request of `patch_matches`, and how far a call has come. See docs/guide/patch-by-filter.md."""
+"""The request of `patch_matches`, and how far a call has come. See docs/guide/patches.md."""
 
 from dataclasses import replace
 from typing import Any

@@ -17,6 +17,7 @@ GUIDES = (
     "transactions",
     "declared-indexes",
     "queries",
+    "patches",
     "models",
     "changing-models",
     "shard-keys",
