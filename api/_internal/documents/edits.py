@@ -1,4 +1,4 @@
-"""The edits of a patch: what it does to lists, sums, minimums and maximums at dotted paths. See docs/guide/records.md.
+"""The edits of a patch: what it does to lists, sums, minimums and maximums at dotted paths. See docs/guide/patches.md.
 
 They mean what MongoDB's operators do, but a field of another type is an error. Untouched elements keep their bytes.
 """

@@ -1,4 +1,4 @@
-"""Changes some fields of a JSON object: JSON Merge Patch (RFC 7396), then sums and edits. See docs/guide/records.md.
+"""Changes some fields of a JSON object: JSON Merge Patch (RFC 7396), then sums and edits. See docs/guide/patches.md.
 
 Only the objects on the way to a changed field are taken apart. All other values keep their bytes.
 """
