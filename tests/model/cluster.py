@@ -16,12 +16,11 @@ from unittest.mock import patch
 
 import grpc
 from simulation.clocks import SimulatedClock
+from simulation.invariants import InvariantChecker, checking_invariants
 from simulation.loop import SimulationLoop, holds_within
-from simulation.machines import Environment, Machine
-from simulation.network import Network
-from simulation.rpc import CallNetwork
+from simulation.machines import Machine
 from simulation.trace import Trace
-from simulation.transport import PeerNetwork
+from simulation.wiring import Wiring
 from support.call_server import dispatcher_of
 
 import ringhold.api.client._async.transactions  # noqa: F401 - `replaced` reaches only modules that are imported
@@ -51,7 +50,7 @@ def replaced(name: str, value: Any, package: str = "ringhold.") -> Iterator[None
 
 
 class Cluster:
-    """`failures` has what has stopped a node or escaped a handler. `served` counts the calls by method."""
+    """`failures` has violated invariants, and what has stopped a node or escaped a handler. `served` counts calls."""
 
     def __init__(self, world: World) -> None:
         loop = asyncio.get_running_loop()
@@ -61,23 +60,17 @@ class Cluster:
         self.rng = rng = random.Random(world.seed)
         self._world = world
         self._fronts: dict[str, dict[str, GrpcMethod]] = {}
-        trace = Trace(loop.time)
-        network = Network(loop, rng, trace)
+        self._wiring = Wiring(InvariantChecker(), rng, Trace(loop.time), self.failures.append)
+        environment = self._wiring.environment(world.nodes, Limits(**world.limits), self._node_failed)
         names = [f"n{number}" for number in range(1, world.nodes + 1)]
-        environment = Environment(
-            peer_network=PeerNetwork(network),
-            gossip_network=CallNetwork(network, loop, cancels=False),
-            client_network=CallNetwork(network, loop, cancels=True),
-            trace=trace,
-            seeds=tuple(f"{name}:50052" for name in names),
-            limits=Limits(**world.limits),
-            on_failure=lambda machine, part, error: self.failures.append(f"{machine.name}, {part}: {error!r}"),
-        )
         self._machines = {
             name: Machine(name, environment, rng, SimulatedClock(loop.time, rng), rng.randbytes(8).hex(), len(names))
             for name in names
         }
         loop.set_exception_handler(self._callback_failed)
+
+    def _node_failed(self, machine: Machine, part: str, error: BaseException) -> None:
+        self.failures.append(f"{machine.name}, {part}: {error!r}")
 
     def _callback_failed(self, _loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         if "handle" in context:  # other reports come from the garbage collector, at no fixed time
@@ -93,7 +86,15 @@ class Cluster:
             stack.enter_context(patch("random.SystemRandom", lambda: self.rng))
             stack.enter_context(patch("os.urandom", self.rng.randbytes))
             stack.enter_context(patch.object(connections, "open_async_channel", self._open_channel))
+            stack.enter_context(checking_invariants(self._wiring.checker))
+            stack.callback(self._stop)
             yield
+
+    def _stop(self) -> None:
+        """Otherwise the checker of the test's next cluster would see these nodes too."""
+        for machine in self._machines.values():
+            if machine.is_up:
+                machine.crash(0.0, silently=True)
 
     async def start(self) -> None:
         machines = self._machines.values()
@@ -129,7 +130,7 @@ async def client_of(nodes: int = 1, seed: int = 0, **limits: int) -> AsyncIterat
         await cluster.start()
         async with cluster.client() as client:
             yield client
-    assert not cluster.failures
+    assert not cluster.failures, cluster.failures
 
 
 def leads_its_groups(machine: Machine) -> bool:

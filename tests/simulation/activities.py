@@ -101,7 +101,7 @@ class Ledgers:
 
     def attach(self, simulator: Simulator) -> None:
         self.documents.attach(simulator)
-        self.backups.report = self.transactions.report = simulator._invariant_violated
+        self.backups.report = self.transactions.report = simulator.wiring.violated
         self.attempts.now = asyncio.get_running_loop().time
 
     @contextmanager
@@ -145,7 +145,7 @@ class MixedCluster:
 
     def report(self, violations: Iterable[str]) -> None:
         for violation in violations:
-            self.simulator._invariant_violated(violation)
+            self.simulator.wiring.violated(violation)
 
     def adopt(self, *clients: WorkloadClient) -> list[Any]:
         """Give clients that may take locks the habits of the draw, and return them."""

@@ -156,7 +156,7 @@ class Ledger:
         self._expiring: list[tuple[bytes, int]] = []
 
     def attach(self, simulator: Simulator) -> None:
-        self.report = simulator._invariant_violated
+        self.report = simulator.wiring.violated
         self._count = simulator.trace.count
         self._visible_history = simulator._invariants._visible_history
 

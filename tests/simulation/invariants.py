@@ -60,6 +60,11 @@ class WatchedNode:
     process: Process
     replication: Replication
 
+    def has(self, part: Replica[Any] | ReplicaSet | Replication) -> bool:
+        if isinstance(part, Replica):
+            return self.replication._replicas.get(part.group) is part
+        return part is self.replication or part is self.replication.replica_set
+
 
 class InvariantChecker:
     """Reports events to the checkers of `safety.py`, and compares leases with commits in virtual time."""
@@ -112,16 +117,15 @@ class InvariantChecker:
     def persisted(self, replica: Replica[Any], writes: Writes) -> None:
         """Everything that the replica has written up to here is durable."""
         position = (writes.last_term, writes.last_index)
-        self._durable_state.persisted(process_name(), replica.group, replica.replica_id, writes.term, position)
+        which = (self._node_of(replica).process.name, replica.group, replica.replica_id)
+        self._durable_state.persisted(*which, writes.term, position)
         if (vote := writes.hard_state) is not None:
-            self._durable_state.vote_persisted(
-                process_name(), replica.group, replica.replica_id, vote.term, vote.voted_for
-            )
+            self._durable_state.vote_persisted(*which, vote.term, vote.voted_for)
 
-    def replica_opened(self, replica: Replica[Any]) -> None:
+    def replica_opened(self, replication: Replication, replica: Replica[Any]) -> None:
         """A replica was recovered from disk."""
         position = (replica.log.last_term, replica.log.last_index)
-        which = (process_name(), replica.group, replica.replica_id)
+        which = (self._node_of(replication).process.name, replica.group, replica.replica_id)
         self._report(self._durable_state.recovered(*which, replica.term, position))
         self._report(self._durable_state.vote_recovered(*which, replica.term, replica.voted_for))
         self._opened.add((replica.group, replica.node_id, replica.replica_id))
@@ -140,7 +144,7 @@ class InvariantChecker:
 
     def _check_spread(self, replica: Replica[Any], before: Configuration) -> None:
         """No step makes a group depend on a host or zone, if it does so neither before nor at its targets."""
-        topology, after = self._current_node().replication.membership_changes.topology, replica.configuration
+        topology, after = self._node_of(replica).replication.membership_changes.topology, replica.configuration
         if topology is None or topology.feature_level < JOINT_CONFIGURATIONS_LEVEL:
             if after.is_joint:
                 self._report(f"group {replica.group} has a joint configuration below its feature level")
@@ -154,15 +158,16 @@ class InvariantChecker:
         if vital:
             self._report(f"group {replica.group} would lose its majority with {min(vital)}: {replica.configuration}")
 
-    def snapshot_installed(self, group: int, state: GroupState) -> None:
+    def snapshot_installed(self, replica_set: ReplicaSet, group: int, state: GroupState) -> None:
         """A replica has installed a snapshot."""
         if not state.HasField("unfinished"):
             self.state_reached(group, state.applied_index, state)
-        number = self._current_node().replication._replicas[group].replica_id
-        self._durable_state.persisted(process_name(), group, number, 0, (0, 0))  # the snapshot may replace the log
+        node = self._node_of(replica_set)
+        number = node.replication._replicas[group].replica_id
+        self._durable_state.persisted(node.process.name, group, number, 0, (0, 0))  # the snapshot may replace the log
 
     def leader_elected(self, replica: Replica[Any]) -> None:
-        self._report(self._elections.elected(self._current_node().name, replica.group, replica.term))
+        self._report(self._elections.elected(self._node_of(replica).name, replica.group, replica.term))
 
     def configuration_appended(self, replica: Replica[Any], before: Configuration, before_index: int) -> None:
         """A leader has appended a new configuration."""
@@ -176,14 +181,14 @@ class InvariantChecker:
         """A replica is destroyed. If the reason names a configuration, that must be committed."""
         found = REMOVAL.match(reason)
         if found is not None:
-            self._report(self._configurations.replica_destroyed(self._current_node().name, group, int(found[1])))
+            self._report(self._configurations.replica_destroyed(self._current_name(), group, int(found[1])))
 
     def commit_advanced(self, replica: Replica[Any]) -> None:
         """A leader has advanced its commit index: no leader of an earlier term may still have a lease."""
         self._configurations.committed(replica.group, replica.commit_index)
         term, _ = self._last_committing.get(replica.group, (0, ""))
         if replica.term >= term:
-            self._last_committing[replica.group] = (replica.term, self._current_node().name)
+            self._last_committing[replica.group] = (replica.term, self._node_of(replica).name)
         self._check_leases(replica.group)
 
     def _check_leases(self, group: int) -> None:
@@ -193,7 +198,7 @@ class InvariantChecker:
 
     def ticked(self, replica: Replica[Any], now: float) -> None:
         if replica.leader_state is not None:
-            self.check_lease(self._current_node(), replica)
+            self.check_lease(self._node_of(replica), replica)
         else:
             self.check_staleness_bound(replica, now)
 
@@ -209,7 +214,7 @@ class InvariantChecker:
         known = bisect_left(history, (moment, 0))
         if known and replica.applied_index < history[known - 1][1]:
             self._report(
-                f"{self._current_node().name} dates group {replica.group} to {moment:.3f}; it has applied "
+                f"{self._node_of(replica).name} dates group {replica.group} to {moment:.3f}; it has applied "
                 f"{replica.applied_index}, but {history[known - 1][1]} was visible at {history[known - 1][0]:.3f}"
             )
 
@@ -237,7 +242,7 @@ class InvariantChecker:
             read_index = self._read_indexes.pop(read)
             if replica.applied_index < read_index:
                 self._report(
-                    f"{self._current_node().name} confirms a read of group {replica.group} and has applied "
+                    f"{self._node_of(replica).name} confirms a read of group {replica.group} and has applied "
                     f"{replica.applied_index}, but {read_index} was visible when the read started"
                 )
         for read in ready.rejected_reads:
@@ -247,10 +252,10 @@ class InvariantChecker:
         """A replica is about to apply these entries."""
         for entry in (each.entry for each in committed):
             fact = CommittedEntry(entry.term, xxh3_64_intdigest(entry.encoded))
-            self._report(self._logs.committed(self._current_node().name, replica.group, entry.index, fact))
+            self._report(self._logs.committed(self._node_of(replica).name, replica.group, entry.index, fact))
 
     def applied(self, replica: Replica[Any], index: int) -> None:
-        current = self._current_node()
+        current = self._node_of(replica)
         incarnation = (current.replication._support._generation, replica.replica_id)
         self._report(self._logs.applied(current.process.name, incarnation, replica.group, index))
         if replica.leader_state is not None and index > self._visible_index.get(replica.group, 0):
@@ -263,12 +268,18 @@ class InvariantChecker:
 
     def state_reached(self, group: int, index: int, state: GroupState) -> None:
         """The state of a replica after it has applied everything up to `index`."""
-        self._report(self._logs.state_reached(self._current_node().name, group, index, counters_of(state)))
+        self._report(self._logs.state_reached(self._current_name(), group, index, counters_of(state)))
 
-    def _current_node(self) -> WatchedNode:
-        """The node whose process is running."""
+    def _node_of(self, part: Replica[Any] | ReplicaSet | Replication) -> WatchedNode:
+        """The node whose process is running. What a test has started by calling a node runs in no process."""
         process = CURRENT_PROCESS.get()
-        return next(node for node in reversed(self._nodes) if node.process is process)
+        if process is not None:
+            return next(node for node in reversed(self._nodes) if node.process is process)
+        return next(node for node in reversed(self._nodes) if node.has(part))
+
+    def _current_name(self) -> str:
+        process = CURRENT_PROCESS.get()
+        return next((node.name for node in self._nodes if node.process is process), "a node that the test has called")
 
     def _report(self, violation: str | None) -> None:
         if violation is not None:
@@ -280,12 +291,6 @@ def vital_places(topology: Topology, voters: Sequence[str]) -> set[str]:
     nodes = [node for node in topology.nodes if node.id in voters]
     places = Counter(place for node in nodes for place in (f"zone {node.zone}", f"host {node.zone}/{node.host}"))
     return {place for place, count in places.items() if 2 * count >= len(voters)}
-
-
-def process_name() -> str:
-    process = CURRENT_PROCESS.get()
-    assert process is not None, "a node must run in a process"
-    return process.name
 
 
 def counters_of(state: GroupState) -> object:
@@ -312,9 +317,9 @@ def may_read(replica: Replica[Any], now: float) -> bool:
 
 
 @contextmanager
-def checking_invariants() -> Iterator[InvariantChecker]:
-    """Check all invariants during the block."""
-    checker = InvariantChecker()
+def checking_invariants(checker: InvariantChecker | None = None) -> Iterator[InvariantChecker]:
+    """Check all invariants during the block, in which only one cluster may run."""
+    checker = checker or InvariantChecker()
     places: list[tuple[seams.Seam, Callable[[InvariantChecker], Callable[[Any], Any]]]] = [
         (seams.REPLICATION_INIT, watch_nodes),
         (seams.REPLICA_BECOME_LEADER, watch_elections),
@@ -510,7 +515,7 @@ def watch_states(checker: InvariantChecker) -> Callable[[Any], Any]:
 def watch_installs(checker: InvariantChecker) -> Callable[[Any], Any]:
     def make(original: Any) -> Any:
         def finish_install(self: ReplicaSet, group: int, state: GroupState) -> None:
-            checker.snapshot_installed(group, state)
+            checker.snapshot_installed(self, group, state)
             original(self, group, state)
 
         return finish_install
@@ -533,7 +538,7 @@ def watch_openings(checker: InvariantChecker) -> Callable[[Any], Any]:
     def make(original: Any) -> Any:
         def make_replica(self: Replication, *arguments: Any) -> Replica[Any]:
             replica: Replica[Any] = original(self, *arguments)
-            checker.replica_opened(replica)
+            checker.replica_opened(self, replica)
             return replica
 
         return make_replica

@@ -27,13 +27,12 @@ from .loop import SimulationLoop, process_of, simulate, wait_until
 from .machines import PARTITIONS, Environment, Machine
 from .membership_nemesis import newest_topology
 from .nemesis import Nemesis
-from .network import Network
 from .patches import patched
 from .probes import counting_paths
-from .rpc import CallNetwork, ClientNetwork
+from .rpc import ClientNetwork
 from .stored_state import applied_indexes, replicas_of
 from .trace import VIOLATION, Trace
-from .transport import PeerNetwork
+from .wiring import Wiring
 from .workload import WorkloadClient, WorkloadSettings
 
 ENTRIES_IN_MEMORY_MAX = 6
@@ -115,18 +114,15 @@ class Simulator:
         self._rng = rng = random.Random(seed)
         self.trace = Trace(loop.time)
         self.history = History(on_violation=lambda what: self.trace.record("simulator", f"{VIOLATION}: {what}"))
-        checker.on_violation = self._invariant_violated
         self._invariants = checker
-        self._reported_violations: dict[str, None] = {}
-        network = self.network = Network(loop, self._derived_rng(), self.trace)
-        self._peer_network = PeerNetwork(network)
-        self._peer_network.on_raft_frame = checker.frame_sent
-        self._gossip_network = CallNetwork(network, loop, cancels=False)
-        self._client_network = CallNetwork(network, loop, cancels=True)
-        self._gossip_network.on_unexpected_error = self._client_network.on_unexpected_error = self._unexpected_error
+        wiring = self.wiring = Wiring(checker, self._derived_rng(), self.trace, self.history.add_violation)
+        network = self.network = wiring.network
+        self._peer_network, self._client_network = wiring.peer_network, wiring.client_network
+        wiring.gossip_network.on_unexpected_error = self._client_network.on_unexpected_error = self._unexpected_error
         self._clones_made = 0
         self._machines_made = founders
-        environment = self._environment()
+        page_bytes_max = rng.choice([250, 700, Limits().page_bytes_max])
+        environment = wiring.environment(NODES, Limits(page_bytes_max=page_bytes_max), self._node_failed)
         self.machines = [self._machine(f"n{number}", environment, founders) for number in range(1, founders + 1)]
         self.changes_membership = rng.random() < MEMBERSHIP_CHANGES_CHANCE
         self.has_steady_writes = False
@@ -358,19 +354,6 @@ class Simulator:
         """Run all checkers that need the complete history."""
         RunChecker(self.history, self._replicas(), self._loop.time()).check()
 
-    def _environment(self) -> Environment:
-        page_bytes_max = self._rng.choice([250, 700, Limits().page_bytes_max])
-        return Environment(
-            peer_network=self._peer_network,
-            gossip_network=self._gossip_network,
-            client_network=self._client_network,
-            trace=self.trace,
-            seeds=tuple(f"n{number}:50052" for number in range(1, NODES + 1)),
-            limits=Limits(page_bytes_max=page_bytes_max),
-            on_failure=self._node_failed,
-            on_engine_lost=self._engine_lost,
-        )
-
     def _machine(self, name: str, environment: Environment, expect: int) -> Machine:
         return Machine(name, environment, self._derived_rng(), self._new_clock(), self._rng.randbytes(8).hex(), expect)
 
@@ -414,18 +397,6 @@ class Simulator:
             machine.on_disk_failure()
         else:
             self._unexpected_error(f"{machine.name}, {part}", error)
-
-    def _engine_lost(self, machine: Machine) -> None:
-        """A node has given up its engine. This is a violation unless its disk was damaged."""
-        self._invariants.engine_lost(machine.name, machine.node_id)
-        if not machine.is_damaged:
-            self.history.add_violation(f"{machine.name} gives up its engine, although its disk was not damaged")
-
-    def _invariant_violated(self, what: str) -> None:
-        """Add a violation once. The checker may report it at every step."""
-        if what not in self._reported_violations:
-            self._reported_violations[what] = None
-            self.history.add_violation(what)
 
     def _unexpected_error(self, where: str, error: BaseException) -> None:
         self.history.add_violation(f"{where}: {type(error).__name__}: {error}")

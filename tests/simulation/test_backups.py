@@ -9,7 +9,7 @@ from simulation.backup_scripts import backup_outlasts_a_restore, draw_for_backup
 from simulation.machines import PARTITIONS
 from simulation.mixed_run import run_mixed
 from simulation.stored_state import rows_of_kind
-from support.simulated_cluster import Cluster, cluster, put, remove
+from support.simulated_cluster import cluster, put, remove
 from support.virtual_time import eventually, pass_time, virtual_time
 
 from ringhold.api._internal.access_rules import AccessRules
@@ -266,16 +266,13 @@ async def test_invalid_requests_change_nothing():
 @virtual_time
 async def test_backups_and_their_right_need_feature_level_2():
     """Nodes of the earlier release could read neither the commands nor the topology."""
-    made = Cluster(1)
-    made.machines[0].environment.releases.choose = lambda _: 1
-    made.machines[0].boot()
-    await eventually(lambda: made.machines[0].is_ready)
-    node, role = made.node(0), {"name": "r", "grants": [{"right": auth_pb2.RIGHT_BACKUP}]}
-    change = auth_pb2.ChangeAccessRequest(operations=[{"put_role": role}])
-    access = node.administration.access_commands
-    for call in (begin(node), restore(node, []), restore(node, [], [1]), access.change_access(change, soon(node))):
-        with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
-            await call
+    async with cluster(1, level=1) as made:
+        node, role = made.node(0), {"name": "r", "grants": [{"right": auth_pb2.RIGHT_BACKUP}]}
+        change = auth_pb2.ChangeAccessRequest(operations=[{"put_role": role}])
+        access = node.administration.access_commands
+        for call in (begin(node), restore(node, []), restore(node, [], [1]), access.change_access(change, soon(node))):
+            with pytest.raises(Unsupported, match="ringhold cluster upgrade"):
+                await call
 
 
 @virtual_time

@@ -75,7 +75,7 @@ class TransactionCluster:
     """A cluster with one client of each kind, and the checks at the end of a run."""
 
     def __init__(self, simulator: Simulator, ledger: TransactionLedger) -> None:
-        ledger.report = simulator._invariant_violated
+        ledger.report = simulator.wiring.violated
         self.simulator = simulator
         self.ledger = ledger
         self.lists = Lists()

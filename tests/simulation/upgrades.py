@@ -92,7 +92,7 @@ class MixedReleases:
         for message in frame.messages:
             for entry in message.entries:
                 if any(needed_level(message.group, each) > OLD_LEVEL for each in LogEntry.FromString(entry).commands):
-                    self._simulator._invariant_violated(f"{peer_id} is sent a command that its release lacks")
+                    self._simulator.wiring.violated(f"{peer_id} is sent a command that its release lacks")
 
     def check_members(self) -> None:
         topology = newest_topology(self._machines)
@@ -101,7 +101,7 @@ class MixedReleases:
         for machine in self._machines:
             node = topology.node(machine.node_id)
             if node is not None and node.state is not NodeState.REMOVED and machine.pinned_level == OLD_LEVEL:
-                self._simulator._invariant_violated(f"{machine.name} can run a release below the level of its cluster")
+                self._simulator.wiring.violated(f"{machine.name} can run a release below the level of its cluster")
 
     @staticmethod
     def _runs_old_release(machine: Machine) -> bool:
@@ -225,7 +225,7 @@ def check_levels_of_entries(simulator: Simulator) -> None:
                     continue
                 topology = newest_topology(simulator.machines)
                 if needed > (level := max(level, topology.feature_level if topology else level)):
-                    simulator._invariant_violated(f"at level {level}, group {message.group} logs what needs {needed}")
+                    simulator.wiring.violated(f"at level {level}, group {message.group} logs what needs {needed}")
 
     simulator._peer_network.on_raft_frame = check_frame
 

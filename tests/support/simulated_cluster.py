@@ -1,17 +1,17 @@
 """A cluster of whole nodes in virtual time, without the faults and the workload of the simulator."""
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from random import Random
 
 from simulation.clocks import SimulatedClock
+from simulation.invariants import InvariantChecker, checking_invariants
 from simulation.loop import SimulationLoop
-from simulation.machines import PARTITIONS, Environment, Machine
-from simulation.network import Network
-from simulation.rpc import CallNetwork
+from simulation.machines import PARTITIONS, Machine
 from simulation.trace import Trace
-from simulation.transport import PeerNetwork
+from simulation.wiring import Wiring
 from support.gate import Gate
 from support.virtual_time import eventually
 
@@ -24,7 +24,7 @@ from ringhold.node.datadir.disk_space import (
 from ringhold.node.node import RunningNode
 from ringhold.node.storage.memory import MemoryEngine
 from ringhold.ring.hashing import partition_of
-from ringhold.ring.topology import SYSTEM_GROUP, group_of_partition
+from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, group_of_partition
 
 DEADLINE_S = 10.0
 
@@ -48,17 +48,9 @@ class Cluster:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimulationLoop)
         self.failures: list[tuple[str, BaseException]] = []
-        trace = Trace(loop.time)
-        network = Network(loop, Random(1), trace)
-        around = Environment(
-            peer_network=PeerNetwork(network),
-            gossip_network=CallNetwork(network, loop, cancels=False),
-            client_network=CallNetwork(network, loop, cancels=True),
-            trace=trace,
-            seeds=tuple(f"n{number}:50052" for number in range(1, count + 1)),
-            limits=Limits(),
-            on_failure=self._failed,
-        )
+        self.violations: list[str] = []
+        self.wiring = Wiring(InvariantChecker(), Random(1), Trace(loop.time), self.violations.append)
+        around = self.wiring.environment(count, Limits(), self._failed)
         self.gates = [Gate() for _ in range(count)]
         self.machines = [
             Machine(
@@ -98,22 +90,37 @@ class Cluster:
 
 @asynccontextmanager
 async def cluster(
-    count: int = 3, sizes: Sequence[int] = (), without_leases: Sequence[int] = ()
+    count: int = 3,
+    sizes: Sequence[int] = (),
+    without_leases: Sequence[int] = (),
+    *,
+    level: int = FEATURE_LEVEL,
+    violates: str | None = None,
 ) -> AsyncIterator[Cluster]:
-    """A running cluster in which each node leads the groups that prefer it. `sizes`: of the disks."""
+    """A running cluster in which each node leads the groups that prefer it. `sizes`: of the disks.
+
+    A violated invariant fails the test. One that does damage on purpose gives the pattern of what that `violates`.
+    """
     made = Cluster(count)
+    made.machines[0].environment.releases.choose = lambda _: level
     for number in without_leases:
         made.machines[number].reads = "quorum"
     for machine, size in zip(made.machines, sizes, strict=False):
         machine.device = UsedDevice(machine, size)
-    for machine in made.machines:
-        machine.boot()
-    await eventually(lambda: all(machine.is_ready for machine in made.machines))
-    await eventually(lambda: all(made.leads_its_share(number) for number in range(count)))
-    yield made
-    for machine in made.machines:
-        if machine.is_up:
-            machine.crash(0.0, silently=True)
+    with checking_invariants(made.wiring.checker):
+        try:
+            for machine in made.machines:
+                machine.boot()
+            await eventually(lambda: all(machine.is_ready for machine in made.machines))
+            await eventually(lambda: all(made.leads_its_share(number) for number in range(count)))
+            yield made
+        finally:  # a violation may be the reason why the test has failed
+            for machine in made.machines:
+                if machine.is_up:
+                    machine.crash(0.0, silently=True)
+            unexpected = [what for what in made.violations if violates is None or not re.search(violates, what)]
+            assert not unexpected, f"invariants are violated: {unexpected}"
+    assert violates is None or made.violations, f"no violation matches {violates!r}"
 
 
 async def put(node: RunningNode, key: bytes, value: bytes = b"v") -> int:
