@@ -35,13 +35,13 @@ ETCD_VERSION ?= 3.7.5
 MONGODB_VERSION ?= 7.0
 POSTGRESQL_VERSION ?= 18
 CHAOS ?=
-INTEGRATIONS ?= $(sort $(wildcard tests/integrations/check_*.py))
+INTEGRATIONS ?= $(sort $(wildcard tests/external/integrations/test_*.py))
 DEMO_SCALE ?=
 MUTANTS ?=
 FUZZ ?=
 SIM ?=
 OPENAPI_SECONDS ?= 600
-KUBERNETES ?= $(sort $(wildcard tests/kubernetes/check_*.py))
+KUBERNETES ?= $(sort $(wildcard tests/external/kubernetes/test_*.py))
 DOCKER ?= docker
 BASE_IMAGE ?=
 VERSION := $(shell sed -n 's/^version = //p' setup.cfg)
@@ -327,7 +327,7 @@ chaos: installed ## Network faults and hostile connections, on a real cluster; n
 backup-test: installed ## Backups with a real S3 server (MinIO; needs micromamba), and kill -9 of each party at each step.
 	@test -x .venv/minio/bin/minio || command -v minio >/dev/null || \
 		micromamba create -y -q -p "$(CURDIR)/.venv/minio" --override-channels -c conda-forge minio-server
-	PATH="$$PATH:$(CURDIR)/.venv/minio/bin" $(PYTEST) --timeout=900 tests/backup/s3_checks.py tests/backup/kill_checks.py
+	PATH="$$PATH:$(CURDIR)/.venv/minio/bin" $(PYTEST) --timeout=900 tests/external/backup/test_s3.py tests/external/backup/test_kills.py
 
 # Debian has an old etcd and no MongoDB, and conda-forge an old etcd. Programs below .venv/ come first on the PATH.
 WITH_BENCH_TOOLS := PATH="$(CURDIR)/.venv/etcd/bin:$(CURDIR)/.venv/mongodb/programs:$(CURDIR)/.venv/postgresql/programs:$$PATH"
@@ -344,7 +344,7 @@ mongodb-tools: ## Install MongoDB below .venv/ (needs micromamba).
 mongodb-test: .venv/mongodb-client/ready mongodb-tools ## 10,000 generated filters, orders, sums and list changes, compared with MongoDB.
 	$(call reinstall,mongodb-client)
 	$(WITH_BENCH_TOOLS) $(call pytest_in,mongodb-client) --timeout=900 \
-		tests/mongodb/checks.py
+		tests/external/mongodb/test_mongodb.py
 
 .PHONY: bench-tools
 bench-tools: mongodb-tools ## Install MongoDB, PostgreSQL and etcd (needs Go) below .venv/, for the benchmarks.
@@ -423,7 +423,7 @@ image: ## Build the container image ringhold:VERSION (make image BASE_IMAGE=... 
 
 .PHONY: image-test
 image-test: installed image-tools ## Build the image without Docker, run it and check it (Debian, as root).
-	BASE_IMAGE="$(BASE_IMAGE)" $(PYTEST) --timeout=1500 tests/image/checks.py
+	BASE_IMAGE="$(BASE_IMAGE)" $(PYTEST) --timeout=1500 tests/external/image/test_image.py
 
 # Pairs COMMAND:PACKAGE of conda-forge. The control plane runs with a feature gate that later versions may lack.
 KUBERNETES_TOOLS := kube-apiserver:kubernetes-server=1.34 kube-controller-manager:kubernetes-server=1.34 \
@@ -441,12 +441,12 @@ kubernetes-tools: ## Install below .venv/ what the PATH lacks of Kubernetes, Cor
 		micromamba $$verb -y -q -p "$(CURDIR)/.venv/kubernetes" --override-channels -c conda-forge $$missing; fi
 
 .PHONY: kubernetes-test
-kubernetes-test: installed kubernetes-tools ## Manifests, chart and runbooks on a real control plane; needs root (KUBERNETES=tests/kubernetes/check_chart.py).
-	$(WITH_KUBERNETES_TOOLS) tests/kubernetes/isolate.sh env $(PYTEST) --verbose --timeout=900 $(KUBERNETES)
+kubernetes-test: installed kubernetes-tools ## Manifests, chart and runbooks on a real control plane; needs root (KUBERNETES=tests/external/kubernetes/test_chart.py).
+	$(WITH_KUBERNETES_TOOLS) tests/external/kubernetes/isolate.sh env $(PYTEST) --verbose --timeout=900 $(KUBERNETES)
 
 .PHONY: chart-test
 chart-test: installed kubernetes-tools ## Render the Helm chart and compose.yaml, and check them without a control plane.
-	$(WITH_KUBERNETES_TOOLS) env $(PYTEST) tests/chart/check_rendering.py
+	$(WITH_KUBERNETES_TOOLS) env $(PYTEST) tests/external/chart/test_rendering.py
 
 .PHONY: release
 release: export DOSE ?= small
@@ -467,16 +467,16 @@ dist: .venv/release/ready kubernetes-tools ## Wheels, sdist, chart, image, SBOMs
 dist-test: .venv/release/ready kubernetes-tools ## Install each file of dist/ outside of the clone, and run three nodes and a query.
 	$(call reinstall,release)
 	$(WITH_KUBERNETES_TOOLS) $(call pytest_in,release) --timeout=900 \
-		tests/artefacts/checks.py
+		tests/external/artefacts/test_artefacts.py
 
 .PHONY: languages-test
 languages-test: installed ## Generate the clients of examples/go and examples/node, and run them on three nodes (needs Go and npm).
-	$(PYTEST) --timeout=900 tests/languages/checks.py
+	$(PYTEST) --timeout=900 tests/external/languages/test_languages.py
 
 .PHONY: monitoring-test
 monitoring-test: installed monitoring-tools ## Test the alerts and the dashboard with real nodes and Prometheus (Debian), for about seven minutes.
 	promtool test rules manifests/monitoring/alerts-test.yaml
-	$(PYTEST) --timeout=900 tests/monitoring/checks.py
+	$(PYTEST) --timeout=900 tests/external/monitoring/test_monitoring.py
 
 # Takes pairs COMMAND:PACKAGE, and installs Debian's package for each command that is missing.
 install_missing = @missing=$$(for pair in $(1); do \
@@ -493,12 +493,12 @@ console-tools: ## Install what make console-test needs (Debian): chromium, npm.
 console-test: .venv/browser/ready console-tools ## Use the console of three nodes in Chromium, and check it with axe-core.
 	$(call reinstall,browser)
 	npm install --silent --no-save --ignore-scripts --prefix .venv/axe axe-core@$(AXE_VERSION)
-	$(call pytest_in,browser) tests/console/checks.py
+	$(call pytest_in,browser) tests/external/console/test_console.py
 
 .PHONY: console-pictures
 console-pictures: .venv/browser/ready console-tools ## Pictures of all pages of the console in build/console, and that of the README.
 	$(call reinstall,browser)
-	cd tests && ../.venv/browser/bin/python -m console.pictures ../build/console
+	cd tests && ../.venv/browser/bin/python -m external.console.pictures ../build/console
 	cp build/console/readme.png docs/operate/console.png
 
 .PHONY: integrations-tools
@@ -506,7 +506,7 @@ integrations-tools: ## Install what make integrations-test needs (Debian): redis
 	$(call install_missing,redis-server:redis-server)
 
 .PHONY: integrations-test
-integrations-test: .venv/integrations/ready integrations-tools ## The integrations under their frameworks' own tests (INTEGRATIONS=tests/integrations/check_django.py).
+integrations-test: .venv/integrations/ready integrations-tools ## The integrations under their frameworks' own tests (INTEGRATIONS=tests/external/integrations/test_django.py).
 	$(call reinstall,integrations)
 	$(call pytest_in,integrations) --timeout=900 $(INTEGRATIONS)
 

@@ -21,6 +21,9 @@ from ringhold.node.runtime.garbage_collector import collect_rarely, freeze_exist
 # Last on the path, so that the repository's files do not hide the metadata of the installed package.
 sys.path.append(str(Path(__file__).resolve().parent.parent))
 
+# Collected only if the command line names them: a marker could not keep pytest from importing absent libraries.
+collect_ignore = ["external"]
+
 ALLOWED_SKIPS = Path(__file__).with_name("allowed_skips.txt")
 INSTALLED = "RINGHOLD_TEST_INSTALLED"
 QUICK_GO_BUILDS = "'-gcflags=all=-N -l -dwarf=false' -ldflags=-w"

@@ -1,4 +1,7 @@
-"""Backends with a URL follow a cluster that is created again. tests/integrations has each operation of Django."""
+"""Backends with a URL follow a cluster that is created again.
+
+tests/external/integrations has each operation of Django.
+"""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""`ringhold backup` and `export --consistent`, with real nodes. tests/backup has the kills, and S3."""
+"""`ringhold backup` and `export --consistent`, with real nodes. tests/external/backup has the kills, and S3."""
 
 import json
 import shutil

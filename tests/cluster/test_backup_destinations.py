@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from backup.steps import after_step
+from support.backup_steps import after_step
 from support.backups import handmade_backup
 from support.command_line import runner_for
 from support.nodes import node_processes, running_nodes

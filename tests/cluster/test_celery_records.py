@@ -1,4 +1,7 @@
-"""Large results and chords of the backend for Celery. tests/integrations has Celery's own tests, and real workers."""
+"""Large results and chords of the backend for Celery.
+
+tests/external/integrations has Celery's own tests, and real workers.
+"""
 
 import json
 import subprocess

@@ -1,4 +1,4 @@
-"""The store for py-key-value. Its SimpleStore is the reference. tests/integrations has FastMCP.
+"""The store for py-key-value. Its SimpleStore is the reference. tests/external/integrations has FastMCP.
 
 The fixtures import the library, so that only the process which runs these tests pays for it.
 """

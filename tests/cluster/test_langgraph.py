@@ -1,4 +1,4 @@
-"""The checkpointer and the store for LangGraph. tests/integrations has LangGraph's own tests, and real graphs.
+"""The checkpointer and the store for LangGraph. tests/external/integrations has LangGraph's own tests, and real graphs.
 
 LangGraph is imported by the fixtures, so that only the process which runs these tests pays for it.
 """

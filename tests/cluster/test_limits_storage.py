@@ -1,4 +1,4 @@
-"""The storages for `limits`. tests/integrations has the library's own tests, Flask-Limiter and SlowAPI."""
+"""The storages for `limits`. tests/external/integrations has the library's own tests, Flask-Limiter and SlowAPI."""
 
 import asyncio
 import json

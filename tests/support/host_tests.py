@@ -18,11 +18,11 @@ filterwarnings = ignore:Unknown pytest.mark
 def run_host_tests(folder: Path, arguments: Sequence[str], *, deselected: Iterable[str] = ()) -> int:
     """Run pytest in `folder`, and return how many tests have passed. Fails if one fails or is skipped.
 
-    With `-p`, the arguments can name a module of tests/integrations/host_plugins, which points the tests to Ringhold.
+    With `-p`, the arguments can name a module of tests/external/integrations/host_plugins, which plugs in Ringhold.
     The host's own configuration and conftest.py are not used, because they start and contact other databases.
     """
     (folder / "pytest.ini").write_text(CONFIGURATION)
-    paths = [str(TESTS / "integrations" / "host_plugins"), *filter(None, [os.environ.get("PYTHONPATH")])]
+    paths = [str(TESTS / "external" / "integrations" / "host_plugins"), *filter(None, [os.environ.get("PYTHONPATH")])]
     command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "--noconftest", "--disable-plugin-autoload"]
     command += ["-p", "asyncio", *(f"--deselect={name}" for name in deselected), *arguments]
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(paths)}

@@ -1,4 +1,7 @@
-"""The edits of a patch, from the arguments of a client to the new value. tests/mongodb compares them with MongoDB."""
+"""The edits of a patch, from the arguments of a client to the new value.
+
+tests/external/mongodb compares them with MongoDB.
+"""
 
 import json
 from datetime import UTC, date, datetime

@@ -1,4 +1,4 @@
-"""The notation of filters. tests/mongodb compares its meaning with MongoDB's."""
+"""The notation of filters. tests/external/mongodb compares its meaning with MongoDB's."""
 
 import json
 import tracemalloc

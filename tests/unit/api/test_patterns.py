@@ -1,4 +1,4 @@
-"""`$regex`, `$size` and `$type`. tests/mongodb compares their meaning with MongoDB's."""
+"""`$regex`, `$size` and `$type`. tests/external/mongodb compares their meaning with MongoDB's."""
 
 import json
 import random

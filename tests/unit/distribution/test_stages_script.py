@@ -54,7 +54,7 @@ def test_a_dose_has_each_file_and_respects_markers(pytester) -> None:
     assert [each.nodeid.partition("::")[2] for each in ran.listoutcomes()[0]] == ["test_n[1]", "test_n[3]", "test_one"]
 
 
-def test_files_that_pytest_does_not_collect_are_in_a_stage() -> None:
+def test_external_tests_are_in_a_stage() -> None:
     """Only the tests of a release's files are not, because `make release` builds these after all stages."""
     makefile = (ROOT / "Makefile").read_text().replace("\\\n", " ")
     variables = dict(re.findall(r"^(\w+) [:?]= (.*)", makefile, re.MULTILINE))
@@ -62,9 +62,6 @@ def test_files_that_pytest_does_not_collect_are_in_a_stage() -> None:
     commands = "".join(recipes[stage] for stage in [*variables["ALL_STAGES"].split(), "dist-test"])
     expanded = re.sub(r"\$\((\w+)\)", lambda name: variables.get(name[1], ""), commands)
     patterns = re.findall(r"tests/[\w/*]+\.py", expanded)
-    files = [
-        str(path.relative_to(ROOT)) for path in ROOT.glob("tests/*/*check*.py") if "\ndef test_" in path.read_text()
-    ]
-    uncollected = [name for name in files if "/test_" not in name]
-    assert uncollected
-    assert [name for name in uncollected if not any(fnmatch(name, pattern) for pattern in patterns)] == []
+    files = [str(path.relative_to(ROOT)) for path in ROOT.glob("tests/external/**/test_*.py")]
+    assert files
+    assert [name for name in files if not any(fnmatch(name, pattern) for pattern in patterns)] == []

@@ -1,0 +1,364 @@
+"""The console of three nodes, used in Chromium. `make console-test` runs this file."""
+
+import json
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.parse import urlencode
+
+import pytest
+from external.console.browser import NARROW, WIDE, chromium, sign_in
+from external.console.shop import PAGES, Shop, running_shop
+from playwright.sync_api import Browser, Page, expect
+
+from ringhold.api._internal.documents.json_layout import readable_json
+from ringhold.api._internal.slicing import finished
+from ringhold.node.server.console.texts import key_text
+
+AXE = Path(__file__).resolve().parents[3] / ".venv" / "axe" / "node_modules" / "axe-core" / "axe.min.js"
+MARKUP = "</textarea></pre></title>\"'><img src=x onerror=alert(1)><script>alert(1)</script>{{7*7}}&amp;"
+DELICATE = r'{"id":12345678901234567890123,"price":1.50,"price":2.0E+1,"n":NaN,"s":"\u00e9\ud83d","e":{}}'
+FAILED_REQUEST = re.compile(
+    r"Failed to load resource: (the server responded with a status of (400|401|403|412|422|503)|net::)"
+)
+"""Chromium reports each answer with an error, also those that a page is meant to show."""
+
+expect.set_options(timeout=60_000)
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    with running_shop(tmp_path_factory.mktemp("shop")) as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Browser]:
+    with chromium() as started:
+        yield started
+
+
+@pytest.fixture
+def stranger(browser: Browser, shop: Shop) -> Iterator[Page]:
+    """A new browser at `/`. Fails the test after an error in a script, a violation of the policy, or an alert."""
+    problems: list[str] = []
+    with browser.new_context(viewport=WIDE) as context:
+        page = context.new_page()
+        page.on("console", lambda line: line.type in ("error", "warning") and problems.append(line.text))
+        page.on("pageerror", lambda error: problems.append(str(error)))
+        page.on("dialog", lambda dialog: problems.append(f"alert: {dialog.message}"))
+        page.goto(f"http://{shop.nodes[0].http}/")
+        yield page
+    assert [problem for problem in problems if not FAILED_REQUEST.match(problem)] == []
+
+
+@pytest.fixture
+def page(stranger: Page, shop: Shop) -> Page:
+    sign_in(stranger, shop.tokens["root"])
+    return stranger
+
+
+def check_looks(page: Page) -> None:
+    """In both schemes axe finds nothing serious, and at 360 px nothing but tables scrolls sideways."""
+    page.evaluate(AXE.read_text())
+    for scheme, size in (("light", WIDE), ("dark", NARROW)):
+        page.emulate_media(color_scheme=scheme)
+        page.set_viewport_size(size)
+        violations = page.evaluate("axe.run({resultTypes: ['violations']})")["violations"]
+        serious = [each for each in violations if each["impact"] in ("serious", "critical")]
+        assert [(each["id"], node["html"]) for each in serious for node in each["nodes"]] == [], (page.url, scheme)
+    assert page.evaluate("document.documentElement.scrollWidth") <= NARROW["width"], page.url
+
+
+def record_url(shop: Shop, path: str, key: bytes) -> str:
+    return shop.url(f"{path}?{urlencode({'key': key_text(key)})}")
+
+
+def test_every_page_is_accessible(stranger: Page, shop: Shop) -> None:
+    """Each is served without an error, in light and dark, wide and narrow."""
+    check_looks(stranger)
+    sign_in(stranger, shop.tokens["root"])
+    for path in PAGES.values():
+        assert stranger.goto(shop.url(path)).status == 200
+        expect(stranger.locator("#tree[data-pending]")).to_have_count(0)
+        check_looks(stranger)
+
+
+def test_the_load_is_plotted_and_its_keys_are_named(page: Page, shop: Shop) -> None:
+    """Without loading a page again."""
+    with shop.load():
+        for name in ("operations", "latency", "storage"):
+            expect(page.locator(f"#plot-{name} dd").first).to_have_text(re.compile("[1-9]"))
+        page.get_by_role("link", name="Activity").click()
+        expect(page.locator("#hot-keys")).to_contain_text("customer:0001")
+        expect(page.locator("#callers")).to_contain_text("webshop")
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        b"\n\nfirst\n\tsecond \n",
+        b"\r\na\r\nb\r\n",
+        b"a\r\nb\nc\r",
+        bytes(range(256)),
+        "\ufeff\x1b\x85\xa0\u202e𝄞".encode(),
+        DELICATE.encode(),
+        b'\xef\xbb\xbf{ "a" :1.0}\r\n',
+    ],
+)
+def test_a_form_returns_a_value_as_it_was(page: Page, shop: Shop, value: bytes) -> None:
+    """Whatever the browser does to line ends and controls, saving it unchanged writes nothing."""
+    key = b" k\xff\n"
+    shop.client.set(key, value)
+    page.goto(record_url(shop, "record/edit", key))
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("status")).to_contain_text("Nothing was changed")
+
+
+def test_an_edit_a_conflict_and_a_deletion(page: Page, shop: Shop) -> None:
+    """What was typed survives a conflict, and replaces the newer version only on request."""
+    shop.client.set("note", b"one\r\ntwo")
+    page.goto(shop.url("records"))
+    page.get_by_label("One key").fill("note")
+    page.keyboard.press("Enter")
+    page.get_by_role("link", name="Edit").click()
+    page.get_by_label("Value").fill("one\nthree")
+    shop.client.set("note", b"other")
+    page.keyboard.press("Control+Enter")
+    expect(page.locator("#error")).to_contain_text("Nothing was saved")
+    assert shop.client.get("note").value == b"other"
+    check_looks(page)
+    page.get_by_role("button", name="Replace version").click()
+    expect(page.get_by_role("status")).to_contain_text("saved")
+    assert shop.client.get("note").value == b"one\r\nthree"
+    page.get_by_role("button", name="Delete this record").click()
+    check_looks(page)
+    page.get_by_role("dialog").get_by_role("button", name="Delete").click()
+    expect(page.get_by_text("There is no record under this key")).to_be_visible()
+
+
+def test_the_editor_checks_as_one_types_and_changes_nothing_else(page: Page, shop: Shop) -> None:
+    """It leads to the mistake. The record keeps its other bytes, its TTL and its explicit entries."""
+    shop.client.set("delicate", DELICATE, indexes={"tag": "x"}, ttl=3_600)
+    page.goto(record_url(shop, "record/edit", b"delicate"))
+    area, verdict = page.get_by_label("Value"), page.locator("#verdict")
+    expect(verdict).to_contain_text("the name at line 4, column 3 is repeated")
+    area.fill(area.input_value().replace("NaN,", "NaN"))
+    expect(verdict).to_have_text("Not JSON at line 6, column 3: expected a comma or }.")
+    check_looks(page)
+    page.get_by_role("button", name="Go there").click()
+    page.keyboard.press("ArrowLeft")
+    page.keyboard.type(', "new": 0.10,')
+    expect(verdict).to_contain_text("Valid JSON")
+    page.get_by_role("button", name="Indent").click()
+    assert '"n": NaN,\n  "new": 0.10,\n' in area.input_value()
+    page.get_by_role("button", name="Save").click()
+    expect(page.locator("#value")).to_contain_text('"id": 12345678901234567890123,')
+    saved = shop.client.get("delicate")
+    assert saved.value.decode() == DELICATE.replace("NaN,", 'NaN,"new":0.10,')
+    assert (saved.indexes, 0 < saved.ttl_s <= 3_600) == ({"tag": [b"x"]}, True)
+
+
+def test_the_editor_judges_json_as_nodes_do(page: Page, shop: Shop) -> None:
+    """For each text that lacks one character of a valid one, or has another in its place."""
+    texts = {
+        DELICATE[:at] + new + DELICATE[at + 1 :] for at in range(1, len(DELICATE)) for new in ("", *',:"\\0-e]\t ')
+    }
+    texts |= {"[" * depth + "]" * depth for depth in (64, 65)} | {"[-Infinity]", "[-NaN]", "{NaN:1}", "[1,]", "[] x"}
+    page.goto(shop.url("record/edit"))
+    judge = """texts => texts.filter(text => {
+        const area = document.getElementById("value");
+        area.value = text;
+        area.form.elements.notation.dispatchEvent(new Event("change"));
+        return area.ariaInvalid === "false";
+    })"""
+    valid = {text for text in texts if finished(readable_json(text.encode())) is not None}
+    assert set(page.evaluate(judge, list(texts))) == valid != set()
+
+
+def test_markup_stays_text(page: Page, shop: Shop) -> None:
+    """In a watch, a scan, a record, its form and a query."""
+    page.goto(shop.url("watch?prefix=%3C"))
+    expect(page.locator("#watch-state")).to_have_text("watching")
+    shop.client.set(MARKUP, MARKUP, indexes={"markup": MARKUP})
+    expect(page.locator("#watch tbody .summary")).to_have_text(MARKUP)
+    page.get_by_role("link", name=MARKUP).click()
+    expect(page.locator("h1")).to_have_text(MARKUP)
+    expect(page.locator("#value")).to_have_text(MARKUP)
+    page.get_by_role("link", name="Edit").click()
+    expect(page.get_by_label("Value")).to_have_value(MARKUP)
+    for path in ("records?prefix=%3C", "query?index=markup"):
+        page.goto(shop.url(path))
+        expect(page.locator(".summary")).to_have_text(MARKUP)
+        expect(page.locator("main img, main script")).to_have_count(0)
+    shop.client.set(f"markup:{MARKUP}/", json.dumps({MARKUP[:70]: MARKUP[:70]}))
+    for path in ("records?prefix=markup:&tree=on&age=0", "filter?prefix=markup:&allow_scan=on"):
+        page.goto(shop.url(path))
+        expect(page.locator("th.name, .cell")).to_have_text([MARKUP[:70]] * 2)
+        expect(page.locator("main img, main script")).to_have_count(0)
+
+
+def test_a_query_has_pages(page: Page, shop: Shop) -> None:
+    """They have each match once."""
+    page.get_by_role("link", name="Query").click()
+    page.get_by_role("link", name="By index").click()
+    page.get_by_role("link", name="by_city").click()
+    found = []
+    for has_next in (True, True, False):
+        expect(page.get_by_role("link", name="Next page")).to_have_count(int(has_next))
+        page.wait_for_load_state()
+        found += page.locator("a.key").all_text_contents()
+        if has_next:
+            page.goto(f"http://{shop.nodes[0].http}" + page.get_by_role("link", name="Next page").get_attribute("href"))
+    assert found == [match.key.decode() for match in shop.client.find("by_city")]
+
+
+@pytest.mark.parametrize("has_scripts", [True, False])
+def test_the_tree_leads_to_records_and_those_to_a_filter(browser: Browser, shop: Shop, has_scripts: bool) -> None:
+    """Without scripts, only the tree needs a click more."""
+    with browser.new_context(viewport=WIDE, java_script_enabled=has_scripts) as context:
+        page = context.new_page()
+        page.goto(shop.url("records"))
+        sign_in(page, shop.tokens["root"])
+        if not has_scripts:
+            page.get_by_role("link", name="Count the records").click()
+        for name in ("unicode/", "Nd/"):
+            page.locator("#tree").get_by_role("link", name=name).click()
+            expect(page.locator("#tree [aria-current]")).to_have_text(name)
+        expect(page.locator("#tree .current td").first).to_have_text(str(shop.client.count(prefix="unicode/Nd/")))
+        expect(page.get_by_role("row", name="DIGIT SEVEN").first.get_by_role("cell").nth(7)).to_have_text("7.0")
+        page.get_by_role("link", name="Filter these").click()
+        page.get_by_label("Filter", exact=True).fill('{"numeric": 7, "code": {"$lt": 1700}}')
+        page.get_by_role("button", name="Count").click()
+        expect(page.locator("a.key")).to_have_text(["unicode/Nd/00037", "unicode/Nd/00667"])
+        expect(page.locator("#matches-title")).to_contain_text("2 of 2")
+        expect(page.locator("#plan")).to_contain_text("scan")
+
+
+def test_a_filter_is_checked_planned_and_paged(page: Page, shop: Shop) -> None:
+    """The previous page is the one that was shown before."""
+    page.get_by_role("link", name="Query").click()
+    page.get_by_label("Filter", exact=True).fill("{combining: 230}")
+    expect(page.locator("#verdict")).to_have_text("Not JSON at line 1, column 2: expected a name in double quotes.")
+    page.get_by_label("Keys that begin with").fill("unicode/")
+    page.get_by_label("Filter", exact=True).fill('{"combining": 230}')
+    page.keyboard.press("Control+Enter")
+    expect(page.locator("#plan")).to_contain_text("the index by_class")
+    first = page.locator("a.key").all_text_contents()
+    page.get_by_role("link", name="Next page").click()
+    page.get_by_role("link", name="Previous page").click()
+    expect(page.locator("a.key")).to_have_text(first)
+    page.goto(shop.url("query?index=by_class"))
+    page.get_by_label("combining equals").fill("1")
+    page.get_by_label("code equals").fill("820")
+    page.keyboard.press("Enter")
+    expect(page.locator("a.key")).to_have_text(["unicode/Mn/00334"])
+
+
+def test_an_index_is_built_and_a_node_cordoned(page: Page, shop: Shop) -> None:
+    """The list follows the build, and the plan comes before the change."""
+    page.goto(shop.url("indexes"))
+    page.get_by_label("Name").fill("by_name")
+    page.get_by_role("textbox", name="Fields").fill("name")
+    page.keyboard.press("Enter")
+    expect(page.get_by_role("row", name="by_name")).to_contain_text("ready")
+    page.goto(shop.url("ring"))
+    for action, is_cordoned in (("Cordon", True), ("Uncordon", False)):
+        page.get_by_role("link", name=f"{action} node-3", exact=True).click()
+        expect(page.get_by_text("Nothing has been changed yet")).to_be_visible()
+        assert any(node.cordoned for node in shop.client.admin.topology().nodes) != is_cordoned
+        page.get_by_role("button", name=f"{action} node-3").click()
+        expect(page.get_by_role("status")).to_contain_text("The change was made")
+        expect(page.get_by_text("cordoned", exact=True)).to_have_count(int(is_cordoned))
+
+
+def test_a_failed_index_leaves_its_buttons_in_view(page: Page, shop: Shop) -> None:
+    """The explanation of the failure wraps, so the table is no wider than its card."""
+    for key in ("twin/1", "twin/2"):
+        shop.client.set(key, '{"name": "Ann"}')
+    shop.client.create_index("twins_by_name", prefix="twin/", fields=["name"], unique=True, wait=False)
+    page.set_viewport_size({"width": 1280, "height": 720})
+    page.goto(shop.url("indexes"))
+    expect(page.get_by_role("row", name="twins_by_name")).to_contain_text("does not keep values unique")
+    hidden_px = page.locator("#live .scroll").evaluate("box => box.scrollWidth - box.clientWidth")
+    shop.client.drop_index("twins_by_name")
+    shop.client.delete_range(prefix="twin/")
+    assert hidden_px == 0
+
+
+def test_a_user_is_refused_and_signed_out(stranger: Page, shop: Shop) -> None:
+    """The session holds at another node, with the user's rights, until its token is revoked."""
+    token = shop.client.admin.create_token("dana", description="revoked")
+    sign_in(stranger, token)
+    expect(stranger.get_by_role("link", name="customer:0001")).to_be_visible()
+    stranger.goto(shop.url("record?key=order:00001", node=1))
+    expect(stranger.locator("#error")).to_contain_text("dana does not have the right read")
+    check_looks(stranger)
+    stranger.goto(shop.url("watch"))
+    expect(stranger.locator("#watch-problem")).to_contain_text("does not have the right watch")
+    stranger.goto(shop.url("indexes"))
+    with stranger.context.browser.new_context() as context:
+        root = context.new_page()
+        root.goto(shop.url("access"))
+        sign_in(root, shop.tokens["root"])
+        root.get_by_role("row", name="revoked").get_by_role("button", name="Revoke token").click()
+        root.get_by_role("dialog").get_by_role("button", name="Revoke").click()
+        expect(stranger.get_by_role("heading", name="Sign in")).to_be_visible()
+
+
+def test_signing_out_ends_a_copied_cookie_at_each_node(page: Page, shop: Shop) -> None:
+    """Also a watch that runs with it."""
+    with page.context.browser.new_context() as context:
+        context.add_cookies(page.context.cookies())
+        copy = context.new_page()
+        assert [copy.goto(shop.url("records", node)).status for node in range(3)] == [200] * 3
+        copy.goto(shop.url("watch", node=2))
+        expect(copy.locator("#watch-state")).to_have_text("watching")
+        page.get_by_role("button", name="Sign out").click()
+        expect(page.get_by_role("status")).to_have_text("You have signed out.")
+        check_looks(page)
+        shop.client.set("after signing out", "v")
+        expect(copy.get_by_text("The session has ended")).to_be_visible()
+        assert [copy.goto(shop.url("records", node)).status for node in range(3)] == [401] * 3
+    sign_in(page, shop.tokens["root"])
+
+
+def test_nodes_die_while_one_looks(page: Page, shop: Shop) -> None:
+    """First another node, then the one that serves the page and a watch. Both recover by themselves."""
+    serving, other = shop.nodes[0], shop.nodes[2]
+    other.kill()
+    expect(page.locator("#health")).to_contain_text(re.compile("does not answer: node-3.*Start the node", re.DOTALL))
+    expect(page.locator("#health")).to_contain_text("after 10m")
+    check_looks(page)
+    other.start()
+    expect(page.locator("#health-title")).to_have_text("Healthy")
+    watch = page.context.new_page()
+    watch.goto(shop.url("watch?prefix=meanwhile"))
+    expect(watch.locator("#watch-state")).to_have_text("watching")
+    shop.client.set("meanwhile:before", "v")
+    expect(watch.locator("#watch tbody tr")).to_have_count(1)
+    serving.kill()
+    for each in (page, watch):
+        expect(each.locator("#connection")).to_contain_text("does not answer")
+    expect(page.get_by_role("link", name="Open at node-2")).to_be_visible()
+    shop.client.set("meanwhile:down", "v")
+    serving.start()
+    expect(page.locator("#connection")).to_be_hidden()
+    expect(page.locator("#health-title")).to_have_text("Healthy")
+    expect(watch.locator("#watch tbody .key")).to_have_text(["meanwhile:down", "meanwhile:before"])
+
+
+def test_signing_out_says_how_far_it_has_reached(page: Page, shop: Shop) -> None:
+    """With a dead node, on a page that renews itself meanwhile. Then without a majority."""
+    for killed, message in ((shop.nodes[2], "Some nodes have not confirmed"), (shop.nodes[1], "could not end")):
+        page.goto(shop.url(""))
+        if not page.context.cookies():
+            sign_in(page, shop.tokens["root"])
+        killed.kill()
+        page.get_by_role("button", name="Sign out").click()
+        expect(page.get_by_role("status")).to_contain_text(message)
+        assert page.context.cookies() == []
+    check_looks(page)
+    for node in shop.nodes[1:]:
+        node.start()
+    shop.wait_until_healthy()

@@ -1,0 +1,108 @@
+"""The chart's continuous backup, with TLS, users and a key. The tests share one cluster, in this order."""
+
+import re
+import time
+
+import pytest
+from external.kubernetes.backup_jobs import backup_folder, backups_on_the_volume, run_job
+from external.kubernetes.manual import RUNBOOKS, commands
+from external.kubernetes.places import LOGS
+
+from ringhold.api.backup.continuous.moments import time_text
+
+INSTALL = 'helm install ringhold manifests/chart --values - <<<"$VALUES"'
+UPGRADE = "helm upgrade ringhold manifests/chart --reuse-values"
+FOLLOWER = "-l ringhold/task=follow"
+VALUES = """
+settings: {partitions: 4}
+backup: {enabled: true, keySecret: backup-key, schedule: "@yearly", verifySchedule: "@yearly", follow: {every: 1s}}
+"""
+
+
+def last_point_ms(store):
+    with store.client() as client:
+        points = client.admin.status(timeout=60).continuous_backup
+    return points.last_point_ms if points else 0
+
+
+def wait_for_point(store):
+    """Returns the time of one that has all writes so far. The very next one may have been taken before them."""
+    time_ms = time.time() * 1000
+    for _ in range(2):
+        store.plane.wait_until(lambda after=time_ms: last_point_ms(store) > after, "a point is stored", 240)
+        time_ms = last_point_ms(store)
+    return time_text(time_ms)
+
+
+@pytest.fixture(scope="module")
+def store(new_namespace):
+    store = new_namespace("following")
+    store.shell("openssl rand -hex 32 >key; kubectl create secret generic backup-key --from-file=key")
+    store.shell(INSTALL, VALUES=VALUES)
+    store.log_in()
+    store.wait_for_nodes(3)
+    store.shell(commands("docs/operate/helm.md", "Continuous backup"))
+    wait_for_point(store)
+    return store
+
+
+def test_a_deleted_follower_is_continued(store):
+    """It ends at SIGTERM, and its successor needs no new backup."""
+    (base,) = backups_on_the_volume(store)
+    with store.writing():
+        store.shell(f"kubectl delete pod {FOLLOWER}")
+    wait_for_point(store)
+    assert re.findall(r"ringhold-follow-.*'exitCode': (\d+)", (LOGS / "kubelet.log").read_text()) == ["0"]
+    assert backups_on_the_volume(store) == [base]
+    assert "gap" not in store.shell(f"ringhold backup list {backup_folder(store)}")
+
+
+def test_jobs_run_on_the_machine_of_the_follower(store):
+    """`verify` reads the points, although its root file system and the volume are read-only."""
+    assert "points up to" in run_job(store, "verify", "with-points")
+    run_job(store, "backup", "beside")
+    machines = store.shell("kubectl get pods -l ringhold/opens-backups -o jsonpath='{..nodeName}'").split()
+    assert machines == [machines[0]] * 3
+
+
+def test_undo_a_mistake(store):
+    """The runbook brings back a value that is only in a point, and leaves other keys alone."""
+    with store.client() as client:
+        client.set("price/tea", "4")
+        before = wait_for_point(store)
+        client.set("price/tea", "400")
+        wait_for_point(store)
+        store.shell(commands(RUNBOOKS, "Undo a mistake"), PREFIX="price/", TIME=before)
+        assert client.get("price/tea").value == b"4"
+    store.assert_has(store.acknowledged)
+
+
+def test_following_to_s3(store, s3_variables):
+    """An upgrade that changes the destination replaces the follower."""
+    (store.folder / "s3.env").write_text(s3_variables)
+    store.shell(f"""
+        kubectl create secret generic s3 --from-env-file=s3.env
+        {UPGRADE} --set backup.s3.url=s3://backups/followed,backup.s3.existingSecret=s3
+        kubectl rollout status deployment/ringhold-follow""")
+    wait_for_point(store)
+    assert "points up to" in run_job(store, "verify", "in-s3")
+
+
+def test_a_replaced_cluster_is_followed_after_its_first_backup(store):
+    """Until then, the points of the empty cluster do not displace the real ones."""
+    store.shell("""
+        helm uninstall ringhold --cascade=foreground --wait
+        kubectl delete pvc data-ringhold-{0,1,2}""")
+    to_s3 = "backup.follow.enabled=true,backup.s3.url=s3://backups/followed,backup.s3.existingSecret=s3"
+    store.shell(f"{INSTALL} --set {to_s3}", VALUES=VALUES)
+    store.wait_for_nodes(3)
+    store.plane.wait_until(lambda: "--new-cluster" in store.shell(f"kubectl logs {FOLLOWER}"), "the follower refuses")
+    assert last_point_ms(store) == 0
+    store.shell(commands(RUNBOOKS, "Make the first backup"))
+    wait_for_point(store)
+
+
+def test_stop_following(store):
+    """After the runbook the cluster has no last point, whose age would fire the alert."""
+    store.shell(commands(RUNBOOKS, "Stop the continuous backup"))
+    assert last_point_ms(store) == 0

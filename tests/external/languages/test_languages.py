@@ -1,0 +1,140 @@
+"""The programs in examples/go and examples/node, built as their guide says. `make languages-test` runs this.
+
+They are not part of `make test`, because compiling gRPC and its generators for Go takes too long.
+"""
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from external.languages.proxy import losing_proxy
+from support.node_certificates import certificates
+from support.nodes import NodeProcess, node_processes, running_nodes
+from support.ports import free_ports
+
+from ringhold import Client, RequestOutcome, Set, Tls
+
+ROOT = Path(__file__).resolve().parents[3]
+GUIDE = (ROOT / "docs" / "guide" / "other-languages.md").read_text()
+BLOCKS = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
+ENVIRONMENT = {**os.environ, "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
+"""With `buf` and `ringhold`."""
+USERS_OF_ROME = 250
+"""They fill three pages."""
+
+
+@dataclass
+class Shop:
+    """Three nodes with TLS, the index and the user of the guide, and a client of their administrator."""
+
+    nodes: Sequence[NodeProcess]
+    admin: Client
+    variables: dict[str, str]
+
+
+@dataclass
+class Program:
+    language: str
+    folder: Path
+    command: list[str]
+    variables: dict[str, str]
+
+    def run(self, city: str, **variables: str) -> "subprocess.CompletedProcess[str]":
+        environment = self.variables | {f"RINGHOLD_{name.upper()}": value for name, value in variables.items()}
+        command = [*self.command, city]
+        return subprocess.run(command, cwd=self.folder, env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.fixture(scope="module")
+def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
+    folder = tmp_path_factory.mktemp("shop")
+    nodes = node_processes(folder, 3, ["--partitions", "4"])
+    authority = certificates(folder / "certs", *(node.name for node in nodes)) / "ca.crt"
+    for node in nodes:
+        node.certificates = authority.parent
+    endpoints, tls = ",".join(node.grpc for node in nodes), Tls(ca_file=authority)
+    with running_nodes(nodes):
+        with Client(endpoints, tls=tls, timeout=60) as first:
+            token = first.admin.create_user("root", roles=["admin"])
+        variables = ENVIRONMENT | {"RINGHOLD_ENDPOINTS": endpoints, "RINGHOLD_TLS_CA_FILE": str(authority)}
+        (setup,) = [block for block in BLOCKS if "ringhold index create" in block]
+        command = ["bash", "-ec", f'{setup}echo; echo "$RINGHOLD_TOKEN"']
+        printed = subprocess.check_output(command, env=variables | {"RINGHOLD_TOKEN": token}, text=True)
+        with Client(endpoints, tls=tls, token=token, timeout=60) as admin:
+            admin.batch([Set(f"user/r{n:03}", json.dumps({"city": "Rome"})) for n in range(USERS_OF_ROME)])
+            yield Shop(nodes, admin, variables | {"RINGHOLD_TOKEN": printed.split()[-1]})
+
+
+@pytest.fixture(scope="module", params=["go", "node"])
+def program(request: pytest.FixtureRequest, shop: Shop, tmp_path_factory: pytest.TempPathFactory) -> Program:
+    """Built in a copy by the block of the guide, whose last line runs it."""
+    copy, example = tmp_path_factory.mktemp(request.param), f"examples/{request.param}"
+    for folder in (example, "api/proto"):
+        shutil.copytree(ROOT / folder, copy / folder, ignore=shutil.ignore_patterns("gen", "node_modules"))
+    (block,) = [block for block in BLOCKS if block.startswith(f"cd {example}\n")]
+    *building, running = block.splitlines()
+    subprocess.run(["bash", "-ec", "\n".join(building)], cwd=copy, env=ENVIRONMENT, check=True)
+    return Program(request.param, copy / example, running.split()[:-1], shop.variables)
+
+
+def test_each_node_is_a_gateway(program: Program, shop: Shop) -> None:
+    """The program prints what the guide says, and counts each visit."""
+    shop.admin.delete("visits/Paris")
+    for visit, node in enumerate(shop.nodes, 1):
+        done = program.run("Paris", endpoints=node.grpc)
+        assert done.returncode == 0, done.stderr
+        assert done.stdout.startswith(f"visit {visit}\n")
+        assert f"```text\n{done.stdout.replace(f'visit {visit}', 'visit 1')}```" in GUIDE
+
+
+def test_all_pages_are_read_after_a_dead_endpoint(program: Program, shop: Shop) -> None:
+    """Nothing listens at the first address."""
+    done = program.run("Rome", endpoints=f"127.0.0.1:{free_ports(1)[0]},{shop.nodes[1].grpc}")
+    assert done.stdout.splitlines()[1:] == [f'user/r{n:03} {{"city": "Rome"}}' for n in range(USERS_OF_ROME)]
+
+
+def test_a_lost_response_counts_once(program: Program, shop: Shop) -> None:
+    """The retry goes to another node, which returns the stored outcome."""
+    city = f"lost-{program.language}"
+    with losing_proxy(shop.nodes[0]) as proxy:
+        done = program.run(city, endpoints=f"{proxy.address},{shop.nodes[2].grpc}")
+    assert (done.stdout, done.stderr) == ("visit 1\n", "")
+    assert shop.admin.get(f"visits/{city}").value == b"1"
+    assert proxy.lost[0].anchor > 0
+
+
+def test_a_refusal_after_a_lost_response_leaves_the_doubt(program: Program, shop: Shop) -> None:
+    """The token is no longer valid for the retry. Resolve finds the write by what the error says."""
+    city = f"doubt-{program.language}"
+    with losing_proxy(shop.nodes[0], later_token="revoked" * 5) as proxy:
+        done = program.run(city, endpoints=proxy.address)
+    found = re.match(r"unknown outcome of request (\w+) with anchor (\d+): ", done.stderr)
+    assert (done.returncode, bool(found)) == (1, True), done.stderr
+    tls = Tls(ca_file=shop.variables["RINGHOLD_TLS_CA_FILE"])
+    with Client(shop.nodes[1].grpc, tls=tls, token=shop.variables["RINGHOLD_TOKEN"], timeout=60) as client:
+        resolution = client.resolve(request_id=bytes.fromhex(found[1]), anchor=int(found[2]), key=f"visits/{city}")
+    assert resolution.outcome is RequestOutcome.APPLIED
+
+
+def test_a_refusal_from_the_log_ends_the_doubt(program: Program, shop: Shop) -> None:
+    """It holds for the lost attempt, too."""
+    shop.admin.set("visits/Text", "many")
+    with losing_proxy(shop.nodes[0]) as proxy:
+        done = program.run("Text", endpoints=proxy.address)
+    assert (done.returncode, len(proxy.lost)) == (1, 1)
+    assert "number" in done.stderr
+    assert "unknown outcome" not in done.stderr
+
+
+def test_the_token_and_the_certificate_are_checked(program: Program, shop: Shop, tmp_path: Path) -> None:
+    """Neither a wrong token nor another CA counts a visit."""
+    assert "unauthenticated" in program.run("Oslo", token="wrong" * 8).stderr.lower()
+    assert "certificate" in program.run("Oslo", tls_ca_file=str(certificates(tmp_path / "other") / "ca.crt")).stderr
+    assert not shop.admin.exists("visits/Oslo")
