@@ -1,9 +1,15 @@
-"""The function through which the parts of a client send their calls."""
+"""How the parts of a client send their calls: once, or until nobody else writes in between."""
 
+import asyncio
+from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
+from ...errors import ConditionNotMet
 from .._core.calls import Call
+from .._core.conflicts import conflict_pauses
+from .._transport.channels import now_s
 
+Prepared = TypeVar("Prepared")
 Result = TypeVar("Result")
 
 
@@ -11,3 +17,21 @@ class AsyncRun(Protocol):
     """Carries out a call with the connections of a client."""
 
     async def __call__(self, call: Call[Result]) -> Result: ...
+
+
+async def read_and_write(
+    read: Callable[[], Awaitable[Prepared]], write: Callable[[Prepared], Awaitable[Result]], deadline: float
+) -> Result:
+    """Writes what `read` has prepared. Until `deadline` it begins again whenever `write` raises ConditionNotMet.
+
+    The errors of `read` are final, also a ConditionNotMet: it may come from the caller's own condition or function.
+    """
+    pauses = conflict_pauses()
+    while True:
+        prepared = await read()
+        try:
+            return await write(prepared)
+        except ConditionNotMet:
+            if now_s() >= deadline:
+                raise
+        await asyncio.sleep(next(pauses))

@@ -27,7 +27,6 @@ from ..._internal.indexes.index_values import CompoundValue, IndexValue, decode_
 from ..._internal.indexes.selections import WALKS_LEVEL, requested_definition
 from ...errors import (
     TRANSIENT_ERRORS,
-    ConditionNotMet,
     Incomplete,
     InDoubt,
     KeyNotFound,
@@ -48,7 +47,6 @@ from .._core.access import AuthenticatedUser, authenticated_user_of
 from .._core.calls import AllEnded, Call, Fail, Finish, SendAll, SendRequest, SleepEnded
 from .._core.client_core import ClientCore, find_tracer, query_pages_module
 from .._core.config import ClientConfig
-from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import (
     MAY_BE_BUILDING,
     DeclaredIndex,
@@ -122,7 +120,7 @@ from .mapping import RecordMapping
 from .queries import Query
 from .query_actions import StoredActions
 from .recipes import Counter, Election, Lock, RateLimiter
-from .run import Result
+from .run import Result, read_and_write
 from .transact import Transaction
 from .view import View
 from .watch import PresentPage, Watch
@@ -467,23 +465,22 @@ class Client:
             raise wrong_type("function", "a function of the present value", function)
         checked = SetRequest()  # before the function runs; it also keeps values that can be iterated only once
         fill_set(checked, key, b"", None if callable(indexes) else indexes, ttl, keep_ttl=False)
-        deadline, pauses = now_s() + self._core.call_timeout_s(timeout), conflict_pauses()
-        while True:
+
+        def read() -> tuple[Record | None, bytes, Indexes]:
             found = self.get(key, default=default if default is NoDefault.NO_DEFAULT else None, timeout=timeout)
             record = found if isinstance(found, Record) else None
             value = to_bytes("the new value", check_updated(function(record.value if record else default)))
             kept = record.indexes if record and indexes is None else wire.indexes_of(checked.indexes)
-            entries = indexes(value) if callable(indexes) else kept
+            return record, value, indexes(value) if callable(indexes) else kept
+
+        def write(changed: tuple[Record | None, bytes, Indexes]) -> bytes:
+            record, value, entries = changed
             options: SetOptions = {"if_version": record.version} if record else {"if_absent": True, "ttl": ttl}
             options |= {"keep_ttl": True, "timeout": timeout}
-            try:
-                self.set(key, value, entries, **options)
-            except ConditionNotMet:
-                if now_s() >= deadline:
-                    raise
-                time.sleep(next(pauses))
-            else:
-                return value
+            self.set(key, value, entries, **options)
+            return value
+
+        return read_and_write(read, write, now_s() + self._core.call_timeout_s(timeout))
 
     @overload
     def patch(

@@ -1,10 +1,16 @@
 # Written by `make client` from _async/run.py: change that module instead.
-"""The function through which the parts of a client send their calls."""
+"""How the parts of a client send their calls: once, or until nobody else writes in between."""
 
+import time
+from collections.abc import Callable
 from typing import Protocol, TypeVar
 
+from ...errors import ConditionNotMet
 from .._core.calls import Call
+from .._core.conflicts import conflict_pauses
+from .._transport.channels import now_s
 
+Prepared = TypeVar("Prepared")
 Result = TypeVar("Result")
 
 
@@ -12,3 +18,19 @@ class Run(Protocol):
     """Carries out a call with the connections of a client."""
 
     def __call__(self, call: Call[Result]) -> Result: ...
+
+
+def read_and_write(read: Callable[[], Prepared], write: Callable[[Prepared], Result], deadline: float) -> Result:
+    """Writes what `read` has prepared. Until `deadline` it begins again whenever `write` raises ConditionNotMet.
+
+    The errors of `read` are final, also a ConditionNotMet: it may come from the caller's own condition or function.
+    """
+    pauses = conflict_pauses()
+    while True:
+        prepared = read()
+        try:
+            return write(prepared)
+        except ConditionNotMet:
+            if now_s() >= deadline:
+                raise
+        time.sleep(next(pauses))

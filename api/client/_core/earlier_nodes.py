@@ -9,13 +9,20 @@ from google.protobuf.message import Message
 from ....ring.topology import HEALING_LEVEL
 from ..._internal.access_rules import Right
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL, IndexDefinition
-from ..._internal.indexes.selections import selects_whole_index
+from ..._internal.indexes.selections import SELECTION_LEVEL, selects_whole_index
 from ..._internal.values.paths import VALUES_LEVEL, has_escaped_dot
 from ..._internal.wire.access import RIGHT_NUMBERS
 from ..._internal.wire.changes import HEALING_OPERATIONS
+from ..._internal.wire.filtered import FILTERS_LEVEL
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ...proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, PatchFirstRequest, PatchMatchesRequest
+
+EDITS_LEVEL = 3
+"""The feature level from which a patch may have edits."""
+
+QUERY_ACTIONS_LEVEL = 4
+"""That of `patch_first`, and of the delete of a query."""
 
 _WITH_PATHS = (kv_pb2.PatchRequest, kv_pb2.TransactRequest, kv_pb2.BatchRequest, PatchMatchesRequest)
 
@@ -93,27 +100,29 @@ def explained(error: RingholdError, request: Message) -> RingholdError:
         return error_for(error.reason, f"{error.message}; or {HOW_TO_UPGRADE}", error.details)
     if error.reason == Reason.UNIMPLEMENTED and isinstance(request, PatchFirstRequest | DeleteByCriteriaRequest):
         method = "patch_first" if isinstance(request, PatchFirstRequest) else "the delete of a query"
-        message = f"{method} needs feature level 4, and this node runs an earlier release: {HOW_TO_UPGRADE}"
-        return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "4"})
+        return _needs_level(method, QUERY_ACTIONS_LEVEL)
     is_unknown_method = error.reason == Reason.UNIMPLEMENTED and hasattr(request, "criteria")
     is_of_operand = error.reason == Reason.CONDITION_INVALID and "false, null or a number" in error.message
     if is_unknown_method or is_of_operand or has_refused_filter(error, request):
         part = "this operand of a comparison" if is_of_operand else "a filter"
-        message = f"{part} needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
-        return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
+        return _needs_level(part, FILTERS_LEVEL)
     if error.reason == Reason.QUERY_INVALID and "each field needs a selection" in error.message and ends_after(request):
         return error_for(Reason.UNIMPLEMENTED, "this node runs an earlier release, which knows no excluded start")
     if is_healing_refused(error, request):
         message = f"healing needs feature level {HEALING_LEVEL}, and a node runs an earlier release: {HOW_TO_UPGRADE}"
         return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(HEALING_LEVEL)})
     if error.reason == Reason.PATCH_INVALID and EMPTY_PATCH_OF_LEVEL_2 in error.message and edits_of(request):
-        message = f"this patch needs feature level 3, and this node runs an earlier release: {HOW_TO_UPGRADE}"
-        return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "3"})
+        return _needs_level("this patch", EDITS_LEVEL)
     needing = refused_part(error, request) or refused_change(error, request)
     if needing is None:
         return error
-    message = f"{needing} feature level 2, and this node runs an earlier release: {HOW_TO_UPGRADE}"
-    return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": "2", "feature_level": "1"})
+    message = f"{needing} feature level {SELECTION_LEVEL}, and this node runs an earlier release: {HOW_TO_UPGRADE}"
+    return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(SELECTION_LEVEL), "feature_level": "1"})
+
+
+def _needs_level(part: str, level: int) -> RingholdError:
+    message = f"{part} needs feature level {level}, and this node runs an earlier release: {HOW_TO_UPGRADE}"
+    return error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(level)})
 
 
 def ends_after(request: Message) -> bool:
