@@ -102,8 +102,11 @@ class ShellCompleter(Completer):
             options = [each for each in command.params if each.param_type_name == "option"]
             return {name: each.help for each in options if each.name not in CONNECTION_OPTIONS for name in each.opts}
         elif hasattr(command, "commands"):
-            summaries = {name: each.get_short_help_str() for name, each in command.commands.items()}
-            return {} if split.positional else summaries if names else shell_commands(command)
+            if split.positional:
+                return {}
+            if not names:
+                return shell_commands(command)
+            return {name: each.get_short_help_str() for name, each in command.commands.items()}
         else:
             arguments = [each for each in command.params if each.param_type_name == "argument"]
             repeated = [each for each in arguments if each.nargs < 0]

@@ -1,7 +1,6 @@
 # Written by `make client` from _async/collection.py: change that module instead.
 """Records as objects of a model. See docs/guide/models.md."""
 
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
@@ -41,8 +40,8 @@ from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE, DeleteMatchesRequest
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.clock_gaps import warn_of_bound, warn_of_skipped
-from .._core.conflicts import conflict_pauses
 from .._core.declared_indexes import DeclaredIndex
+from .._core.earlier_nodes import EDITS_LEVEL
 from .._core.hints import values_in, warn_program
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.model_checks import RecordProblem, SelectedEntries, has_several_entries
@@ -129,7 +128,7 @@ from .match_patches import MatchPatches
 from .migrations import PageMigration
 from .probes import warn_of_other_keys
 from .queries import Query
-from .run import Result
+from .run import Result, read_and_write
 from .transaction_queries import ShardSelection
 from .watch import Watch
 
@@ -539,20 +538,18 @@ class Collection(Generic[Model, Key, KeyInShard]):
                 if not upsert:  # the cluster's own upsert knows neither defaults nor required fields
                     raise
         timeout_s = self.client.default_timeout_s if timeout is None else check_seconds("timeout", timeout)
-        deadline = now_s() + timeout_s
-        pauses = conflict_pauses()
         missing: Any = None if upsert else NoDefault.NO_DEFAULT
-        while True:
+
+        def read() -> Record | None:
             present: Record | None = self.client.get(whole_key, default=missing, timeout=timeout)
             check_version(whole_key, present, if_version)
-            try:
-                written = self._store_patched(whole_key, present, patch, ttl_s, keep_ttl, timeout)
-            except ConditionNotMet:
-                if now_s() >= deadline:
-                    raise
-                time.sleep(next(pauses))
-            else:
-                return self.decoded(written) if return_record else written.version
+            return present
+
+        def write(present: Record | None) -> Record:
+            return self._store_patched(whole_key, present, patch, ttl_s, keep_ttl, timeout)
+
+        written = read_and_write(read, write, now_s() + timeout_s)
+        return self.decoded(written) if return_record else written.version
 
     def _patch_in_cluster(
         self,
@@ -575,8 +572,9 @@ class Collection(Generic[Model, Key, KeyInShard]):
             prepared = PreparedPatch(whole_key, edits=edits, if_version=if_version)
             return cast("int", self.client._run(self.client._core.patch(prepared, timeout, return_record=False)))
         except RingholdError as error:
-            # The model may have a default for a missing field, and a cluster below level 3 has no edits.
-            lacks_edits = error.reason == Reason.FEATURE_NOT_ENABLED and error.details.get("needed_level") == "3"
+            # The model may have a default for a missing field, and a cluster of a lower level has no edits.
+            needed_level = error.details.get("needed_level")
+            lacks_edits = error.reason == Reason.FEATURE_NOT_ENABLED and needed_level == str(EDITS_LEVEL)
             if not lacks_edits and error.reason not in (Reason.RECORD_NOT_PATCHABLE, Reason.PATCHES_TOO_LARGE):
                 raise
             return None
