@@ -13,6 +13,7 @@ from ringhold import RingholdError, Set
 from ringhold.api._internal.wire import joining
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.errors import error_for
+from ringhold.node.gateway.queries.coverage import Coverage
 
 from .cluster import Cluster, World
 
@@ -111,6 +112,25 @@ async def test_many_callers_share_few_requests_however_slow_nine_nodes_are(monke
         without = await queries_per_request(cluster, client, 0.2)
     assert min(sizes) > 20
     assert without < 10
+
+
+@virtual_time
+async def test_a_gateway_spends_no_short_timeout_on_collecting_for_another_caller(monkeypatch):
+    """An answer takes half of that timeout, and two requests are in flight. A client joins only equal timeouts."""
+    async with shop(nodes=1) as (_, client):
+        expected = await outcome(find(client, "a"))
+        gather = Coverage.gather
+
+        async def slowly(*arguments):
+            await pass_time(0.2)
+            return await gather(*arguments)
+
+        async def call(after_s, timeout):
+            await pass_time(after_s)
+            return await outcome(find(client, "a", timeout=timeout))
+
+        monkeypatch.setattr(Coverage, "gather", slowly)
+        assert await asyncio.gather(call(0, 7), call(0.005, 8), call(0.04, 9), call(0.05, 0.39)) == [expected] * 4
 
 
 @pytest.mark.parametrize("fields", [("v", "n"), ("v:caseless",)])

@@ -20,6 +20,9 @@ CROWDED_COLLECTING_S_MAX = 0.25
 """With so many in flight, it collects until one of them ends, for at most this long. Else slow answers would keep the
 callers in many small parties, which cost each leader as much as large ones, and so make the answers slower still."""
 
+HURRIED_SHARE = 0.2
+"""A member ends the collecting if that could take more than this share of its time. The first allows half as much."""
+
 PATIENCE_SHARE = 0.6
 PATIENCE_S_MAX = 10.0
 """After this share of its time a member asks alone: the first one may hang, or have a later deadline."""
@@ -49,16 +52,17 @@ class Shape:
     def patience_s(self, timeout_s: float) -> float:
         return min(PATIENCE_S_MAX, PATIENCE_SHARE * timeout_s)
 
-    def new_party(self, first: Member) -> "Party":
-        self.collecting = party = Party(self, first)
+    def new_party(self, first: Member, timeout_s: float) -> "Party":
+        self.collecting = party = Party(self, first, timeout_s)
         return party
 
-    def try_join(self, member: Member) -> bool:
+    def try_join(self, member: Member, timeout_s: float) -> bool:
         """If this returns True, the member is woken when its party has ended."""
         if (party := self.collecting) is None:
             return False
         party.members.append(member)
-        if len(party.members) >= MEMBERS_MAX:
+        is_hurried = party.collecting_s() > max(COLLECTING_S_MAX, HURRIED_SHARE * timeout_s)
+        if is_hurried or len(party.members) >= MEMBERS_MAX:
             self.collecting = None
             party.wake_first()
         return not party.is_closed
@@ -69,8 +73,9 @@ class Party:
 
     is_closed = False
 
-    def __init__(self, shape: Shape, first: Member) -> None:
+    def __init__(self, shape: Shape, first: Member, timeout_s: float) -> None:
         self.members = [first]
+        self._timeout_s = timeout_s
         self._shape = shape
         self._asking: Sequence[Member] = ()
 
@@ -79,9 +84,9 @@ class Party:
         """If so, the first member waits until it is woken, or for `collecting_s`."""
         return bool(self._shape.sent) and self._shape.collecting is self
 
-    def collecting_s(self, timeout_s: float) -> float:
+    def collecting_s(self) -> float:
         is_crowded = len(self._shape.sent) >= IN_FLIGHT_ENOUGH
-        return min(CROWDED_COLLECTING_S_MAX if is_crowded else COLLECTING_S_MAX, timeout_s / 10)
+        return min(CROWDED_COLLECTING_S_MAX if is_crowded else COLLECTING_S_MAX, self._timeout_s / 10)
 
     def wake_first(self) -> None:
         if (wake := self.members[0].wake) is not None:

@@ -34,15 +34,15 @@ async def _run_in_party(
 ) -> Result:
     signal, began_at = AsyncWakeup(), traffic.now()
     member.wake = signal.set
-    if shape.try_join(member):
+    if shape.try_join(member, call.timeout_s):
         await signal.sleep(shape.patience_s(call.timeout_s))
     else:
-        is_busy, party = shape.is_busy, shape.new_party(member)
+        is_busy, party = shape.is_busy, shape.new_party(member, call.timeout_s)
         try:
             if is_busy:
                 await asyncio.sleep(0)  # the members of the last party have just been woken too
                 if party.should_collect:
-                    await signal.sleep(party.collecting_s(call.timeout_s))
+                    await signal.sleep(party.collecting_s())
                 call.spend((collected_at := traffic.now()) - began_at)
                 began_at = collected_at
             if len(members := party.close()) == 1:

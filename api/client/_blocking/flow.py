@@ -33,15 +33,15 @@ def run_in_flow(traffic: Traffic, call: Call[Result], run: "Run") -> Result:
 def _run_in_party(traffic: Traffic, call: "PageCall[Result]", run: "Run", shape: "Shape", member: "Member") -> Result:
     signal, began_at = BlockingSignal(), traffic.now()
     member.wake = signal.set
-    if shape.try_join(member):
+    if shape.try_join(member, call.timeout_s):
         signal.sleep(shape.patience_s(call.timeout_s))
     else:
-        is_busy, party = shape.is_busy, shape.new_party(member)
+        is_busy, party = shape.is_busy, shape.new_party(member, call.timeout_s)
         try:
             if is_busy:
                 time.sleep(0)  # the members of the last party have just been woken too
                 if party.should_collect:
-                    signal.sleep(party.collecting_s(call.timeout_s))
+                    signal.sleep(party.collecting_s())
                 call.spend((collected_at := traffic.now()) - began_at)
                 began_at = collected_at
             if len(members := party.close()) == 1:

@@ -59,16 +59,17 @@ class Joins:
             return await self._alone(member, ask)
         woken = asyncio.Event()
         member.wake = woken.set
-        if shape.try_join(member):
-            await _wait(woken, shape.patience_s(deadline - self._clock.now()))
+        timeout_s = deadline - self._clock.now()
+        if shape.try_join(member, timeout_s):
+            await _wait(woken, shape.patience_s(timeout_s))
         else:
-            is_busy, party = shape.is_busy, shape.new_party(member)
+            is_busy, party = shape.is_busy, shape.new_party(member, timeout_s)
             try:
                 if is_busy:
                     await next_iteration()
                 if party.should_collect:
                     woken.clear()
-                    await _wait(woken, party.collecting_s(deadline - self._clock.now()))
+                    await _wait(woken, party.collecting_s())
                 if len(members := party.close()) == 1:
                     return await self._alone(member, ask)
                 await self._ask_for(party, members, ask)
