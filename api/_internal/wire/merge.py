@@ -40,6 +40,7 @@ class NodeMatches(NamedTuple):
     read_until: bytes = b""
     is_narrowed: bool = False
     """The leader has cut the ranges of the query, because it knows that their field has no arrays."""
+    sort_work: int = 0
 
 
 class Page(NamedTuple):

@@ -233,6 +233,7 @@ class LeaderService:
             examined=answer.examined,
             read_until=answer.read_until,
             is_narrowed=answer.is_narrowed,
+            sort_work=answer.sort_work,
         )
         for group, pairs, last, indexes, values, mark in counts:
             sizes = [IndexCount(name=name, entries=entries, bytes=size) for name, entries, size in indexes]

@@ -25,7 +25,7 @@ from ...storage.keyspace import END, bounds_after, make_pair
 from ..queries.field_bounds import Scope, Values, values_of
 
 SORT_WORK_MAX = 128 * MIB
-"""For one page on one node (P12). A record that is read and sorted counts about twice its size, and 2 KiB."""
+"""For one page on all nodes together (P12). A record that is read and sorted counts about twice its size, and 2 KiB."""
 
 CHUNK_MATCHES_MAX = 1_000
 CHUNK_BYTES_MAX = MIB
@@ -74,6 +74,13 @@ def too_many_to_sort(examined_max: int) -> InvalidRequest:
     return InvalidRequest(Reason.INDEX_NEEDED, message, {"limit": str(examined_max)})
 
 
+def check_work(work: int) -> None:
+    """Raises INDEX_NEEDED."""
+    if work > SORT_WORK_MAX:
+        message = f"a sort does at most {SORT_WORK_MAX // MIB} MiB of work, and this one needs more"
+        raise InvalidRequest(Reason.INDEX_NEEDED, message, {"limit": str(SORT_WORK_MAX)})
+
+
 class SortedPage:
     """`source` finds the first matches to sort. `cost` has the work that a leader's generators have yielded so far."""
 
@@ -98,7 +105,7 @@ class SortedPage:
         matches = self._best.in_order()
         if spec.result.fields and spec.result.with_records:
             matches = yield from projected(matches, spec.result.fields)
-        return NodeMatches(matches, self._best.first_dropped is not None, self._examined)
+        return NodeMatches(matches, self._best.first_dropped is not None, self._examined, sort_work=self.cost.work)
 
     def _add_all(self, read: Read, groups: Sequence[int]) -> Sliced[None]:
         rest = self.source
@@ -108,17 +115,12 @@ class SortedPage:
             self._examined += len(found.matches) if rest.test.filter is None else found.examined
             if self._examined > self._sorting.examined_max:
                 raise too_many_to_sort(self._sorting.examined_max)
-            self._check_work()
+            check_work(self.cost.work)
             yield from self.add(found.matches)
             if not (found.has_more or found.read_until):
                 return
             last = found.read_until or found.matches[-1][0]
             rest = rest.with_source(bounds=bounds_after(rest.source.bounds, last, descending=rest.source.descending))
-
-    def _check_work(self) -> None:
-        if self.cost.work > SORT_WORK_MAX:
-            message = f"a sort does at most {SORT_WORK_MAX // MIB} MiB of work on a node, and its records need more"
-            raise InvalidRequest(Reason.INDEX_NEEDED, message, {"limit": str(SORT_WORK_MAX)})
 
     def add(self, matches: Sequence[Match]) -> Sliced[None]:
         sorting, spec = self._sorting, self._spec
@@ -132,7 +134,7 @@ class SortedPage:
             except NotIndexable as error:
                 message = f"the record {format_key(key)} can't be sorted by {error}"
                 raise error_for(Reason.RECORD_NOT_SORTABLE, message, {"key": key.hex()}) from None
-            self._check_work()
+            check_work(self.cost.work)
             pair = make_pair(value, key)
             if start <= pair and (not end or pair < end):
                 self._best.add(pair, row if spec.result.with_records else b"")

@@ -262,7 +262,7 @@ class PageQuestion(Question):
             indexes = [IndexCount(each.name, each.entries, each.bytes) for each in count.indexes]
             values = list(zip(count.values, count.value_counts, strict=False))
             counts.append(GroupCount(count.group, count.pairs, count.last, indexes, values, count.mark))
-        found = NodeMatches(matches, sent.has_more, sent.examined, sent.read_until, sent.is_narrowed)
+        found = NodeMatches(matches, sent.has_more, sent.examined, sent.read_until, sent.is_narrowed, sent.sort_work)
         behind_ms = sent.behind_ms if sent.HasField("behind_ms") else None
         answer = NodeAnswer(found, sent.refused_groups[:], behind_ms, sent.lost_groups, counts)
         return self._add(node, groups, answer, sent.leader_hints)

@@ -16,7 +16,7 @@ from ...statemachine.query_spec import QuerySpec, Sorting
 from ...storage.keyspace import END, bounds_after
 from ..leader.local_claims import LocalClaims
 from ..leader.local_query import max_behind_ms
-from ..leader.sorting import SortedPage, too_many_to_sort
+from ..leader.sorting import SortedPage, check_work, too_many_to_sort
 from .counts import count_page, visible_count
 from .coverage import Coverage, GatheredPage
 from .explanations import explain_gathering, explained
@@ -129,6 +129,8 @@ class Pipeline:
         found = await self._merged(selection, spec, asking)
         if found.examined > sorting.examined_max:
             raise too_many_to_sort(sorting.examined_max)
+        assert found.gathered is not None, "the partitions were asked"
+        check_work(sum([answer.sort_work for answer in found.gathered.answers]))
         if selection.hides_keys:
             found.examined = 0
         self.routes.add_read(has_tag=selection.has_tag)
