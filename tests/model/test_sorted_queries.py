@@ -64,6 +64,7 @@ async def test_mixed_directions_page_both_ways_with_any_option():
         expected = [key.encode() for key in sorted(documents, key=lambda it: (-documents[it]["a"], documents[it]["n"]))]
         query = partial(client.query, prefix="r/", order_by=["-a", "n"])
         assert await by_pages(query, 4) == (expected, expected)
+        assert await query().count() == 14
         await asyncio.sleep(1)  # of virtual time, for the followers
         assert await keys_of(query(consistency="stale", page_size=3)) == expected
         assert [json.loads(each.value) async for each in query(fields=["g"], limit=2)] == [{"g": 1}, {"g": 0}]
@@ -118,6 +119,20 @@ async def test_the_limit_is_the_same_for_any_number_of_nodes_and_names_the_index
             await keys_of(query(order_by=["a", "-n"]))
 
 
+@pytest.mark.parametrize("nodes", [1, 3])
+@virtual_time
+async def test_the_limit_of_work_is_the_same_for_any_number_of_nodes(nodes, monkeypatch):
+    """Else the loss of a node would fail a query."""
+    async with client_of(nodes) as client:
+        await store(client, {key: each | {"text": "x" * 10_000} for key, each in numbered(30).items()})
+        query = partial(client.query, prefix="r/", order_by="n", limit=1)
+        monkeypatch.setattr(sorting, "SORT_WORK_MAX", 1_000_000)
+        assert await keys_of(query()) == keys(29)
+        monkeypatch.setattr(sorting, "SORT_WORK_MAX", 300_000)
+        with pytest.raises(InvalidRequest, match="MiB of work"):
+            await keys_of(query())
+
+
 @virtual_time
 async def test_what_cannot_be_sorted_is_refused(monkeypatch):
     async with client_of(3) as client:
@@ -166,6 +181,8 @@ async def test_an_offset_is_skipped_once(limits, skipping_s, monkeypatch):
             expected = await keys_of(client.query(**options))
             query = partial(client.query, **options, offset=7)
             assert await keys_of(query()) == expected[7:]
+            unread = client.query(**options, page_token=query().next_page_token)
+            assert await keys_of(unread) == expected[7:]
             page = query(limit=3)
             assert await keys_of(page) == expected[7:10]
             assert await keys_of(query(page_token=page.next_page_token)) == expected[10:]
@@ -252,6 +269,28 @@ async def test_a_collection_sorts_as_python_does():
 
 
 @virtual_time
+async def test_a_collection_skips_no_record_that_it_cannot_judge():
+    """It would count as a match, and shift the page. Python can't compare times with and without a zone."""
+    async with client_of() as client:
+        await store(client, {f"item/{n}": {"at": "2026-01-01T08:00:00Z", "amount": n} for n in (1, 2, 3)})
+        wanted = {"at": {"$gt": datetime(2020, 1, 1, tzinfo=UTC)}, "name": ""}
+        query = partial(client.collection(Item, prefix="item/").query, wanted, order_by="count", allow_scan=True)
+        assert await keys_of(query(page_token=query(offset=1).next_page_token)) == [b"2", b"3"]
+        await store(client, {"item/0": {"at": "2026-01-01T08:00:00", "amount": 0}})
+        for offset in (0, 1):
+            with pytest.raises(ModelMismatch, match="item/0"):
+                await keys_of(query(offset=offset))
+
+
+@virtual_time
+async def test_times_with_and_without_a_zone_are_warned_of():
+    async with client_of() as client:
+        await store(client, {"item/1": {"at": "2026-01-01T08:00:00"}, "item/2": {"at": "2026-01-01T09:00:00Z"}})
+        with pytest.warns(UserWarning, match="Item.at has times with and without a zone"):
+            assert await keys_of(client.collection(Item, prefix="item/").query(order_by="at")) == [b"1", b"2"]
+
+
+@virtual_time
 async def test_newest_first_with_a_default_factory():
     async with client_of(sort_examined_max=3) as client:
         posts, drafts = client.collection(Post, prefix="post/"), client.collection(Draft, prefix="draft/")
@@ -264,6 +303,7 @@ async def test_newest_first_with_a_default_factory():
         for key in "ab":
             await drafts.set(key, Draft(1, datetime.fromisoformat(f"2026-01-0{ord(key) - 96}T00:00")))
         assert await keys_of(drafts.query(order_by="-created")) == [b"b", b"a"]
+        assert await drafts.query(order_by="-created").count() == 2
         await store(client, {"draft/old": {"author": 1}})
         with pytest.raises(ModelMismatch, match=r"draft/old.*migrate"):
             await keys_of(drafts.query(order_by="-created", limit=1))

@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 
 from ..._internal.arguments import Duration
+from ..._internal.filters.parsing import parse_filter
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
@@ -71,6 +72,8 @@ class Query(Results[Item]):
         if self._count is not None:
             return self._count()
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
+        if self._request.order_by and parse_filter(request.criteria.filter or "{}").is_empty:
+            request.criteria.allow_scan = True  # as for the sort, so that a query with a page also has a total
         count = 0
         while True:
             page: QueryResponse = self._send(request, lambda response, _matches=(): response)

@@ -98,11 +98,22 @@ class ModelOrder:
         place = [(False, None) if each is None or is_nan(each) else (True, each) for each in shown]
         last = self._last
         self._last = place
+        if self.times and last is not None:
+            self._warn_of_mixed_times(shown, last)
         with suppress(TypeError):  # the members of a union are in the order that an index has for types
             if last is not None and self._precedes(place, last):
                 problem = f"the cluster has {format_key(key)} or the record before it under another value"
                 message = f"{problem} than the model shows, so it lacks the order by {', '.join(self.paths)}"
                 raise ModelMismatch(f"{message}: check() lists such records", self.paths[0], key)
+
+    def _warn_of_mixed_times(self, shown: list[Any], last: list[tuple[bool, Any]]) -> None:
+        for field, own, (_, other) in zip(self._checked, shown, last, strict=True):
+            are_times = isinstance(own, datetime) and isinstance(other, datetime)
+            if are_times and not field.zone and (own.tzinfo is None) != (other.tzinfo is None):
+                warn_program(
+                    f"{field.label} has times with and without a zone, which Python can't order. The latter are taken "
+                    "for UTC unless an index names their zone: give the model an Index with `zone`"
+                )
 
     def _precedes(self, place: list[tuple[bool, Any]], other: list[tuple[bool, Any]]) -> bool:
         for own, its, is_descending in zip(place, other, self._directions, strict=False):

@@ -79,6 +79,8 @@ class Pages:
         self._key_prefix = b""
         self.keeps: Callable[[Any], bool] | None = None
         """A test of the client. An item that fails it does not count for the limit."""
+        self.check_skipped: Callable[[Any], object] | None = None
+        """Raises for an item that was kept only because its test fails, if an offset would hide that."""
         self._has_dropped = False
         self._last_page_token = b""
         """The node's token with which the last page was fetched."""

@@ -17,6 +17,9 @@ from ..results import QueryExplanation
 from . import wire
 from .pages import Pages, encode_token
 
+OFFSET_MARK = b"\x00offset"
+"""In place of a node's token, none of which begins so: the query has not yet skipped the offset that follows."""
+
 
 def criteria_of(
     filter: Filter | None, prefix: Text = b"", hash_tag: Text | None = None, allow_scan: bool = False
@@ -67,6 +70,7 @@ class QueryPages(Pages):
         self._options = {**options, "offset": offset}
         self._skip = offset
         """What is left of the offset, unless a node's token has that."""
+        self._whole_skip = offset
         super().__init__(query=query, **options)
         self.explanation: QueryExplanation | None = None
         """Of all pages so far, if the request has `explain`."""
@@ -81,7 +85,10 @@ class QueryPages(Pages):
 
     def begin(self, token: str | None, key_prefix: bytes = b"") -> None:
         super().begin(token, key_prefix)
-        if self._has_previous or self._earlier is not None:  # the token has a position, which is after the offset
+        if self.request.page_token.startswith(OFFSET_MARK):
+            self._skip = self._whole_skip = min(OFFSET_MAX, int.from_bytes(self.request.page_token[len(OFFSET_MARK) :]))
+            self.request.page_token = b""
+        elif self._has_previous or self._earlier is not None:  # the token has a position, which is after the offset
             self._skip = 0
         self._has_previous |= bool(self._skip)
 
@@ -109,13 +116,16 @@ class QueryPages(Pages):
     def token_after_page(self) -> str | None:
         """While the client skips, no position stands for what is left of the offset, so the query begins again."""
         if self._skip and not self._has_ended:
-            return encode_token(self._checksum(), b"", None)
+            return encode_token(self._checksum(), OFFSET_MARK + self._whole_skip.to_bytes(2), None)
         return super().token_after_page()
 
     def _wanted(self, items: list[Any]) -> list[Any]:
         items = super()._wanted(items)
         if not (skipped := min(self._skip, len(items))):
             return items
+        if self.check_skipped is not None:
+            for item in items[:skipped]:
+                self.check_skipped(item)
         self._skip -= skipped
         if (how := self.explanation) is not None:
             self.explanation = replace(how, matches=how.matches - skipped, skipped=how.skipped + skipped)
@@ -125,7 +135,7 @@ class QueryPages(Pages):
         """The pages of the same query from its beginning, which end with the limit or else with one page's size."""
         limit = self._options["limit"] or self._options["page_size"]
         pages = QueryPages(query=request, **{**self._options, "limit": limit, "explain": True})
-        pages.keeps = self.keeps
+        pages.keeps, pages.check_skipped = self.keeps, self.check_skipped
         return pages
 
     def _subject(self) -> str:
