@@ -77,7 +77,7 @@ class DeleteByCriteriaJson(models.RequestModel, kw_only=True):
     page_token: str | None = None
 
 
-class FilterJson(models.RequestModel, kw_only=True):
+class LongFilterJson(models.RequestModel, kw_only=True):
     """A filter that may be too long for a URL."""
 
     filter: JsonObject
@@ -149,7 +149,7 @@ async def count_records(call: RestCall, given: CriteriaParameters) -> CountJson:
 async def with_posted_filter(call: RestCall, given: Given) -> Given:
     if given.filter != "{}":
         raise malformed("the filter stands in the body, so the URL must have none")
-    body = await json_body(call, FilterJson)
+    body = await json_body(call, LongFilterJson)
     return replace(given, filter=bytes(body.filter).decode(errors="surrogateescape"))
 
 
@@ -179,8 +179,8 @@ async def delete_by_criteria(call: RestCall, _given: Parameters) -> DeletedPageJ
 ROUTES: Final = (
     Route("GET", "/v1/query", "Query", query, service=QUERIES),
     Route("GET", "/v1/query-count", "Query", count_records, service=QUERIES),
-    Route("POST", "/v1/query", "Query", query_by_body, service=QUERIES, body=FilterJson),
-    Route("POST", "/v1/query-count", "Query", count_by_body, service=QUERIES, body=FilterJson),
+    Route("POST", "/v1/query", "Query", query_by_body, service=QUERIES, body=LongFilterJson),
+    Route("POST", "/v1/query-count", "Query", count_by_body, service=QUERIES, body=LongFilterJson),
     Route(
         "POST", "/v1/query-delete", "DeleteByCriteria", delete_by_criteria, service=QUERIES, body=DeleteByCriteriaJson
     ),
