@@ -69,7 +69,7 @@ def fill_record(record: kv_pb2.Record, key: bytes, row: StoredRecord) -> None:
         entry.value = value
 
 
-def unreadable(what: str, error: ValueError) -> RingholdError:
+def unreadable(what: str, error: Exception) -> RingholdError:
     """The error for an answer of another node, whose version or data differs from what this node knows."""
     return error_for(Reason.UNKNOWN, f"{what} can't be read: {error}")
 

@@ -19,7 +19,7 @@ from ...api.proto.ringhold.v1 import kv_pb2
 from ..runtime.clock import Clock
 from ..runtime.event_loop import idle_s
 from ..runtime.supervisor import Supervisor
-from .access.access_control import AccessControl
+from .access.access_control import AccessControl, Handler
 from .access.caller import Caller
 from .access.reserved_names import ReservedNames
 from .admission.admission import Admission
@@ -143,10 +143,7 @@ class Dispatcher:
             if (user := caller.permissions) is not None:
                 self._access.authorize(method, message, caller)
 
-            handler = self.handlers[method]
-            # Only gRPC and direct connections pass bytes. REST and the console share no code with earlier clients.
-            if method.for_unnamed is not None and isinstance(request, bytes) and not caller.release:
-                handler = partial(method.for_unnamed, handler)
+            handler = self._handler_for(method, request, caller) if method.for_unnamed else self.handlers[method]
             if method.kind == "change":
                 response = await self._access.run_change(method, message, caller, deadline, handler)
             elif user is None or not method.takes_user:
@@ -177,6 +174,12 @@ class Dispatcher:
                 queue_s = took_s if method.lane is not None and lane is None else now - began_at
                 self._observer.end(EndedRequest(method, message, caller, deadline, reason, began_at, queue_s, took_s))
         return response
+
+    def _handler_for(self, method: Method, request: bytes | Message, caller: Caller) -> Handler:
+        """Only gRPC and direct connections pass bytes. REST and the console share no code with earlier clients."""
+        assert method.for_unnamed is not None
+        handler = self.handlers[method]
+        return partial(method.for_unnamed, handler) if isinstance(request, bytes) and not caller.release else handler
 
     async def stream(
         self, method: Method, request: bytes | Message, caller: Caller, write: Callable[[Message], Awaitable[None]]

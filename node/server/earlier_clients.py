@@ -3,20 +3,18 @@
 Such a client fails at what it does not know, or misreads it. See docs/reference/grpc.md, "Releases of clients".
 """
 
-from collections.abc import Awaitable, Callable
-from typing import Any, TypeAlias
+from typing import Any
 
 from ...api._internal.indexes.index_definitions import LATEST_RULES, IndexDefinition
 from ...api.errors import Reason, RingholdError, error_for
 from ...api.proto.ringhold.v1 import backups_pb2, indexes_pb2, queries_pb2
+from .access.access_control import Handler
 
 RULES_MAX = LATEST_RULES
 """The last rules of indexes that 0.3.0 knows."""
 
 SIGNS_OF_LATER_NOTATION = ("~", "$size", "$type")
 """A definition without any of these needs no parsing, which each point would repeat for up to a thousand indexes."""
-
-Handler: TypeAlias = Callable[..., Awaitable[Any]]
 
 
 async def query(handler: Handler, request: queries_pb2.QueryRequest, *arguments: object) -> Any:

@@ -4,7 +4,6 @@ import asyncio
 import json
 from contextlib import asynccontextmanager
 from datetime import date
-from unittest.mock import patch
 
 import pytest
 from support.virtual_time import pass_time, virtual_time
@@ -95,7 +94,8 @@ async def queries_per_request(cluster, client, latency_s):
         return sum(each.node.gateway.routes.pages["all_partitions"] for each in cluster._machines.values())
 
     before = through_gateways()
-    with patch.object(client._connections, "send_all", slowly):
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(client._connections, "send_all", slowly)
         await asyncio.gather(*map(call, range(64)))
     assert through_gateways() == before
     assert min(requests) > 3

@@ -1,6 +1,5 @@
 """An order that no index gives is that of an index, within a limit, and an offset is skipped once (P19, P21)."""
 
-import asyncio
 import json
 import random
 from dataclasses import dataclass, field
@@ -13,7 +12,7 @@ import pytest
 from model.cluster import client_of
 from model.test_planned_queries import by_pages, keys_of, store
 from pydantic import BaseModel, Field, field_validator
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Conflict, Index, InvalidRequest, ModelMismatch
 from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest
@@ -65,7 +64,7 @@ async def test_mixed_directions_page_both_ways_with_any_option():
         query = partial(client.query, prefix="r/", order_by=["-a", "n"])
         assert await by_pages(query, 4) == (expected, expected)
         assert await query().count() == 14
-        await asyncio.sleep(1)  # of virtual time, for the followers
+        await pass_time(1)  # for the followers
         assert await keys_of(query(consistency="stale", page_size=3)) == expected
         assert [json.loads(each.value) async for each in query(fields=["g"], limit=2)] == [{"g": 1}, {"g": 0}]
         first = query(limit=4)

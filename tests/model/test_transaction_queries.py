@@ -10,7 +10,7 @@ from typing import ClassVar
 import pytest
 from model.cluster import client_of, replaced
 from simulation.machines import PARTITIONS
-from support.virtual_time import virtual_time
+from support.virtual_time import pass_time, virtual_time
 
 from ringhold import DuplicateValue, Get, Index, InvalidRequest, ModelMismatch, Patch, ReadOnly, Set
 from ringhold.api._internal.wire.read_tokens import decode_read_token
@@ -148,7 +148,7 @@ async def test_only_changes_in_the_examined_ranges_are_conflicts(is_indexed):
         assert await runs_with(bookings, ask, lambda: attic.patch("020", {"start": 40})) == [[12, 15, 20], [12, 15]]
         assert await runs_with(bookings, ask, lambda: attic.delete("015")) == [[12, 15], [12]]
         await attic.touch("001", 0.5)
-        assert await runs_with(bookings, ask, lambda: asyncio.sleep(1)) == [[12], []]
+        assert await runs_with(bookings, ask, lambda: pass_time(1)) == [[12], []]
 
 
 @virtual_time
@@ -172,7 +172,7 @@ async def test_the_ranges_of_an_index_that_is_gone_prove_nothing(change):
 
         async def meanwhile():
             await getattr(bookings.client, change)("by_end")
-            await asyncio.sleep(1)
+            await pass_time(1)
             await fill(bookings, [20])
 
         assert await runs_with(bookings, lambda txn: txn.query(overlapping(10, 30)).count(), meanwhile) == [0, 1]

@@ -87,8 +87,12 @@ async def test_workers_take_each_job_once_and_those_of_one_gateway_try_none_in_v
                 taken.append(key)
             assert None not in await fields(node, keys=KEYS)
 
-        before(node, "_patched", lambda: asyncio.sleep(0, tried.append(1)))
-        before(node, "_query", lambda: asyncio.sleep(0, reads.append(1)))
+        async def count(calls):
+            calls.append(1)
+            await asyncio.sleep(0)
+
+        before(node, "_patched", lambda: count(tried))
+        before(node, "_query", lambda: count(reads))
         await asyncio.gather(*(work(made.node(number % gateways)) for number in range(8)))
         assert (sorted(taken), await fields(node, keys=KEYS)) == (KEYS, [1] * len(KEYS))
         assert gateways > 1 or (taken, len(tried), len(reads) < len(KEYS)) == (KEYS, len(KEYS), True)

@@ -277,7 +277,7 @@ class ClientCore:
         """The call that fetches the only page of a query, with its read token."""
         from .guarded_calls import GuardedQueryCall
 
-        return GuardedQueryCall(self._context, request, self.call_timeout_s(timeout))
+        return GuardedQueryCall(context=self._context, query=request, timeout_s=self.call_timeout_s(timeout))
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
         warn_if_in_transaction()

@@ -14,7 +14,7 @@ class GuardedQueryCall(ReadCall[QueryResponse]):
 
     lane = "queries"
 
-    def __init__(self, context: CallContext, query: QueryRequest, timeout_s: float) -> None:
+    def __init__(self, *, context: CallContext, query: QueryRequest, timeout_s: float) -> None:
         request = copy(query)
         request.with_read_token = True
         request.ClearField("stored_format")

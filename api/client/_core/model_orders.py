@@ -32,7 +32,7 @@ class ModelOrder:
     The filter has conditions on the `narrowed` paths. `named` is the order as an `Index` has it.
     """
 
-    def __init__(self, model: type, order_by: OrderBy | None, narrowed: Collection[str] = ()) -> None:
+    def __init__(self, *, model: type, order_by: OrderBy | None, narrowed: Collection[str] = ()) -> None:
         texts = order_fields(order_by)
         self.named: list[str] = []
         self.sort_fields: list[str] = []

@@ -387,7 +387,8 @@ class PlannedSelection:
         self._order_by = order_by
         self._model = model = keys.model
         self._given = written = checked_filter(given)
-        self.order = ModelOrder(model, order_by, set(_narrowed_paths(written)) if order_by else ())
+        narrowed = set(_narrowed_paths(written)) if order_by else ()
+        self.order = ModelOrder(model=model, order_by=order_by, narrowed=narrowed)
         self.prefix = keys.indexed_prefix
         if isinstance(keys, ShardedKeys):
             ObjectTests(model).of_filter(written)  # the shard key takes only checked values

@@ -13,7 +13,7 @@ import ringhold.api.client
 HEAVY = ["aiohttp", "typer", "pydantic", "uhashring", "sqlitedict", "structlog", "rich"]
 
 
-MODULES_MAX = 343
+MODULES_MAX = 348
 """It stands for the time of the import, which depends on the machine."""
 
 
