@@ -24,9 +24,9 @@ class Task:
 
 
 @asynccontextmanager
-async def tasks_through(source):
+async def tasks_through(source, **limits):
     """Yields the function that makes a query. The ranks 1 to 5 are open."""
-    async with client_of() as client:
+    async with client_of(**limits) as client:
         tasks = client.collection(Task, prefix="t/")
         await tasks.ensure_indexes()
         for rank in range(6):
@@ -120,3 +120,45 @@ async def test_first_passes_the_records_that_a_collection_leaves_out():
         await tasks.set("2", Task(2))
         assert (await tasks.query(OPEN, allow_scan=True, on_mismatch=skipped.append).first()).value == Task(2)
         assert len(skipped) == 1
+
+
+@everywhere
+@virtual_time
+async def test_a_query_without_a_filter_counts_as_the_prefix_does(source):
+    async with tasks_through(source, sort_examined_max=2) as query:
+        for wanted in (None, {}):
+            for order_by in (None, ["-rank", "state"], "tries"):
+                assert await query(wanted, order_by=order_by, limit=2).count() == 6
+                assert await query(wanted, order_by=order_by, offset=5).exists()
+                assert not await query(wanted, order_by=order_by, offset=6).exists()
+        for action in (query({"rank": 1}).count, query({"rank": 1}).exists, query({}).delete):
+            with pytest.raises(InvalidRequest, match="allow_scan"):
+                await action()
+
+
+@everywhere
+@virtual_time
+async def test_an_order_in_the_notation_of_pymongo_is_told_its_own(source):
+    async with tasks_through(source) as query:
+        for order_by, meant in (([("rank", -1)], '"-rank"'), (("rank", -1), '"-rank"'), ([["rank", 1]], '"rank"')):
+            with pytest.raises((TypeError, InvalidRequest), match=meant):
+                query(OPEN, order_by=order_by)
+
+
+@virtual_time
+async def test_an_order_by_numbers_that_are_stored_as_text_warns_unless_it_is_right():
+    async with client_of() as client:
+        for prefix in "abcde":
+            for key, price in enumerate(["12.5", "3.5"]):
+                await client.set(f"{prefix}/{key}", f'{{"price": "{price}", "zip": "1234{key}"}}')
+        await client.create_index("by_price", fields=["price:number"], prefix="d/")
+
+        def by(order_by, prefix):
+            return client.query({}, prefix=prefix, order_by=order_by)
+
+        for ask in (anext(by("price", "a/")), by("-price", "b/").first(), by("price", "c/").patch_first({"n": 1})):
+            with pytest.warns(UserWarning, match="stored as text in 'price', so in an order .* price:number"):
+                await ask
+        assert (await by("price", "d/").first()).key == b"d/1"
+        assert (await by(["price:number", "zip"], "e/").first()).key == b"e/1"
+        assert (await by("price:caseless", "e/").first()).key == b"e/0"

@@ -96,7 +96,8 @@ async def test_a_field_is_read_as_an_index_reads_it():
         await store(client, {"r/1": {"g": 1, "p": "10"}, "r/2": {"g": 1, "p": "9"}, "r/3": {"g": 1, "p": "11"}})
         query = partial(client.query, prefix="r/", order_by="p")
         begun = query(limit=1)
-        assert await keys_of(begun) == [b"r/1"]
+        with pytest.warns(UserWarning, match="numbers are stored as text"):
+            assert await keys_of(begun) == [b"r/1"]
         await client.create_index("by_p", prefix="r/", fields=["g", "p:number"])
         assert await keys_of(query()) == await keys_of(query({"g": 1})) == [b"r/2", b"r/1", b"r/3"]
         assert await keys_of(query(page_token=begun.next_page_token)) == [b"r/3", b"r/2"]

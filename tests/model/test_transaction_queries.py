@@ -410,8 +410,8 @@ async def test_a_frozen_cluster_compares_queries_and_refuses_the_writes():
     [
         lambda it: it.query({"room": ATTIC}).first(),
         lambda it: it.query({"room": ATTIC}).count(),
-        lambda it: it.query({"room": ATTIC}).delete(),
-        lambda it: it.query({"room": ATTIC}).patch({"end": 1}),
+        lambda it: it.query({"room": ATTIC}).patch({"end": 1}, dry_run=True),
+        lambda it: it.delete_range(prefix="", dry_run=True),
         lambda it: it.query({"room": ATTIC}).aggregate({"n": {"$count": {}}}),
         lambda it: it.find("by_code", "x").exists(),
         lambda it: it.count_matches("by_code", "x"),
@@ -424,6 +424,24 @@ async def test_any_other_query_in_a_function_gets_a_warning(ask):
     async with bookings_in() as bookings:
         with pytest.warns(UserWarning, match=r"no part of the transaction .* txn\.query"):
             await bookings.transaction(lambda _: ask(bookings))
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda it: it.query({"room": ATTIC}).delete(),
+        lambda it: it.query({"room": ATTIC}).patch({"end": 1}),
+        lambda it: it.query({"room": ATTIC}).patch_first({"end": 1}),
+        lambda it: it.client.query({}, allow_scan=True).patch_first({"end": 1}),
+        lambda it: it.client.patch_matches({}, {"end": 1}, allow_scan=True),
+        lambda it: it.delete_range(prefix=""),
+    ],
+)
+@virtual_time
+async def test_a_write_by_a_query_in_a_function_is_said_to_be_repeated(write):
+    async with bookings_in() as bookings:
+        with pytest.warns(UserWarning, match="writes outside of the transaction .* writes again"):
+            await bookings.transaction(lambda _: write(bookings))
 
 
 @virtual_time

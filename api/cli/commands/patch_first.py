@@ -4,6 +4,7 @@ from typing import Annotated
 
 from ..declarations import Commands, argument, option
 from ..errors import CommandFailed, ExitCode
+from ..index_hints import warnings_as_notes
 from ..options import ClientOptions
 from ..parsers import RecordCommand
 from ..views.records import record_view
@@ -37,7 +38,7 @@ def patch_first(
     See `patch` for the changes. The exit code is 3 if no record matches.
     """
     merge = merge_of(fields, edits)
-    with options.connect() as client:
+    with options.connect() as client, warnings_as_notes():
         record = client.query(wanted, order_by=order_by, **selected.arguments()).patch_first(merge, **edits.arguments())
     if record is None:
         raise CommandFailed("no record matches", ExitCode.NOT_FOUND)

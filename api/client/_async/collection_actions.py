@@ -46,7 +46,7 @@ class AsyncModelActions:
 
     def anew(self, **changed: Any) -> "AsyncQuery[Any]":
         """The same query from its beginning."""
-        query: AsyncQuery[Any] = self._collection.query(self._filter, **self._arguments, **{**self._options, **changed})
+        query: AsyncQuery[Any] = self._collection.query(self._filter, **{**self._arguments, **self._options, **changed})
         return query
 
     @property

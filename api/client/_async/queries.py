@@ -6,9 +6,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 
 from ..._internal.arguments import Duration
-from ..._internal.filters.parsing import parse_filter
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
+from .._core.hints import acting_on_matches
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
 from ..results import QueryExplanation, Record
 from .iterators import AsyncResults, Item
@@ -22,12 +22,15 @@ if TYPE_CHECKING:
 Send: TypeAlias = Callable[[QueryRequest, Callable[..., Any]], Awaitable[Any]]
 """Sends a request, and returns what a function makes of the response."""
 
+OnOrdered: TypeAlias = Callable[[bytes, Sequence[str], Sequence[Any]], Awaitable[None]]
+"""Gets the prefix, the order and the matches of a page, and may warn."""
+
 
 class AsyncQuery(AsyncResults[Item]):
     """An iterator over the records that match a filter. Its methods ask the cluster anew, and leave it where it is."""
 
-    _anew: "Callable[[], AsyncQuery[Any]] | None" = None
-    """Makes the same query again. A collection sets it, because it keeps state while it checks the results."""
+    _anew: "Callable[..., AsyncQuery[Any]] | None" = None
+    """Makes the same query again, but for some arguments. A collection sets it, as it checks its results with state."""
 
     def __init__(
         self,
@@ -37,31 +40,43 @@ class AsyncQuery(AsyncResults[Item]):
         send: Send,
         actions: AsyncActions,
         on_long_count: Callable[[], None],
+        on_ordered: OnOrdered,
     ) -> None:
         super().__init__(pages, partial(fetch_page, send, pages))
         self._convert = lambda match: match.record
         self._query_pages = pages
         self._request = QueryRequest()
         self._request.CopyFrom(pages.request)  # `copy` would serialize it
+        self._selects_all = self._request.criteria.filter in ("", "{}")
+        """Then no index could narrow a count, so that needs no `allow_scan`. A collection knows it better."""
         self._page_token = page_token
         self._send = send
         self._actions = actions
         self._on_long_count = on_long_count
+        self._on_ordered = on_ordered
+        if self._request.order_by:
+            self._after_each_page(partial(check_order, on_ordered, self._request))
         self._count: Callable[[], Awaitable[int]] | None = None
         """A collection sets it if the nodes can't count alone."""
         pages.begin(page_token)
 
     async def first(self) -> Item | None:
         """Returns the result with which the query begins, or None. It fetches only that."""
-        results = self._restarted() if self._anew is None else self._anew()
-        results._query_pages.begin_with_one()
-        async for first in results:
-            return first
-        return None
+        results = self._restarted(copy(self._request)) if self._anew is None else self._anew()
+        return await results._only_first()
 
     async def exists(self) -> bool:
         """Returns whether the query has a `first` result."""
-        return await self.first() is not None
+        if not self._selects_all or self._page_token:
+            return await self.first() is not None
+        if self._anew is None:  # any record will do, and a sort of all has a limit
+            request = copy(self._request)
+            request.ClearField("order_by")
+            request.criteria.allow_scan = True
+            results = self._restarted(request)
+        else:
+            results = self._anew(order_by=None, allow_scan=True)
+        return await results._only_first() is not None
 
     async def count(self) -> int:
         """Returns the number of all records that match, whatever the order, limit, offset and page token.
@@ -71,8 +86,7 @@ class AsyncQuery(AsyncResults[Item]):
         if self._count is not None:
             return await self._count()
         request = QueryRequest(criteria=self._request.criteria, consistency=self._request.consistency, count_only=True)
-        if self._request.order_by and parse_filter(request.criteria.filter or "{}").is_empty:
-            request.criteria.allow_scan = True  # as for the sort, so that a query with a page also has a total
+        request.criteria.allow_scan |= self._selects_all
         count = 0
         while True:
             page: QueryResponse = await self._send(request, lambda response, _matches=(): response)
@@ -92,9 +106,10 @@ class AsyncQuery(AsyncResults[Item]):
         """
         self._check_has_filter("delete")
         self._refuse("delete() removes all matches", self._order_and_window())
-        deleted = await self._actions.delete()
-        if not deleted:
-            await self._end()
+        with acting_on_matches(writes=True):
+            deleted = await self._actions.delete()
+            if not deleted:
+                await self._end()
         return deleted
 
     async def patch(self, changes: Fields | None = None, /, **options: Unpack[QueryPatchOptions]) -> int:
@@ -110,7 +125,8 @@ class AsyncQuery(AsyncResults[Item]):
         check_names("patch", options, QueryPatchOptions.__optional_keys__)
         self._check_has_filter("patch")
         self._refuse("patch() changes all matches", self._order_and_window())
-        return await self._actions.patch(changes, options)
+        with acting_on_matches(writes=not options.get("dry_run")):
+            return await self._actions.patch(changes, options)
 
     async def patch_first(self, changes: Fields | None = None, /, **options: Unpack[PatchFirstOptions]) -> Item | None:
         """Patches the first match in one atomic step, and returns it as it is then. Returns None if nothing matches.
@@ -128,7 +144,8 @@ class AsyncQuery(AsyncResults[Item]):
         unheeded = {"order_by": False, "limit": False, "limit of 0": self._query_pages.limit == 0}
         unheeded["fields"] = bool(self._request.fields)
         self._refuse("patch_first() changes and returns the first match", self._order_and_window() | unheeded)
-        return cast("Item | None", await self._actions.patch_first(self._request.order_by, changes, options))
+        with acting_on_matches(writes=True):
+            return cast("Item | None", await self._actions.patch_first(self._request.order_by, changes, options))
 
     async def aggregate(
         self,
@@ -161,18 +178,23 @@ class AsyncQuery(AsyncResults[Item]):
         convert = self._convert
         assert convert is not None, "the items of its pages are matches"
         self._converted(lambda match: None if convert(match) is None else match.record)
+        return cast("Record | None", await self._only_first())
+
+    async def _only_first(self) -> Item | None:
+        """It uses up a new query."""
         self._query_pages.begin_with_one()
         async for first in self:
-            return cast("Record", first)
+            return first
         return None
 
-    def _restarted(self) -> "AsyncQuery[Item]":
+    def _restarted(self, request: QueryRequest) -> "AsyncQuery[Item]":
         results: AsyncQuery[Item] = AsyncQuery(
-            pages=self._query_pages.restarted(copy(self._request)),
+            pages=self._query_pages.restarted(request),
             page_token=self._page_token,
             send=self._send,
             actions=self._actions,
             on_long_count=self._on_long_count,
+            on_ordered=self._on_ordered,
         )
         results._convert = self._convert
         results._explain_none = self._explain_none
@@ -203,7 +225,10 @@ class AsyncQuery(AsyncResults[Item]):
         return self
 
     def _sent_through(self, wrapper: Callable[..., Awaitable[Any]]) -> None:
-        """From now on calls `wrapper` with the function that sends, and with its arguments. Collections use it."""
+        """From now on calls `wrapper` with the function that sends, and with its arguments. Collections use it.
+
+        Their models choose the conversions of an order, so `on_ordered` is no longer called.
+        """
         self._send = partial(wrapper, self._send)
         self._fetch = partial(fetch_page, self._send, self._query_pages)
 
@@ -212,6 +237,11 @@ def check_names(method: str, options: Mapping[str, object], known: frozenset[str
     """An option that selects records would replace that of the query."""
     if unknown := options.keys() - known:
         raise TypeError(f"{method}() of a query has no option {min(unknown)!r}; it has {', '.join(sorted(known))}")
+
+
+async def check_order(on_ordered: OnOrdered, request: QueryRequest, page: list[Any]) -> None:
+    if page:
+        await on_ordered(request.criteria.prefix, request.order_by, page)
 
 
 async def fetch_page(send: Send, pages: "QueryPages") -> list[Any] | None:

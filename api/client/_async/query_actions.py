@@ -71,6 +71,7 @@ class AsyncStoredActions:
         Patch(b"", changes, **edits)._fill_edits(request.edits)
         timeout = timeout_in(options, self._timeout_s)
         call = self._client._core.patch_first(request, options.get("request_id"), options.get("anchor"), timeout)
+        await self._client._explain_order(self._criteria.prefix, order_by)  # after the write, a warning could hide it
         record = await self._client._run(call)
         if record is None or self._decoded is None:
             return record

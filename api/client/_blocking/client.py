@@ -778,6 +778,7 @@ class Client:
             pages=pages,
             page_token=page_token,
             on_long_count=self._warn_of_moving_records,
+            on_ordered=self._explain_order,
             actions=StoredActions(client=self, criteria=request.criteria, timeout_s=timeout_s),
             send=lambda sent, accept: self._run(self._core.query(sent, timeout_s, accept)),
         )
@@ -897,6 +898,28 @@ class Client:
         compared = sorted(compared_with_numbers(parse_filter(filter).root))
         if paths := [each for each in compared if self._suspicions.take("numeric text", (prefix, each))]:
             warn_of_compared_texts(paths, self._sample(prefix))
+
+    def _explain_order(self, prefix: bytes, order_by: Sequence[str], matches: Sequence[Any] = ()) -> None:
+        """Warns of an order by numbers that are stored as text. `matches` without any spare it the requests."""
+        from .._core.hints import PROBE_TIMEOUT_S
+        from .._core.numeric_texts import SAMPLE_RECORDS, numeric_texts_at, unconverted_path, warn_of_text_order
+
+        for field in order_by:
+            if not self._suspicions.take("text order", (prefix, field)):
+                continue
+            with suppress(RingholdError):  # no query fails for a warning
+                if (path := unconverted_path(field)) is None:
+                    continue
+                # Records without the field are at one end.
+                values = [it.record.value for it in (*matches[:SAMPLE_RECORDS], *matches[-1:])]
+                if matches and not numeric_texts_at(path, values):
+                    continue
+                if not numeric_texts_at(path, values := values + self._sample(prefix)):
+                    continue
+                listed = self._run(self._core.bulk_read(ListDefinitionsRequest(), PROBE_TIMEOUT_S))
+                covering = [it.definition for it in listed.indexes if prefix.startswith(it.definition.prefix)]
+                if not any(it.startswith(f"{path}:number") for each in covering for it in each.fields):
+                    warn_of_text_order(path, values)  # an order reads a field as its index does
 
     def _sample(self, prefix: bytes) -> list[bytes]:
         """The values of some records, for a warning."""

@@ -47,7 +47,7 @@ class ModelActions:
 
     def anew(self, **changed: Any) -> "Query[Any]":
         """The same query from its beginning."""
-        query: Query[Any] = self._collection.query(self._filter, **self._arguments, **{**self._options, **changed})
+        query: Query[Any] = self._collection.query(self._filter, **{**self._arguments, **self._options, **changed})
         return query
 
     @property

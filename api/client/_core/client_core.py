@@ -64,10 +64,13 @@ if TYPE_CHECKING:
 SELECTING_REQUESTS = (
     kv_pb2.ScanRequest,
     kv_pb2.GetByIndexRequest,
-    kv_pb2.DeleteRangeRequest,
-    kv_pb2.DeleteMatchesRequest,
     queries_pb2.QueryRequest,
     queries_pb2.AggregateRequest,
+)
+
+CHANGING_REQUESTS = (
+    kv_pb2.DeleteRangeRequest,
+    kv_pb2.DeleteMatchesRequest,
     queries_pb2.PatchMatchesRequest,
     queries_pb2.DeleteByCriteriaRequest,
 )
@@ -239,6 +242,8 @@ class ClientCore:
         """A request that involves many nodes, and can be repeated."""
         if isinstance(request, SELECTING_REQUESTS):
             warn_if_in_transaction()
+        elif isinstance(request, CHANGING_REQUESTS):
+            warn_if_in_transaction(writes=not getattr(request, "dry_run", False))
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         kind = SegmentCall if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment") else ReadCall
         call = kind(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)

@@ -25,6 +25,11 @@ UNPROTECTED = (
     "changed: use txn.query(...), or make the query before the transaction and read its keys with txn.get"
 )
 
+WRITES_OUTSIDE = (
+    "this call writes outside of the transaction whose function makes it, so it writes again each time the function "
+    "is rerun, and is not undone if that fails: write the results of txn.query(...) with txn.patch or txn.delete"
+)
+
 Suspicion: TypeAlias = Literal[
     "condition",
     "dotted name",
@@ -33,6 +38,7 @@ Suspicion: TypeAlias = Literal[
     "key type",
     "numeric text",
     "ordered text",
+    "text order",
     "unique index",
 ]
 
@@ -171,7 +177,15 @@ def running(run: Run | None) -> Iterator[None]:
         _RUNNING.reset(token)
 
 
-def warn_if_in_transaction() -> None:
+def warn_if_in_transaction(*, writes: bool = False) -> None:
     """A task that a function has created keeps its context after the run."""
     if (run := _RUNNING.get()) is not None and not run.has_ended:
-        warn_program(UNPROTECTED)
+        warn_program(WRITES_OUTSIDE if writes else UNPROTECTED)
+
+
+@contextmanager
+def acting_on_matches(*, writes: bool) -> Iterator[None]:
+    """One warning for the whole action, in place of those for the queries that it begins with."""
+    warn_if_in_transaction(writes=writes)
+    with running(None):
+        yield

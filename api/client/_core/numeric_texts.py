@@ -1,4 +1,4 @@
-"""Warns of numbers that are stored as text, such as money, where a filter or a measure takes them for mere texts."""
+"""Warns of numbers that are stored as text, such as money, where a filter, an order or a measure sees mere texts."""
 
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from ..._internal.filters.conditions import And, Compare, Condition, OneOf, Or
 from ..._internal.filters.documents import FieldReader
+from ..._internal.indexes.index_fields import IndexField
 from ..._internal.values.paths import Path, names_of, values_at
 from .hints import is_numeric_text, warn_program
 
@@ -54,12 +55,29 @@ def ordered_texts(named: "NamedAggregation", aggregate: "Aggregate") -> Iterator
 
 
 def warn_of_ordered_texts(path: str, result: str, sample: Sequence[bytes]) -> None:
-    """Digits of one length, such as postcodes, have the same order either way."""
+    _warn_of_order(path, [result, *numeric_texts_at(path, sample)], "for $min and $max")
+
+
+def warn_of_text_order(path: str, sample: Sequence[bytes]) -> None:
+    _warn_of_order(path, numeric_texts_at(path, sample), "in an order")
+
+
+def unconverted_path(order_field: str) -> str | None:
+    """None if the field says how its values are read. Raises InvalidRequest."""
+    field = IndexField.parse(order_field[1:] if order_field.startswith(("-", "+")) else order_field)
+    return field.path if field.conversion is None else None
+
+
+def numeric_texts_at(path: str, sample: Sequence[bytes]) -> list[str]:
     names = names_of(path)
     documents = filter(None, map(FieldReader([names]).read_at_once, sample))
-    texts = [result, *(value for each in documents for value in values_at(each, names) if is_numeric_text(value))]
-    if not all(each.isdigit() and len(each) == len(result) for each in texts):
+    return [value for each in documents for value in values_at(each, names) if is_numeric_text(value)]
+
+
+def _warn_of_order(path: str, texts: Sequence[str], where: str) -> None:
+    """Digits of one length, such as postcodes, have the same order either way."""
+    if not all(each.isdigit() and len(each) == len(texts[0]) for each in texts):
         warn_program(
-            f'numbers are stored as text in {path!r}, so for $min and $max "9.50" is greater than "19.90": '
+            f'numbers are stored as text in {path!r}, so {where} "9.50" is greater than "19.90": '
             f"write {path}:number, or {path}:caseless for the order of texts"
         )

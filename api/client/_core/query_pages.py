@@ -40,6 +40,11 @@ def order_fields(order_by: OrderBy | None) -> list[str]:
         return [] if order_by is None else [order_by]
     if not isinstance(order_by, list | tuple):
         raise wrong_type("order_by", 'a field like "-created", or a list of them', order_by)
+    for each in (order_by, *order_by):
+        match cast("object", each):
+            case [str(name), int(direction)]:  # as in PyMongo
+                meant = f'a field like "{"-" if direction < 0 else ""}{name[:100]}"'
+                raise wrong_type("a field in order_by", f"{meant}, with its direction as a sign", each)
     return [check_str("a field in order_by", each) for each in order_by]
 
 
