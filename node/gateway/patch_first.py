@@ -203,8 +203,8 @@ class FirstPatches:
             query = QueryRequest(criteria=call.request.criteria, order_by=call.request.order_by, limit=limit)
             if (page := await self._page_with_matches(call, query)).records:
                 return [Candidate(each.key, each.version) for each in page.records]
-            # One page reads each partition at one moment. Between two, a record can move behind the position.
-            if not query.page_token or not await self._has_match(call):
+            # A read sees each partition at one moment. Between two, a record can move behind the position.
+            if not (query.page_token or page.inexact) or not await self._has_match(call):
                 return []
 
     async def _has_match(self, call: FirstCall) -> bool:

@@ -278,6 +278,29 @@ async def test_a_job_that_moves_behind_the_pages_of_the_query_is_found():
 
 
 @virtual_time
+async def test_a_job_that_moves_within_a_page_that_skips_hidden_keys_is_found():
+    ann = Permissions("ann", dict.fromkeys(Right, (b"",)) | {Right.READ: (b"m",)})
+    async with cluster(1) as made:
+        node = await with_jobs(made, {})
+        coverage, reads = node.gateway._coverage, []
+        coverage.limits = replace(coverage.limits, page_examined_max=2)
+        await store(node, {b"m{one}%d" % rank: rank for rank in range(1, 30)}, n=1)
+        await store(node, {b"m{one}moving": 99})
+        gather = coverage.gather
+
+        async def moving(*arguments, **options):
+            reads.append(1)
+            if len(reads) == 5:
+                await store(node, {b"m{one}moving": 0})
+            return await gather(*arguments, **options)
+
+        coverage.gather = moving
+        request = adding()
+        request.criteria.prefix = b"m"
+        assert [await take(node, request, ann) for _ in range(2)] == [b"m{one}moving", b""]
+
+
+@virtual_time
 async def test_a_wrong_request_changes_nothing():
     async with cluster(1) as made:
         node = await with_jobs(made)

@@ -130,8 +130,7 @@ class AsyncModelActions:
             results = self.anew(**reading)
             if (found := await results._first_as_stored()) is not None:
                 return found
-            # One page reads each partition at one moment. Between two, a record can move behind the position.
-            if results._query_pages.requests == 1 or not await self._has_match(reading):
+            if results._query_pages.is_one_read or not await self._has_match(reading):
                 return None
             if now_s() >= deadline:
                 raise error_for(Reason.TIMED_OUT, "the matches keep moving in their index; nothing was changed")

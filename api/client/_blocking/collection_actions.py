@@ -129,8 +129,7 @@ class ModelActions:
             results = self.anew(**reading)
             if (found := results._first_as_stored()) is not None:
                 return found
-            # One page reads each partition at one moment. Between two, a record can move behind the position.
-            if results._query_pages.requests == 1 or not self._has_match(reading):
+            if results._query_pages.is_one_read or not self._has_match(reading):
                 return None
             if now_s() >= deadline:
                 raise error_for(Reason.TIMED_OUT, "the matches keep moving in their index; nothing was changed")

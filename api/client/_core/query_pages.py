@@ -64,8 +64,9 @@ class QueryPages(Pages):
 
     _is_start_exact = True
     _asks_for_one = False
-    requests = 0
-    """The number of pages that it has asked for."""
+    _is_first_response = True
+    is_one_read = True
+    """Whether it has seen each partition at one moment, so that no record can have moved behind its position."""
 
     def __init__(self, *, query: queries_pb2.QueryRequest, offset: int = 0, **options: Any) -> None:
         if not 0 <= check_int("offset", offset) <= OFFSET_MAX:
@@ -109,7 +110,6 @@ class QueryPages(Pages):
         """The nodes skip the offset, unless only the client knows which records match."""
         if (request := super().next_request()) is None:
             return None
-        self.requests += 1
         request.offset = self._skip if self.keeps is None else 0
         if self._skip and self.keeps is not None:
             request.limit = self._page_size
@@ -153,6 +153,8 @@ class QueryPages(Pages):
                 raise error_for(Reason.FEATURE_NOT_ENABLED, message, {"needed_level": str(SORT_LEVEL)})
             self._skip = 0
         items = super()._items_in(page, merged)
+        self.is_one_read &= self._is_first_response and not page.inexact
+        self._is_first_response = False
         # The token of the first page lacks the index. A position in it would be read in another one, if that is new.
         self._query.page_token = self._query.page_token or page.first_page_token
         self._first_page_token = page.first_page_token

@@ -221,6 +221,8 @@ class QueryPages:
             if sort is None or error.reason != Reason.INDEX_NEEDED:
                 raise
             raise sort.with_remedy(error) from None
+        # It does not say whether the page has taken several reads, which would tell of the hidden keys.
+        found.is_inexact = selection.hides_keys and can_move(plan.spec)
         describe(response, found, plan, call.asking.topology, call.checksum)
         if cursor.skip:
             response.skipped = cursor.skip - skip
