@@ -42,6 +42,10 @@ def test_the_index_that_an_error_names_serves_the_query(shared_one, capsys, monk
         for refused in ((*newest, "--delete", "--yes"), (*query, "--yes"), ("query", "--delete"), (*query, "--delete")):
             assert run(*refused)[0]
         assert run(*query, "--dry-run")[0] == 2
+        assert [run("query", "{}", "--prefix", "song/", *it)[0] for it in (["--count"], ["--delete", "--dry-run"])] == [
+            0,
+            2,
+        ]
         assert lines(*query, "--delete", "--dry-run", "--yes") == [{"count": 4}]
         _, shown, note = run("query", '{"genre": "x", "fee": {"$gt": 1}}', "--prefix", "song/", "--delete", "--yes")
         assert shown == "deleted no records\n"

@@ -123,6 +123,8 @@ def query_records(
             fields=shown.fields or None,
             consistency=consistency_of(stale),
         )
+        if deleting.delete and (deleting.dry_run or not deleting.yes):
+            results.first()  # it is refused where the delete would be, but a count of all needs no --allow-scan
         if deleting.dry_run:
             matches = results.count()
             options.show(number_view(matches, f"would delete {count_text(matches, 'record')}", {"count": matches}))
