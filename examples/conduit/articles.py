@@ -125,7 +125,7 @@ async def popular_tags(db: Db) -> Json:
 @router.post("/articles", status_code=201)
 async def publish(db: Db, me: Me, article: Annotated[NewArticle, Body(embed=True)]) -> Json:
     key = uuid4()
-    fields = article.model_dump() | {"tags": sorted(set(article.tags))}
+    fields: Json = {**article.model_dump(), "tags": sorted(set(article.tags))}
     new = Article(id=key, slug=slug_of(article.title, key), author=me.id, **fields)
     await db.articles.set(key, new)
     return await shown(db, new, me)
