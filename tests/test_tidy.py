@@ -68,7 +68,7 @@ POSITIONAL_CONSTRUCTORS = {
     "api/client/_core/calls.py: Call",
     "api/client/_core/calls.py: MutationCall",
     "api/client/_core/calls.py: ReadCall",
-    "api/client/_core/model_indexes.py: Index",  # a dataclass that takes any number of fields
+    "api/client/_models/model_indexes.py: Index",  # a dataclass that takes any number of fields
     "api/client/_core/retry_state.py: MutationRetryState",
     "integrations/langgraph/saver.py: RingholdSaver",
     "integrations/langgraph/store.py: RingholdStore",
@@ -153,7 +153,7 @@ CALLBACKS = (
     "_blocking/transactions.py",
     "_async/migrations.py",
     "_blocking/migrations.py",
-    "_core/model_checks.py",
+    "_models/model_checks.py",
     "integrations/celery/backend.py",
 )
 """These call a function of the program. Its exception becomes the cause of the error of a call or a chord, or the

@@ -150,10 +150,10 @@ if TYPE_CHECKING:
     from ._blocking.collection import Collection
     from ._blocking.transaction_queries import TransactionQuery
     from ._blocking.transactions import TransactionScope
-    from ._core.model_checks import RecordProblem
-    from ._core.model_indexes import Index
-    from ._core.model_migrations import MigrationProgress
-    from ._core.models import ModelMismatch
+    from ._models.model_checks import RecordProblem
+    from ._models.model_indexes import Index
+    from ._models.model_migrations import MigrationProgress
+    from ._models.models import ModelMismatch
     from .deprecated import *  # noqa: F403
 else:
 
@@ -168,10 +168,10 @@ else:
         from ._blocking.collection import Collection
         from ._blocking.transaction_queries import TransactionQuery
         from ._blocking.transactions import TransactionScope
-        from ._core.model_checks import RecordProblem
-        from ._core.model_indexes import Index
-        from ._core.model_migrations import MigrationProgress
-        from ._core.models import ModelMismatch
+        from ._models.model_checks import RecordProblem
+        from ._models.model_indexes import Index
+        from ._models.model_migrations import MigrationProgress
+        from ._models.models import ModelMismatch
 
         kinds = (
             *(AsyncCollection, Collection, Index, MigrationProgress, ModelMismatch, RecordProblem),

@@ -44,8 +44,8 @@ from .results import Change, Match, MutationResult, NodeStatus, Resolution
 if TYPE_CHECKING:  # for `import *` in the modules that had these names
     from ._core.cluster_operations import ClusterOperation as Order
     from ._core.cluster_operations import RecommissionNode as KeepNode
-    from ._core.model_indexes import RecordPage
     from ._core.retry_groups import OperationResult as Outcome
+    from ._models.model_indexes import RecordPage
     from .results import ClusterTopology as Topology
     from .results import RequestOutcome as Fate
 

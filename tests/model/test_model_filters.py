@@ -18,9 +18,9 @@ from support.virtual_time import virtual_time
 
 from ringhold import Index, InvalidRequest, ModelMismatch
 from ringhold.api._internal.filters.parsing import parse_filter
-from ringhold.api.client._core.model_filters import stored_filter
-from ringhold.api.client._core.model_selections import PlannedSelection
-from ringhold.api.client._core.model_shards import keys_of
+from ringhold.api.client._models.model_filters import stored_filter
+from ringhold.api.client._models.model_selections import PlannedSelection
+from ringhold.api.client._models.model_shards import keys_of
 
 NAIVE = datetime.fromisoformat("2026-01-01T00:00")
 

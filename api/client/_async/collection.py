@@ -38,20 +38,22 @@ from ...errors import (
 from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE, DeleteMatchesRequest
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
-from .._core.clock_gaps import warn_of_bound, warn_of_skipped
 from .._core.declared_indexes import DeclaredIndex
 from .._core.earlier_nodes import EDITS_LEVEL
 from .._core.hints import values_in, warn_program
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
-from .._core.model_checks import RecordProblem, SelectedEntries, has_several_entries
-from .._core.model_computed import indexes_with_computed
-from .._core.model_descriptors import descriptor_at
-from .._core.model_indexes import ModelIndex, ModelSelection
-from .._core.model_keys import bound_text, warn_of_text_order
-from .._core.model_loading import load_model
-from .._core.model_migrations import Migration, MigrationFunction, MigrationProgress
-from .._core.model_operands import warn_of_entries
-from .._core.model_options import (
+from .._core.query_pages import criteria_of, query_request
+from .._core.value_codecs import Codec, Model, decoded_results
+from .._models.clock_gaps import warn_of_bound, warn_of_skipped
+from .._models.model_checks import RecordProblem, SelectedEntries, has_several_entries
+from .._models.model_computed import indexes_with_computed
+from .._models.model_descriptors import descriptor_at
+from .._models.model_indexes import ModelIndex, ModelSelection
+from .._models.model_keys import bound_text, warn_of_text_order
+from .._models.model_loading import load_model
+from .._models.model_migrations import Migration, MigrationFunction, MigrationProgress
+from .._models.model_operands import warn_of_entries
+from .._models.model_options import (
     ModelMatchOptions,
     ModelPatchOptions,
     ModelQueryOptions,
@@ -61,15 +63,13 @@ from .._core.model_options import (
     check_on_mismatch,
     check_options,
 )
-from .._core.model_orders import ModelOrder
-from .._core.model_patches import ModelPatch, PreparedPatch
-from .._core.model_selections import ModelFilter, PlannedSelection
-from .._core.model_shards import ShardedKeys, ShardValue, keys_of
-from .._core.model_times import ordering_times, selection_test, warn_of_order
-from .._core.model_writes import ModelWriter, OnLoss
-from .._core.models import ModelMismatch, check_is_object, is_model
-from .._core.query_pages import criteria_of, query_request
-from .._core.value_codecs import Codec, Model, decoded_results
+from .._models.model_orders import ModelOrder
+from .._models.model_patches import ModelPatch, PreparedPatch
+from .._models.model_selections import ModelFilter, PlannedSelection
+from .._models.model_shards import ShardedKeys, ShardValue, keys_of
+from .._models.model_times import ordering_times, selection_test, warn_of_order
+from .._models.model_writes import ModelWriter, OnLoss
+from .._models.models import ModelMismatch, check_is_object, is_model
 from .._transport.channels import now_s
 from ..operations import (
     AnyKey,
@@ -923,7 +923,7 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
 
         The model gives each field its conversion and its default. In `group_by`, a time can be like "created:month".
         """
-        from .._core.model_aggregates import ModelAggregation, has_equal_groups
+        from .._models.model_aggregates import ModelAggregation, has_equal_groups
         from .aggregates import aggregate_in_client, fetch_aggregate
 
         asked = ModelAggregation(model=self.model, measures=measures, group_by=group_by, skip_invalid=skip_invalid)

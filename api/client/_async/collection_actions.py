@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, cast
 from ..._internal.arguments import to_ttl_ms
 from ...errors import ConditionNotMet, InvalidRequest, Reason, error_for
 from .._core.conflicts import conflict_pauses
-from .._core.model_patches import ModelPatch
-from .._core.model_selections import PlannedSelection
+from .._models.model_patches import ModelPatch
+from .._models.model_selections import PlannedSelection
 from .._transport.channels import now_s
 from ..results import Record
 from .collection_matches import check_readings

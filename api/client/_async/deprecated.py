@@ -4,7 +4,7 @@ from typing import Any
 
 from ..._internal.arguments import NoDefault, check_int
 from ..._internal.deprecated import PAGING, add_keywords, add_method, add_methods
-from .._core.model_indexes import RecordPage
+from .._models.model_indexes import RecordPage
 
 
 async def page(

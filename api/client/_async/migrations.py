@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 from ..._internal.arguments import Duration, check_seconds, to_bytes
 from ...errors import ConditionNotMet, Reason, RingholdError, format_key
 from .._core.conflicts import conflict_pauses
-from .._core.model_checks import RecordProblem
-from .._core.model_migrations import Migration, Move, batches_of
-from .._core.models import ModelMismatch
+from .._models.model_checks import RecordProblem
+from .._models.model_migrations import Migration, Move, batches_of
+from .._models.models import ModelMismatch
 from .._transport.channels import now_s
 from ..operations import Set
 from ..results import Record

@@ -59,7 +59,7 @@ from .watch import AsyncWatch
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
-    from .._core.model_writes import OnLoss
+    from .._models.model_writes import OnLoss
     from .client import AsyncClient
     from .collection import AsyncCollection
     from .query_actions import AsyncStoredActions

@@ -129,7 +129,7 @@ if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
     from .._core.hints import Suspicions
-    from .._core.model_writes import OnLoss
+    from .._models.model_writes import OnLoss
     from .collection import Collection
     from .transactions import TransactionScope
     from .turns import Turn, Turns

@@ -22,16 +22,16 @@ from ...errors import (
     format_key,
 )
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
-from .._core.clock_gaps import has_gaps
 from .._core.declared_indexes import DeclaredIndex, IndexListing, is_understood
 from .._core.hints import warn_program
-from .._core.model_checks import MissedRecords, RecordChecker, misplacement
-from .._core.model_declarations import indexes_of_model
-from .._core.model_indexes import ModelIndex
-from .._core.model_selections import PlannedSelection, indexed_fields
-from .._core.model_shards import CollectionKeys, ShardedKeys
-from .._core.model_times import ZonedField, ordering_times
-from .._core.models import ModelMismatch, suggestion
+from .._models.clock_gaps import has_gaps
+from .._models.model_checks import MissedRecords, RecordChecker, misplacement
+from .._models.model_declarations import indexes_of_model
+from .._models.model_indexes import ModelIndex
+from .._models.model_selections import PlannedSelection, indexed_fields
+from .._models.model_shards import CollectionKeys, ShardedKeys
+from .._models.model_times import ZonedField, ordering_times
+from .._models.models import ModelMismatch, suggestion
 from .._transport.channels import now_s
 from .probes import warn_of_missing_unique, warn_of_other_keys
 from .queries import Send

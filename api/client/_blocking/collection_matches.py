@@ -16,9 +16,9 @@ from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest,
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.hints import MOVING_RECORDS, warn_program
-from .._core.model_filters import text_of
-from .._core.model_indexes import ModelIndex
-from .._core.model_selections import ModelFilter, joined
+from .._models.model_filters import text_of
+from .._models.model_indexes import ModelIndex
+from .._models.model_selections import ModelFilter, joined
 from ..operations import Between, Consistency, StartsWith
 from ..results import Match, Record, ValueCount
 from .iterators import Results
@@ -26,7 +26,7 @@ from .iterators import Results
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import NamedAggregation
     from ..._internal.aggregates.results import Aggregate
-    from .._core.model_aggregates import ModelAggregation
+    from .._models.model_aggregates import ModelAggregation
     from .client import Client
 
 Opened = TypeVar("Opened", bound=Results[Any])

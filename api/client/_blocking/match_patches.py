@@ -12,7 +12,7 @@ from ..._internal.wire.status import from_operation_error
 from ...errors import AccessDenied, ConditionNotMet, InvalidRequest, Reason, RingholdError, error_for
 from ...proto.ringhold.v1.queries_pb2 import LeftRecord, PatchMatchesRequest, PatchMatchesResponse
 from .._core.match_patches import PatchRun
-from .._core.models import ModelMismatch
+from .._models.models import ModelMismatch
 from ..operations import PatchMatchesOptions, Set
 from ..results import Record, RequestOutcome
 

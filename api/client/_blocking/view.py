@@ -60,7 +60,7 @@ from .watch import Watch
 if TYPE_CHECKING:
     from ..._internal.aggregates.notation import Measures
     from ..._internal.aggregates.results import Aggregate
-    from .._core.model_writes import OnLoss
+    from .._models.model_writes import OnLoss
     from .client import Client
     from .collection import Collection
     from .query_actions import StoredActions

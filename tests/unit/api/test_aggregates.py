@@ -21,7 +21,7 @@ from ringhold.api._internal.aggregates.aggregations import decode_aggregation
 from ringhold.api._internal.aggregates.notation import NamedAggregation, as_stored
 from ringhold.api._internal.aggregates.results import Report
 from ringhold.api._internal.slicing import finished
-from ringhold.api.client._core.model_aggregates import resolve_in_model
+from ringhold.api.client._models.model_aggregates import resolve_in_model
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
 
 BERLIN = "CET-1CEST,M3.5.0,M10.5.0/3"

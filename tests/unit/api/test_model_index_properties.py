@@ -27,8 +27,8 @@ from pydantic import (
 from ringhold import Index
 from ringhold.api._internal.indexes.index_derivation import Deriver
 from ringhold.api._internal.indexes.index_values import encode_index_value
-from ringhold.api.client._core.model_indexes import ModelIndex
-from ringhold.api.client._core.model_loading import load_model
+from ringhold.api.client._models.model_indexes import ModelIndex
+from ringhold.api.client._models.model_loading import load_model
 
 Size = IntEnum("Size", ["SMALL", "LARGE"])
 VALUES = {

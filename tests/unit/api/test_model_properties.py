@@ -14,10 +14,10 @@ from support.generated_models import KINDS, LIBRARIES, PLAIN_KINDS, FieldPlan, K
 
 from ringhold import ModelMismatch, Patch
 from ringhold.api._internal.documents.merge_patch import NotPatchable, Patcher, check_patch
-from ringhold.api.client._core.model_loading import load_model
-from ringhold.api.client._core.model_patches import ModelPatch
-from ringhold.api.client._core.model_writes import ModelWriter
-from ringhold.api.client._core.models import model_fields
+from ringhold.api.client._models.model_loading import load_model
+from ringhold.api.client._models.model_patches import ModelPatch
+from ringhold.api.client._models.model_writes import ModelWriter
+from ringhold.api.client._models.models import model_fields
 from ringhold.api.proto.ringhold.v1.kv_pb2 import PatchRequest
 
 UNKNOWN = b'"unknown":{"digits":1.10,"list":[null]}'

@@ -17,9 +17,9 @@ from pydantic import AfterValidator, AliasChoices, BaseModel, Field, PlainSerial
 from support.generated_models import REPEATED_HOUR, Card, Cash, Dog, Email, HighPoint, Pet, Point, Revealed, Twin
 
 from ringhold import InvalidRequest, ModelMismatch
-from ringhold.api.client._core.model_loading import load_model
-from ringhold.api.client._core.model_patches import ModelPatch
-from ringhold.api.client._core.model_writes import ModelWriter
+from ringhold.api.client._models.model_loading import load_model
+from ringhold.api.client._models.model_patches import ModelPatch
+from ringhold.api.client._models.model_writes import ModelWriter
 
 NOON = datetime(2026, 1, 31, 12, 0, 0, 5, tzinfo=UTC)
 Hashed = Annotated[str, AfterValidator(lambda text: f"#{text}")]

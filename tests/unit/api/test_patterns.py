@@ -13,7 +13,7 @@ from ringhold.api._internal.filters import patterns
 from ringhold.api._internal.filters.conditions import And, Prefix
 from ringhold.api._internal.filters.parsing import filter_text, parse_filter
 from ringhold.api._internal.slicing import finished
-from ringhold.api.client._core.model_selections import ModelFilter
+from ringhold.api.client._models.model_selections import ModelFilter
 
 
 def holds(condition, value):

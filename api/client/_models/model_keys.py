@@ -11,8 +11,8 @@ from uuid import UUID
 
 from ..._internal.arguments import Text, to_bytes, wrong_type
 from ...errors import InvalidRequest, Reason, format_key
+from .._core.hints import warn_program
 from ..operations import AnyKey
-from .hints import warn_program
 from .models import ModelMismatch
 
 READERS: Mapping[type, Callable[[bytes], Any]] = {

@@ -1,6 +1,6 @@
 """Reads the `__indexes__` of a model, and translates their fields and filters into those of stored records."""
 
-from .hints import warn_program
+from .._core.hints import warn_program
 from .model_computed import declared_computed, stored_computed
 from .model_descriptors import NotStored
 from .model_filters import earlier_filter, stored_filter

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from .hints import warn_program
+from .._core.hints import warn_program
 from .model_computed import StoredComputed, stored_computed
 from .model_objects import is_same
 from .models import (

@@ -13,15 +13,15 @@ from typing import Any
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_fields import IndexField
 from ...errors import InvalidRequest, Reason, format_key
+from .._core.hints import warn_program
+from .._core.query_pages import order_fields
 from ..operations import OrderBy
-from .hints import warn_program
 from .model_conditions import comparable, is_nan, shown_at
 from .model_descriptors import PATHS_CACHED_MAX, Default, FieldDescriptor, Written, descriptor_of
 from .model_filters import Translation
 from .model_indexes import CASELESS, is_number
 from .model_paths import with_substitutes
 from .models import ModelMismatch, path_choices
-from .query_pages import order_fields
 
 _ORDER_FIELD = re.compile(r"([-+]?)((?:[^:\\]|\\.)*)(.*)", re.DOTALL)
 

@@ -18,11 +18,11 @@ from ..._internal.indexes.index_definitions import FIELDS_MAX
 from ..._internal.indexes.index_fields import IndexField
 from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest, format_key
+from .._core.declared_indexes import DeclaredIndex
+from .._core.hints import warn_program
 from ..operations import AnyOf, Filter, OrderBy
 from ..results import Record
 from .clock_gaps import warn_of_bound
-from .declared_indexes import DeclaredIndex
-from .hints import warn_program
 from .model_conditions import (
     ORDERS,
     ObjectTests,

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.time_zones import TimeZone
-from .hints import warn_program
+from .._core.hints import warn_program
 
 DAYS_CACHED_MAX = 4_096
 

@@ -1,0 +1,267 @@
+"""Finds the records that a model can't load, and those that its indexes miss. See docs/guide/changing-models.md.
+
+An index has what is stored, and `get` shows what the model makes of that. No list says where the two differ: the
+values of the loaded object are looked up among the entries that the cluster derives from the record.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any
+
+from ..._internal.indexes.conversions import Conversion, convert_text
+from ..._internal.indexes.index_definitions import IndexDefinition
+from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
+from ..._internal.indexes.index_values import encode_index_value, large_floats, printed
+from ...errors import InvalidRequest, format_key
+from .._core.declared_indexes import DeclaredIndex, definition_of
+from .._core.hints import warn_program
+from ..results import Record
+from .clock_gaps import gap_at
+from .model_conditions import ObjectTests, decoded_filter
+from .model_descriptors import descriptor_at, is_naive
+from .model_indexes import REBUILD, ModelIndex, ModelIndexField
+from .model_loading import load_model, outdated_computed, written_json
+from .model_objects import values_at
+from .model_selections import LOAD_ERRORS, ModelFilter, indexed_fields, is_in_doubt
+from .model_shards import MOVE, CollectionKeys, ShardedKeys
+from .model_writes import has_json_form
+from .models import ModelMismatch
+
+OUTDATED = (
+    "the record lacks the value that the model shows, as with a default that is computed, or a validator. "
+    "Call migrate() of the collection, which stores it"
+)
+INDEXED_OTHERWISE = (
+    "the index does not read the record as the model does, as with a default, an earlier name or a number stored as "
+    f"text. At feature level 3, {REBUILD}"
+)
+WRITTEN_OTHERWISE = (
+    "the model does not write the value as it shows it, as with a serializer, an excluded field or a union. "
+    "Index a field that is stored as it is shown, or query for the stored value with Client.find"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class RecordProblem:
+    """What is wrong with the record `key`, which is without the prefix of its collection.
+
+    `field` is a dotted path, or empty if no single field is wrong. If `index` is a name, the record fits the model, but
+    this index does not find it by the value of the field.
+    """
+
+    key: bytes
+    field: str
+    message: str
+    index: str | None = None
+
+
+class RecordChecker:
+    """Checks records against the `keys` of a collection, its model and its `indexes`.
+
+    An index has the definition that is `existing` in the cluster, or else that of the model. In an `undeclared`
+    index, only the fields that the nodes may misread are checked: otherwise it serves no query that it would falsify.
+    """
+
+    def __init__(
+        self,
+        *,
+        keys: CollectionKeys,
+        indexes: Mapping[str, ModelIndex],
+        existing: Mapping[str, DeclaredIndex],
+        undeclared: Sequence[DeclaredIndex] = (),
+    ) -> None:
+        self._undeclared = [
+            (IndexDefinition.parse(it.name, it.prefix, it.fields, rules=it.rules), indexed_fields(keys.model, it))
+            for it in undeclared
+        ]
+        self._keys = keys
+        prefix = keys.indexed_prefix
+        self._indexes = indexes
+        self._definitions = {name: index.definition for name, index in indexes.items()}
+        for name, index in indexes.items():
+            found = existing.get(index.definition.name)
+            if found is not None and found.prefix == prefix and len(found.fields) == len(index.fields):
+                self._definitions[name] = definition_of(found)
+
+    def problems(self, record: Record) -> list[RecordProblem]:
+        """At most one for each index."""
+        key = record.key.removeprefix(self._keys.prefix)
+        try:
+            self._keys.own(record.key)
+            value = self._keys.loaded(record.key, record.value)
+        except ModelMismatch as error:
+            return [RecordProblem(key, error.field, str(error))]
+        except Exception as error:  # a validator of the program can fail in any way on a record that it does not expect
+            message = f"{self._keys.model.__name__} raises {error!r} for {format_key(record.key)}"
+            return [RecordProblem(key, "", message)]
+        if outdated := {it.index: it.path for it in outdated_computed(self._keys.model, record.value, value)}:
+            problem = f"{format_key(record.key)} lacks the present value of the computed field"
+            return [
+                RecordProblem(key, path, f"{problem} {path!r}, which index {name!r} needs: call migrate()", name)
+                for name, path in outdated.items()
+            ]
+        found = []
+        for name, index in self._indexes.items():
+            matching = self._definitions[name].filter
+            if matching is not None and not matching.matches(record.value):
+                if has_json_form(value) and matching.matches(written_json(value)):
+                    message = f"the filter of index {name!r} leaves out {format_key(record.key)}: {OUTDATED}"
+                    found.append(RecordProblem(key, "", message, name))
+            elif (field := missed_field(index, self._definitions[name], value, record.value)) is not None:
+                cause = cause_of_miss(index, self._definitions[name], field, value, record.value)
+                message = f"index {name!r} does not find {format_key(record.key)} by {field.path!r}: {cause}"
+                found.append(RecordProblem(key, field.path, message, name))
+            elif path := next((it.path for it in index.fields.values() if has_skipped_time(it, value)), None):
+                problem = f"index {name!r} has {format_key(record.key)} under a later time than its {path!r}"
+                found.append(
+                    RecordProblem(key, path, f"{problem}, which the clocks of the zone skip: correct it", name)
+                )
+        return [*found, *self._missed_by_undeclared(key, record, value)]
+
+    def _missed_by_undeclared(self, key: bytes, record: Record, value: Any) -> Iterator[RecordProblem]:
+        covering = [each for each in self._undeclared if record.key.startswith(each[0].prefix)]
+        if not covering or not has_json_form(value) or (written := written_json(value)) == record.value:
+            return
+        for definition, fields in covering:
+            for place, field in enumerate(fields):
+                stored, shown = (stored_values(definition, place, each) for each in (record.value, written))
+                if field is not None and not shown <= stored and is_in_doubt(field.doubts(), record.value):
+                    problem = f"index {definition.name!r} does not find {format_key(record.key)} by {field.path!r}"
+                    yield RecordProblem(key, field.path, f"{problem}: {OUTDATED}", definition.name)
+                    break
+
+    def misplacement(self, record: Record) -> str | None:
+        return misplacement(self._keys, record) if isinstance(self._keys, ShardedKeys) else None
+
+
+class MissedRecords:
+    """Counts the records that indexes miss, for one warning about each index, and one about the shard key."""
+
+    def __init__(self, checker: RecordChecker) -> None:
+        self._checker = checker
+        self._examined = 0
+        self._counts: Counter[str | None] = Counter()
+        self._examples: dict[str | None, str] = {}
+
+    def add(self, records: Sequence[Record]) -> None:
+        self._examined += len(records)
+        for record in records:
+            for problem in self._checker.problems(record):
+                if problem.index is not None or self._checker.misplacement(record):
+                    self._counts[problem.index] += 1
+                    self._examples.setdefault(problem.index, problem.message)
+
+    def warn(self) -> None:
+        for name, count in self._counts.items():
+            warn_program(
+                f"queries miss {count} of {self._examined} records that were examined; check() lists all. "
+                f"For example, {self._examples[name]}"
+            )
+
+
+class SelectedEntries:
+    """The fields by which a call has selected records in some indexes, and the filters of those indexes."""
+
+    def __init__(self, model: type, selections: Sequence[tuple[ModelIndex, object]]) -> None:
+        self._model = model
+        self._places = [
+            (index.definition, place, field, descriptor_at(model, field.names))
+            for index, selection in selections
+            for place, field in enumerate(index.fields.values())
+            if place < (len(selection) if isinstance(selection, tuple) else 1)
+        ]
+        tests = ObjectTests(model)
+        self._tests = [tests.of_filter(decoded_filter(index.filter)) for index, _ in selections if index.filter]
+        # An index refuses an unusual value, or has it under another type. But it has a missing later field under null.
+        self.is_plain = all(each == [] for each in tests.doubts()) and not any(
+            each.usual_values is None or (place and each.with_unknown_default()) for _, place, _, each in self._places
+        )
+
+    def is_to_be_deleted(self, wanted: ModelFilter, found: Record, present: Record) -> bool:
+        """A record that does not load is judged as it is stored. If the filter has doubts about it, it raises."""
+        if not wanted.matches(present):
+            return False
+        try:
+            value = load_model(self._model, present.value, present.key)
+        except LOAD_ERRORS:
+            if is_in_doubt(wanted.doubts, present.value):
+                raise
+            return not self._places or found.value == present.value
+        return not self._places or self.stand_for(found.value, value)
+
+    def stand_for(self, found: bytes, value: Any) -> bool:
+        """Whether an object has the entries by which the record `found` was selected. Raises ModelMismatch."""
+        written = written_json(value)
+        for definition, place, field, described in self._places:
+            stored, shown = (stored_values(definition, place, each) for each in (found, written))
+            if any(map(shown.isdisjoint, shown_values(field, value))):
+                raise described.error(f"would select other records than are meant: {WRITTEN_OTHERWISE}")
+            if not stored <= shown or (shown and not stored):
+                return False
+        return all(test(value) for test in self._tests)
+
+
+def misplacement(keys: ShardedKeys, record: Record) -> str | None:
+    """Why a record is known not to be in its shard. One that has a shard and does not load may well be."""
+    remedy = f"check() lists such records, and {MOVE} moves them"
+    if not keys.has_shard(record.key):
+        return f"{format_key(record.key)} was stored without {keys.shard_key.label}: {remedy}"
+    with suppress(ModelMismatch, LookupError, TypeError, AttributeError):  # pydantic passes these on from a validator
+        if (place := keys.place_of(record.key, record.value)) != record.key:
+            return f"{format_key(record.key)} belongs at {format_key(place)} by {keys.shard_key.label}: {remedy}"
+    return None
+
+
+def cause_of_miss(index: ModelIndex, existing: IndexDefinition, field: ModelIndexField, value: Any, text: bytes) -> str:
+    """It tries the remedies: the model's own definition, and what the model writes."""
+    migrated = written_json(value) if has_json_form(value) else text
+    if missed_field(index, index.definition, value, text) is field:
+        return WRITTEN_OTHERWISE if missed_field(index, index.definition, value, migrated) is field else OUTDATED
+    if missed_field(index, existing, value, migrated) is field:
+        return INDEXED_OTHERWISE
+    return f"{INDEXED_OTHERWISE}. Or call migrate(), which rewrites the records"
+
+
+def missed_field(index: ModelIndex, definition: IndexDefinition, value: Any, text: bytes) -> ModelIndexField | None:
+    """The first field for which the JSON `text` gives a definition no entry with a value that the object has."""
+    for place, field in enumerate(index.fields.values()):
+        shown = shown_values(field, value)
+        if place == 0 and not shown:  # an index has no entries for None
+            return None
+        if any(map(stored_values(definition, place, text).isdisjoint, shown)):
+            return field
+    return None
+
+
+def has_skipped_time(field: ModelIndexField, value: Any) -> bool:
+    times = filter(is_naive, values_at(value, field.names))
+    return any((gap := gap_at(field.written.zone, each)) and gap.has(each) for each in times)
+
+
+def shown_values(field: ModelIndexField, value: Any) -> list[set[bytes]]:
+    """For each value by which a query should find an object, the encoded values that this query selects."""
+    found = []
+    for each in values_at(value, field.names):
+        with suppress(ModelMismatch, InvalidRequest, TypeError):  # a query for it raises this, and so misses nothing
+            exact = field.exact_value(each)
+            if field.written.is_caseless and isinstance(exact, str):
+                exact = convert_text(exact, Conversion.CASELESS)
+            found.append({encode_index_value(it) for it in (exact, *map(printed, large_floats([exact])))})
+    return found
+
+
+def has_several_entries(definition: IndexDefinition, text: bytes) -> bool:
+    try:
+        return len(deriver_of(replace(definition, prefix=b"", filter=None)).entries(b"", text)) > 1
+    except NotIndexable:  # the index has earlier rules, by which it may have several
+        return True
+
+
+def stored_values(definition: IndexDefinition, place: int, text: bytes) -> set[bytes]:
+    deriver = deriver_of(replace(definition, prefix=b"", fields=(definition.fields[place],), filter=None))
+    try:
+        return {value for _, value in deriver.entries(b"", text)}
+    except NotIndexable:
+        return set()

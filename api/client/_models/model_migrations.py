@@ -1,0 +1,163 @@
+"""What a migration makes of each record, and what it has done so far. See docs/guide/changing-models.md."""
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Any, Self, TypeAlias
+
+import msgspec
+
+from ..._internal.arguments import wrong_type
+from ...errors import format_key
+from ...limits import KIB
+from ..operations import Compare, Delete, Set
+from ..results import Record
+from .model_checks import RecordProblem, misplacement
+from .model_loading import load_model
+from .model_shards import CollectionKeys, ShardedKeys
+from .model_writes import ModelWriter, never_meant
+from .models import ModelMismatch, encoded_by_hook, mismatch, parsed, unfit
+
+MigrationFunction: TypeAlias = Callable[[dict[str, Any]], object]
+"""Gets the JSON object of a record. Returns another one, an object of the model, or None to take the one it got."""
+
+BATCH_BYTES_MAX = 256 * KIB
+"""Far below the limit of a node. A larger record is written alone."""
+
+PROBLEMS_MAX = 1_000
+TTL_S_MIN = 0.001
+
+
+@dataclass(frozen=True, slots=True)
+class MigrationProgress:
+    """The numbers of records that a call of `migrate` has `examined`, has `rewritten`, and has `failed` to rewrite.
+
+    `problems` has the first 1,000 of the failed ones. `resume_token` continues after the examined records, also in
+    another process. It is None at the end.
+    """
+
+    examined: int = 0
+    rewritten: int = 0
+    failed: int = 0
+    problems: tuple[RecordProblem, ...] = ()
+    resume_token: str | None = None
+
+    def _after(self, examined: int, rewritten: int, problems: Sequence[RecordProblem], token: str | None) -> Self:
+        """Returns the progress after a further page. The client calls it."""
+        listed = (*self.problems, *problems)[:PROBLEMS_MAX]
+        return type(self)(
+            self.examined + examined, self.rewritten + rewritten, self.failed + len(problems), listed, token
+        )
+
+
+class StoredFloat(float):
+    """A float that is written with the digits that it was read from, unless the function computes with it."""
+
+    digits: str
+
+    def __new__(cls, digits: str | float) -> Self:
+        number = super().__new__(cls, digits)
+        number.digits = str(digits)
+        return number
+
+
+def encoded_with_digits(value: object) -> Any:
+    return msgspec.Raw(value.digits) if isinstance(value, StoredFloat) else encoded_by_hook(value)
+
+
+@dataclass(frozen=True, slots=True)
+class Move:
+    """Gives a `record` the key `target` and a new `value`, in one transaction."""
+
+    record: Record
+    target: bytes
+    value: bytes
+
+    def comparisons(self) -> list[Compare]:
+        return [Compare(self.record.key, version=self.record.version), Compare(self.target, exists=False)]
+
+    def operations(self) -> list[Delete | Set[bytes]]:
+        ttl_s = None if self.record.ttl_s is None else max(self.record.ttl_s, TTL_S_MIN)
+        return [Delete(self.record.key), Set(self.target, self.value, self.record.indexes, ttl=ttl_s)]
+
+
+class Migration:
+    """Applies a `function` to records, and then writes them as the model does.
+
+    With `moves`, a record that is not in its shard of these keys goes there.
+    """
+
+    def __init__(
+        self,
+        *,
+        writer: ModelWriter,
+        function: MigrationFunction | None,
+        keys: CollectionKeys,
+        moves: ShardedKeys | None,
+    ) -> None:
+        if function is not None and not callable(function):
+            raise wrong_type("function", "a function of the JSON object of a record", function)
+        self._writer = writer
+        self._model = writer.model
+        self._function = function
+        self._keys = keys
+        self._moves = moves
+
+    def write_for(self, record: Record) -> Set[bytes] | Move | None:
+        """None if the record needs no change. Raises ModelMismatch, and what the function raises."""
+        value = self._migrated(record)
+        if (target := self._target(record, value)) != record.key:
+            return Move(record, target, value)
+        if parsed(value) == parsed(record.value):
+            self._keys.loaded(record.key, value)  # so that a record outside of its shard is reported
+            return None
+        self._keys.checked(record.key, value)
+        return Set(record.key, value, record.indexes, keep_ttl=True, if_version=record.version)
+
+    def _target(self, record: Record, value: bytes) -> bytes:
+        """The stored record decides whether it may move, so that a function can't change a shard key."""
+        if self._moves is None or not misplacement(self._moves, record):
+            return record.key
+        return self._moves.place_of(record.key, value)
+
+    def _migrated(self, record: Record) -> bytes:
+        text = record.value
+        if self._function is not None:
+            document = self._document(record)
+            result = self._function(document)
+            if isinstance(result, self._model):
+                return self._writer.encode(result)
+            if not isinstance(result, dict | None):
+                raise wrong_type("the result of the function", f"a dict, a {self._model.__name__} or None", result)
+            text = self._text(document if result is None else result, record.key)
+        return self._writer.encode_over(text, load_model(self._model, text, record.key))
+
+    def _document(self, record: Record) -> dict[str, Any]:
+        try:
+            document = json.loads(record.value, parse_float=StoredFloat)
+        except (ValueError, RecursionError) as error:
+            raise mismatch(self._model, error, key=record.key) from error
+        if not isinstance(document, dict):
+            raise ModelMismatch(f"the record {format_key(record.key)} is no JSON object", key=record.key)
+        return document
+
+    def _text(self, document: dict[str, Any], key: bytes) -> bytes:
+        if problem := never_meant(document):
+            raise unfit(self._model, "", problem, key)
+        try:
+            return msgspec.json.encode(document, enc_hook=encoded_with_digits)
+        except (TypeError, ValueError) as error:
+            raise mismatch(self._model, error, key=key) from error
+
+
+def batches_of(writes: Sequence[Set[bytes]]) -> Iterator[list[Set[bytes]]]:
+    batch: list[Set[bytes]] = []
+    size = 0
+    for write in writes:
+        if batch and size + len(write.value) > BATCH_BYTES_MAX:
+            yield batch
+            batch, size = [], 0
+        batch.append(write)
+        size += len(write.value)
+    if batch:
+        yield batch

@@ -1,0 +1,359 @@
+"""The fields and the JSON of models: pydantic models, dataclasses and msgspec structs. See docs/guide/models.md.
+
+pydantic reads and writes a pydantic model with all that is in it, and msgspec all others. That includes a pydantic
+dataclass outside of a pydantic model, whose records have that form in every release. pydantic is imported only for a
+model that needs it, and then the program has already loaded it.
+"""
+
+import dataclasses
+import json
+import re
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache
+from types import NoneType, UnionType
+from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
+
+import msgspec
+from msgspec import Raw
+from typing_extensions import is_typeddict
+
+from ..._internal.documents.json_values import dumped_model
+from ..._internal.values.paths import names_of
+from ...errors import format_key
+from .._core.value_codecs import validated_model
+
+MODELS_CACHED_MAX = 1_024
+NO_DEFAULT = object()
+"""The default of a key of a dictionary. Each library has a marker of its own for fields without a plain default."""
+
+
+class ModelMismatch(ValueError):
+    """A name or a value does not fit a model.
+
+    `field` is the dotted path of the field, or empty if no single one is wrong. `key` is the whole key if a stored
+    record is wrong, and None if an argument is.
+    """
+
+    def __init__(self, message: str, field: str = "", key: bytes | None = None) -> None:
+        super().__init__(message)
+        self.field = field
+        self.key = key
+
+
+@dataclass(frozen=True, slots=True)
+class ModelField:
+    """A field of `owner`, or a key of a dictionary in such a field. `annotation` includes its constraints.
+
+    It is written as `stored_name`, which is empty for the root of a `RootModel`, and also read from `other_names`.
+    """
+
+    owner: Any
+    name: str
+    stored_name: str
+    annotation: Any
+    default: object = NO_DEFAULT
+    is_required: bool = False
+    other_names: tuple[str, ...] = ()
+    is_excluded: bool = False
+    is_computed: bool = False
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return (self.stored_name, *self.other_names)
+
+
+def is_pydantic(kind: Any) -> bool:
+    return isinstance(kind, type) and hasattr(kind, "model_validate_json")
+
+
+def is_pydantic_dataclass(kind: Any) -> bool:
+    return isinstance(kind, type) and "__pydantic_validator__" in vars(kind) and not is_pydantic(kind)
+
+
+def is_root_model(kind: Any) -> bool:
+    return is_pydantic(kind) and bool(kind.__pydantic_root_model__)
+
+
+def is_model(kind: Any) -> bool:
+    return isinstance(kind, type) and (
+        is_pydantic(kind) or issubclass(kind, msgspec.Struct) or dataclasses.is_dataclass(kind)
+    )
+
+
+def check_is_object(model: Any) -> None:
+    if issubclass(model, msgspec.Struct) and model.__struct_config__.array_like:
+        raise ModelMismatch(f"{model.__name__} is array_like, but indexes and patches need JSON objects")
+
+
+def model_fields(model: Any, within: Any = None) -> Mapping[str, ModelField]:
+    """The fields of a model or a TypedDict, by their names in Python.
+
+    `within` is the nearest pydantic model around it, if there is one. Only then does a dataclass have aliases.
+    """
+    return cached_fields(model, within)
+
+
+@lru_cache(MODELS_CACHED_MAX)
+def cached_fields(model: Any, within: Any) -> Mapping[str, ModelField]:
+    if is_pydantic(model):
+        model.model_rebuild()  # resolves forward references, if it has any left
+        return {name: pydantic_field(model, name, each) for name, each in model.model_fields.items()}
+    if is_pydantic_dataclass(model):
+        known = {each.name for each in dataclasses.fields(model)}  # without those that only `__init__` has
+        found = [pydantic_field(model, name, each) for name, each in model.__pydantic_fields__.items() if name in known]
+        if within is None:
+            found = [replace(each, stored_name=each.name, other_names=(), is_excluded=False) for each in found]
+        return {each.name: each for each in found}
+    if issubclass(model, msgspec.Struct):
+        return {
+            each.name: ModelField(model, each.name, each.encode_name, each.type, each.default, each.required)
+            for each in msgspec.structs.fields(model)
+        }
+    if is_typeddict(model):
+        found = [ModelField(model, name, name, hint) for name, hint in get_type_hints(model).items()]
+    else:
+        found = list(dataclass_fields(model))
+    return {each.name: with_generated_alias(each, within) for each in found}
+
+
+@lru_cache(MODELS_CACHED_MAX)
+def computed_fields(model: Any) -> Mapping[str, ModelField]:
+    """Those of a pydantic model. They are no `model_fields`, because an object is not made of them."""
+    if not is_pydantic(model) or is_root_model(model):
+        return {}
+    model.model_rebuild()  # resolves the types
+    declared = {name: each.info for name, each in model.__pydantic_decorators__.computed_fields.items()}
+    return {
+        name: ModelField(
+            model,
+            name,
+            each.alias or name,
+            each.return_type,
+            is_required=True,
+            is_excluded=bool(getattr(each, "exclude_if", None)),
+            is_computed=True,
+        )
+        for name, each in declared.items()
+    }
+
+
+def dataclass_fields(model: Any) -> Iterator[ModelField]:
+    try:
+        hints = get_type_hints(model, include_extras=True)
+    except NameError:  # pydantic also resolves the names of the function that has defined the class
+        hints = {}
+    for each in dataclasses.fields(model):
+        is_required = each.default is each.default_factory is dataclasses.MISSING
+        yield ModelField(model, each.name, each.name, hints.get(each.name, Any), each.default, is_required)
+
+
+def pydantic_field(model: Any, name: str, field: Any) -> ModelField:
+    stored = "" if is_root_model(model) else field.serialization_alias or name
+    read = [name, *getattr(field.validation_alias, "choices", [field.validation_alias])]
+    return ModelField(
+        model,
+        name,
+        stored,
+        Annotated[field.annotation, *field.metadata] if field.metadata else field.annotation,
+        field.default,
+        field.is_required(),
+        other_names=tuple(dict.fromkeys(each for each in read if stored and isinstance(each, str) and each != stored)),
+        is_excluded=bool(field.exclude or field.exclude_if),
+    )
+
+
+def with_generated_alias(field: ModelField, within: Any) -> ModelField:
+    """A dataclass or a TypedDict has the configuration of the pydantic model around it, unless it has its own."""
+    config = {} if within is None else getattr(field.owner, "__pydantic_config__", within.model_config)
+    generator: Any = config.get("alias_generator")
+    if hasattr(generator, "serialization_alias"):
+        generator = generator.serialization_alias or generator.alias
+    if generator is None or generator(field.name) == field.name:
+        return field
+    return replace(field, stored_name=generator(field.name), other_names=(field.name,))
+
+
+def alternatives(annotation: Any) -> list[Any]:
+    """The types that an annotation allows, without constraints, aliases and new types.
+
+    >>> alternatives(Annotated[int, "positive"] | None)
+    [<class 'int'>, <class 'NoneType'>]
+    """
+    origin = get_origin(annotation)
+    if origin is Annotated:
+        return alternatives(get_args(annotation)[0])
+    if origin in (Union, UnionType):
+        return [kind for each in get_args(annotation) for kind in alternatives(each)]
+    for wrapped in ("__supertype__", "__value__"):
+        if hasattr(annotation, wrapped):
+            return alternatives(getattr(annotation, wrapped))
+    return [NoneType if annotation is None else annotation]
+
+
+def element_types(annotation: Any) -> list[Any]:
+    """Like `alternatives`, without None, and with the elements in place of an array."""
+    found = []
+    for kind in alternatives(annotation):
+        if is_array(kind):
+            found += [each for inner in get_args(kind) or [Any] if inner is not ... for each in element_types(inner)]
+        elif kind not in (NoneType, msgspec.UnsetType):
+            found.append(kind)
+    return found
+
+
+def annotation_parts(annotation: Any) -> list[Any]:
+    """All types and constraints that an annotation is made of. It does not look into models.
+
+    >>> annotation_parts(dict[str, Annotated[int, "positive"]])
+    [dict[str, typing.Annotated[int, 'positive']], <class 'str'>, <class 'int'>, 'positive']
+    """
+    parts: list[Any] = []
+    waiting, aliases = [annotation], []
+    for each in waiting:
+        if get_origin(each) in (Annotated, Union, UnionType):
+            waiting += get_args(each)
+        elif hasattr(each, "__supertype__"):
+            waiting.append(each.__supertype__)
+        elif hasattr(each, "__value__"):
+            waiting += [] if each in aliases else [each.__value__]  # an alias may refer to itself
+            aliases.append(each)
+        else:
+            parts.append(each)
+            waiting += get_args(each) if isinstance(get_origin(each), type) else ()
+    return parts
+
+
+def is_array(kind: Any) -> bool:
+    container = get_origin(kind) or kind
+    is_collection = isinstance(container, type) and issubclass(container, Collection)
+    return is_collection and not issubclass(container, str | bytes | bytearray | Mapping)
+
+
+def is_mapping(kind: Any) -> bool:
+    container = get_origin(kind) or kind
+    return isinstance(container, type) and issubclass(container, Mapping)
+
+
+def has_serializer(field: ModelField) -> bool:
+    """Whether code of the program writes the field."""
+    hooks = getattr(field.owner, "__pydantic_decorators__", None)
+    if hooks is not None:
+        named = [name for each in hooks.field_serializers.values() for name in each.info.fields]
+        config = getattr(field.owner, "model_config", {})
+        if field.name in named or "*" in named or hooks.model_serializers or config.get("json_encoders"):
+            return True
+    return any(
+        type(each).__name__ in ("PlainSerializer", "WrapSerializer") for each in annotation_parts(field.annotation)
+    )
+
+
+def path_choices(model: type, path: str, names: Sequence[str] = ()) -> list[list[ModelField]]:
+    """The fields for each name of a dotted path: several if members of a union share the name.
+
+    The path may pass through arrays and dictionaries. `names` take the place of its own. Raises ModelMismatch.
+    """
+    steps: list[list[ModelField]] = []
+    names = names or names_of(path)
+    within = None
+    for depth, name in enumerate(names):
+        kinds = [kind for each in steps[-1] for kind in element_types(each.annotation)] if steps else [model]
+        models = [each for each in kinds if is_model(each) or is_typeddict(each)]
+        fields = [field for each in models for field in model_fields(each, within).values()]
+        fields += [field for each in models for field in computed_fields(each).values()]
+        free = [each for each in kinds if each not in models and (each is Any or is_mapping(each))]
+        if named := [each for each in fields if each.name == name]:
+            owner = named[-1].owner
+            check_is_object(owner)
+            within = owner if is_pydantic(owner) else within
+            steps.append(named)
+        elif free:
+            member = int if get_origin(free[0]) is Counter else (get_args(free[0]) or [Any])[-1]
+            steps.append([ModelField(steps[-1][-1].owner, name, name, member)])
+        else:
+            place = ".".join([model.__name__, *names[:depth]])
+            by_alias = [each.name for each in fields if each.stored_name == name]
+            known = dict.fromkeys(each.name for each in fields)
+            advice = suggestion(name, known, by_alias)
+            if steps and name.isdigit() and any(map(is_array, alternatives(steps[-1][-1].annotation))):
+                advice += ". Only a filter takes a position in a list: to change an element, use update()"
+            elif depth > 1 and not known and any(map(is_mapping, element_types(steps[-2][-1].annotation))):
+                advice += f". A dot within a name needs a backslash: {names[depth - 1]}\\.{name}"
+            raise ModelMismatch(f"{place} has no field {name!r}{advice}", path)
+    return steps
+
+
+def suggestion(wrong: str, known: Iterable[str], meant: Iterable[str] = ()) -> str:
+    """The end of a message about a wrong name.
+
+    >>> suggestion("costumer", ["customer", "total"]), suggestion("x", ["customer", "total"])
+    ("; did you mean 'customer'?", '; it has customer, total')
+    """
+    from difflib import get_close_matches
+
+    names = list(known)
+    nearest = [*meant, *get_close_matches(wrong, names, n=1)]
+    return f"; did you mean {nearest[0]!r}?" if nearest else f"; it has {', '.join(names) or 'none'}"
+
+
+def parsed(text: bytes) -> Any:
+    """A JSON document whose numbers keep their digits. Raises ValueError and RecursionError."""
+    return json.loads(text, parse_int=Raw, parse_float=Raw, parse_constant=Raw)
+
+
+def decoded_by_hook(kind: Any, value: object) -> Any:
+    """For the types that msgspec does not know. An object that a program has given needs no conversion."""
+    return value if isinstance(kind, type) and isinstance(value, kind) else validated_model(kind, value)
+
+
+def unchecked_json(value: Any) -> bytes:
+    """What the library of a model writes, which may load as something else. Raises TypeError and ValueError."""
+    if is_pydantic(type(value)):
+        return str(value.model_dump_json(by_alias=True, round_trip=True, warnings=False)).encode()
+    adopt_defaults(value)
+    return msgspec.json.encode(value, enc_hook=encoded_by_hook)
+
+
+def adopt_defaults(value: Any) -> None:
+    """msgspec leaves the defaults of a dataclass that it reads in the class, and then does not write those fields."""
+    inner: Iterable[Any] = ()
+    if isinstance(value, msgspec.Struct):
+        inner = msgspec.structs.astuple(value)
+    elif isinstance(value, dict):
+        inner = value.values()
+    elif isinstance(value, list | tuple | set | frozenset):
+        inner = value
+    elif hasattr(type(value), "__dataclass_fields__"):
+        fields = {name: getattr(value, name) for name in model_fields(type(value)) if hasattr(value, name)}
+        for name in fields.keys() - getattr(value, "__dict__", fields).keys():
+            object.__setattr__(value, name, fields[name])
+        inner = fields.values()
+    for each in inner:
+        adopt_defaults(each)
+
+
+def encoded_by_hook(value: object) -> Any:
+    """msgspec knows no subclass of a builtin type. Its own `__str__` may say something else than it holds."""
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, int | float):
+        return int(value) if isinstance(value, int) else float(value)
+    return dumped_model(value)
+
+
+def mismatch(model: type, error: Exception, path: str = "", key: bytes | None = None) -> ModelMismatch:
+    """The error for one of pydantic or msgspec about the whole model, or about the value of the field `path`."""
+    if hasattr(error, "errors"):
+        first = error.errors()[0]
+        problem, names = first["msg"], list(map(str, first["loc"]))
+    else:
+        problem, _, place = str(error).partition(" - at `$")
+        names = [*re.findall(r"[^][.`]+", place), *re.findall(r"missing required field `(.*)`", problem)]
+    return unfit(model, ".".join(filter(None, [path, *names])), problem, key)
+
+
+def unfit(model: type, field: str, problem: str, key: bytes | None = None) -> ModelMismatch:
+    subject = "the value" if key is None else f"the record {format_key(key)}"
+    place = f", field {field!r}" if field else ""
+    return ModelMismatch(f"{subject} does not fit {model.__name__}{place}: {problem}", field, key)
