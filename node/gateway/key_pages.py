@@ -21,13 +21,13 @@ from ...api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdEr
 from ...api.limits import KIB, MIB, Limits
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
+from ..reading.queries import FILTERS_MAX
 from ..replication.pending import Applied
 from ..statemachine.encoding import NOT_INDEXABLE, PATCHES_TOO_LARGE, OperationResult
 from ..statemachine.entry_conditions import encode_conditions
 from ..statemachine.levels import owner_at
 from ..statemachine.operations import DELETE_FILTERED, DELETE_MATCHING, PATCH_KINDS, Command, encode_operation
 from ..statemachine.patches import encode_filtered
-from ..statemachine.queries import FILTERS_MAX
 from ..statemachine.query_spec import Edges, PageLimits
 from .mutations import refusal_of
 from .outcomes import applied_outcome

@@ -12,7 +12,7 @@ from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Set
 from ringhold.node.gateway.leader.kept_views import KEPT_S_MAX, KeptViews
-from ringhold.node.statemachine.continued_counts import CountByKey
+from ringhold.node.reading.continued_counts import CountByKey
 
 JOBS = 36
 INEXACT = "below feature level 4"

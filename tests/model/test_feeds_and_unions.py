@@ -14,7 +14,7 @@ from model.test_planned_queries import by_pages, keys_of, store
 from support.virtual_time import virtual_time
 
 from ringhold import Conflict, Index, InvalidRequest, Unsupported
-from ringhold.node.statemachine import sparse_ranges
+from ringhold.node.reading import sparse_ranges
 from ringhold.node.storage.memory import MemoryView
 from ringhold.ring.topology import FEATURE_LEVEL
 

@@ -11,8 +11,8 @@ from ringhold.api._internal.documents import json_texts
 from ringhold.api._internal.documents.json_texts import MEMBERS_AT_ONCE_MAX, members_of
 from ringhold.api._internal.documents.merge_patch import Patcher
 from ringhold.api._internal.slicing import finished
+from ringhold.node.reading.projection import chosen_by, project_row
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
-from ringhold.node.statemachine.projection import chosen_by, project_row
 
 decode_at_once = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 

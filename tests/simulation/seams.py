@@ -50,6 +50,8 @@ from ringhold.node.raft.log import Log
 from ringhold.node.raft.read_index import ReadIndexRounds
 from ringhold.node.raft.replica import Replica
 from ringhold.node.raft.support import Support, SupportFor
+from ringhold.node.reading import queries
+from ringhold.node.reading.assumed_indexes import check_assumed
 from ringhold.node.rebalance import rebalancer, steps
 from ringhold.node.rebalance.node_admission import NodeAdmission
 from ringhold.node.rebalance.placements import PlacementService
@@ -78,8 +80,7 @@ from ringhold.node.snapshots.chunks import SnapshotRows
 from ringhold.node.snapshots.installer import SnapshotInstaller
 from ringhold.node.snapshots.live_copy import LiveCopy
 from ringhold.node.snapshots.source import SnapshotSource
-from ringhold.node.statemachine import branches, history, instants, journals, operations, patches, queries, records
-from ringhold.node.statemachine.assumed_indexes import check_assumed
+from ringhold.node.statemachine import branches, history, instants, journals, operations, patches, records
 from ringhold.node.statemachine.branches import Branches
 from ringhold.node.statemachine.declared_indexes import DeclaredIndexes
 from ringhold.node.statemachine.dedupe import DedupeTable

@@ -21,11 +21,12 @@ from ringhold.node.gateway.queries import counts
 from ringhold.node.gateway.routing import ordered_commands, router
 from ringhold.node.gateway.transactions import claims, coordinator, resolver, shared_claims
 from ringhold.node.peers import links
+from ringhold.node.reading import aggregates, continued_counts, filtered_queries
 from ringhold.node.replication import expiry, lock_queues
 from ringhold.node.replication.applier import ApplierConfig
 from ringhold.node.runtime import slices
 from ringhold.node.snapshots import brake, changed_keys, installer, live_copy
-from ringhold.node.statemachine import aggregates, continued_counts, filtered_queries, journals, parts, rehearsal
+from ringhold.node.statemachine import journals, parts, rehearsal
 
 from . import machines, seams
 from .patches import Replace, patched

@@ -19,6 +19,7 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.node.gateway import batches
 from ringhold.node.gateway.leader import service
 from ringhold.node.gateway.routing.router import Router
+from ringhold.node.reading.projection import chosen_by, project_row
 from ringhold.node.replication import applier
 from ringhold.node.replication.leader_transfer import DRAINING
 from ringhold.node.scrub import checks
@@ -27,7 +28,6 @@ from ringhold.node.statemachine.cost import PATCH_WORK, SLICE_WORK_MAX
 from ringhold.node.statemachine.encoding import StoredRecord
 from ringhold.node.statemachine.history import HISTORY_BYTES_MAX, NO_EXPIRIES, History
 from ringhold.node.statemachine.operations import Command, encode_set
-from ringhold.node.statemachine.projection import chosen_by, project_row
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.keyspace import Kind

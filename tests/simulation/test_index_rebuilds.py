@@ -27,7 +27,7 @@ from ringhold.node.gateway.queries.selected import Selection
 from ringhold.node.gateway.queries.walk_positions import WalkPosition
 from ringhold.node.indexes import builder, coordinator, rights, service
 from ringhold.node.indexes.successors import successor_entry, switch_to
-from ringhold.node.statemachine.assumed_indexes import CatalogDiffers
+from ringhold.node.reading.assumed_indexes import CatalogDiffers
 from ringhold.node.statemachine.catalog import load_catalog
 from ringhold.ring.topology import FEATURE_LEVEL
 

@@ -15,9 +15,9 @@ from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.gateway.queries import index_query, visible_matches
 from ringhold.node.gateway.queries.counts import PADDED_BYTES
+from ringhold.node.reading import continued_counts
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
 from ringhold.node.server.methods import KV, METHODS, QUERIES
-from ringhold.node.statemachine import continued_counts
 
 ANN = Permissions("ann", {Right.READ: (b"ann/",), Right.QUERY: (b"shared",)})
 

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from ringhold.api._internal.slicing import Result, Sliced, finished
 from ringhold.api._internal.wire.merge import NodeMatches
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
+from ringhold.node.reading.queries import query_in_slices
 from ringhold.node.runtime.slices import Slice
 from ringhold.node.statemachine.contract import StateMachine
 from ringhold.node.statemachine.operations import (
@@ -14,7 +15,6 @@ from ringhold.node.statemachine.operations import (
     encode_increment,
     encode_set,
 )
-from ringhold.node.statemachine.queries import query_in_slices
 from ringhold.node.statemachine.query_spec import (
     QuerySpec,
 )

@@ -1,6 +1,6 @@
 """Keeps the view of a count for its next page, so that a large partition is counted the quick way under writes too.
 
-Nothing depends on it: without its view a count begins the partition again (statemachine/continued_counts.py).
+Nothing depends on it: without its view a count begins the partition again (reading/continued_counts.py).
 """
 
 import asyncio

@@ -11,11 +11,11 @@ from ....api.errors import RingholdError
 from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupReply, Reply, Request
 from ....api.proto.ringhold.storage.v1.records_pb2 import Claim
 from ....ring.topology import Topology
+from ...reading.queries import FILTERS_MAX
 from ...replication.pending import WAIT_SHARE, keys_locked
 from ...replication.replicas import ReplicaSet
 from ...statemachine.encoding import ROW_HEAD_BYTES, split_indexes
 from ...statemachine.locks import ClaimName
-from ...statemachine.queries import FILTERS_MAX
 from ...statemachine.records import RecordStateMachine
 from ...statemachine.steps import ATTEMPT_BYTES, CANDIDATES_MAX
 from ...storage.checksums import Damaged, decode_message

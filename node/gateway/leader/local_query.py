@@ -17,21 +17,21 @@ from ....api._internal.slicing import Sliced, per_slice
 from ....api._internal.wire.merge import NodeMatches
 from ....api.errors import Overloaded, Reason
 from ....ring.topology import group_of_partition
+from ...reading.aggregates import NodeAggregate, aggregate_in_slices
+from ...reading.assumed_indexes import check_assumed, is_as_assumed, with_public_names
+from ...reading.continued_counts import BY_INDEX, count_index
+from ...reading.filtered_queries import filtered_count, filtered_query
+from ...reading.queries import GroupCount, NodeCounts, ReadTimes, RowsDamaged, count_in_slices, query_in_slices
+from ...reading.united_indexes import read_as_one
 from ...replication.groups import Groups
 from ...replication.pending import NotLeader
 from ...replication.replicas import ReplicaSet
 from ...runtime.backlog_limit import BacklogLimit
 from ...runtime.event_loop import next_idle_slice, next_slice
 from ...runtime.slices import with_pauses
-from ...statemachine.aggregates import NodeAggregate, aggregate_in_slices
-from ...statemachine.assumed_indexes import check_assumed, is_as_assumed, with_public_names
 from ...statemachine.catalog import Outline
-from ...statemachine.continued_counts import BY_INDEX, count_index
-from ...statemachine.filtered_queries import filtered_count, filtered_query
-from ...statemachine.queries import GroupCount, NodeCounts, ReadTimes, RowsDamaged, count_in_slices, query_in_slices
 from ...statemachine.query_spec import QuerySpec
 from ...statemachine.records import RecordStateMachine
-from ...statemachine.united_indexes import read_as_one
 from ...storage.checksums import Damaged
 from ...storage.engine import EngineView, ViewClosed
 from .kept_views import KeptViews

@@ -12,11 +12,11 @@ from typing import NamedTuple
 from ....api._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
 from ....api._internal.indexes.index_values import COMPOUND, join_fields
 from ....api._internal.slicing import Sliced
+from ...reading.queries import RANGES_MAX
+from ...reading.united_indexes import united_ranges
 from ...statemachine.array_fields import field_number
 from ...statemachine.catalog import Outline
-from ...statemachine.queries import RANGES_MAX
 from ...statemachine.query_spec import QuerySpec, Source
-from ...statemachine.united_indexes import united_ranges
 from ...storage.keyspace import END, ESCAPED_NULL, NOTHING, Bounds, escape, escaped_fields, fixed_fields, leading_fields
 from ..queries.field_bounds import ANY_VALUE, Scope, Values
 from ..queries.index_choice import VALUE_WORK_BYTES, bounds_of_field, sole_values_at

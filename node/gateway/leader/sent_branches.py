@@ -1,13 +1,13 @@
-"""The branches of an `$or` in the query that a gateway sends to a leader. See statemachine/united_indexes.py."""
+"""The branches of an `$or` in the query that a gateway sends to a leader. See reading/united_indexes.py."""
 
 from collections.abc import Iterable, Sequence
 
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api.errors import RingholdError
 from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest
-from ...statemachine.queries import LISTED_RANGES_MAX
+from ...reading.queries import LISTED_RANGES_MAX
+from ...reading.united_indexes import BRANCHES_MAX, UNITED_INDEX
 from ...statemachine.query_spec import Branch, Source
-from ...statemachine.united_indexes import BRANCHES_MAX, UNITED_INDEX
 from ...storage.keyspace import Bounds
 
 

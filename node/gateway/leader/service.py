@@ -23,13 +23,16 @@ from ....api.proto.ringhold.internal.v1.peer_pb2 import (
 )
 from ....ring.topology import SYSTEM_GROUP
 from ...peers.exchange import RequestLost, Respond
+from ...reading.assumed_indexes import CatalogDiffers
+from ...reading.projection import PATHS_MAX
+from ...reading.queries import FILTERS_MAX, LISTED_RANGES_MAX
+from ...reading.united_indexes import united_ranges
 from ...replication.groups import Groups, ReadMustWait
 from ...replication.pending import Applied, ReadAnswer
 from ...replication.proposals import Proposals
 from ...runtime.clock import Clock
 from ...runtime.event_loop import next_slice
 from ...runtime.slices import COMMANDS_S_MAX, IterationSlice
-from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.contract import UnknownCommand
 from ...statemachine.cost import CHECKING_WORK_MAX, checking_work
 from ...statemachine.encoding import NO_INDEXES, decode_indexes, value_of
@@ -48,8 +51,6 @@ from ...statemachine.operations import (
     split_operation,
 )
 from ...statemachine.patches import check_requested, decode_edited, decode_filtered, decode_relation
-from ...statemachine.projection import PATHS_MAX
-from ...statemachine.queries import FILTERS_MAX, LISTED_RANGES_MAX
 from ...statemachine.query_spec import (
     AggregateSpec,
     CountProgress,
@@ -60,7 +61,6 @@ from ...statemachine.query_spec import (
     Sorting,
     Source,
 )
-from ...statemachine.united_indexes import united_ranges
 from ...storage.keyspace import Bounds
 from ..peer_service import in_task
 from ..routing.commit_timer import time_out

@@ -17,9 +17,9 @@ from ....api._internal.slicing import WORK_PER_STEP, Sliced
 from ....api._internal.wire.merge import Match, NodeMatches, response_bytes
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
 from ....api.limits import MIB
+from ...reading.queries import SEEK_WORK, projected
 from ...statemachine.cost import Cost
 from ...statemachine.encoding import value_in_row
-from ...statemachine.queries import SEEK_WORK, projected
 from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, bounds_after, make_pair
 from ..queries.field_bounds import Scope, Values, values_of

@@ -21,8 +21,8 @@ from ....api.errors import Reason
 from ....api.limits import KIB, Limits, too_large
 from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.topology import Topology, partition_of_group
+from ...reading.queries import GroupCount
 from ...statemachine.levels import check_notation_enabled, not_enabled
-from ...statemachine.queries import GroupCount
 from ...statemachine.query_spec import AggregateSpec
 from ..records import incomplete_error
 from .coverage import PAGES_GATHERED_MAX, Reading

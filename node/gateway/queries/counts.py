@@ -22,8 +22,8 @@ from ....api._internal.wire.page_token import GROUP_BYTES
 from ....api._internal.wire.positions import Natural, position_in, token_of
 from ....api.limits import KIB
 from ....ring.topology import Topology
-from ...statemachine.continued_counts import BY_INDEX, BY_SORTING, have_same_records
-from ...statemachine.queries import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
+from ...reading.continued_counts import BY_INDEX, BY_SORTING, have_same_records
+from ...reading.queries import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes
 from ...statemachine.query_spec import CountProgress, QuerySpec
 from ...storage.keyspace import bounds_after
 from ..leader.local_query import max_behind_ms
@@ -45,7 +45,7 @@ Number: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=2**48)]
 
 
 class Begun(msgspec.Struct, array_like=True, frozen=True):
-    """The position within a group (statemachine/continued_counts.py), and the numbers that no page has had yet."""
+    """The position within a group (reading/continued_counts.py), and the numbers that no page has had yet."""
 
     group: Natural
     mark: Annotated[bytes, msgspec.Meta(min_length=1, max_length=32)] = BY_INDEX

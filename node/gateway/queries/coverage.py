@@ -23,10 +23,10 @@ from ....api.limits import Limits
 from ....api.proto.ringhold.internal.v1.peer_pb2 import EntryRange, QueryRequest, Reply, Request
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology, group_of_partition
+from ...reading.assumed_indexes import CatalogDiffers
+from ...reading.queries import GroupCount, IndexCount
 from ...runtime.event_loop import next_slice
-from ...statemachine.assumed_indexes import CatalogDiffers
 from ...statemachine.catalog import decode_catalog
-from ...statemachine.queries import GroupCount, IndexCount
 from ...statemachine.query_spec import QuerySpec
 from ..gathering import Gathering, GatheringRoom
 from ..leader.local_query import MATCH_WORK, NO_MATCHES, LocalQueries, NodeAnswer, max_behind_ms

@@ -26,10 +26,10 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
+from ...reading.queries import RANGES_MAX
 from ...runtime.slices import with_pauses
 from ...statemachine.catalog import READY
 from ...statemachine.levels import UNIONS_LEVEL, check_length_enabled, check_notation_enabled, not_enabled
-from ...statemachine.queries import RANGES_MAX
 from ...statemachine.query_spec import (
     NO_INDEX,
     Branch,

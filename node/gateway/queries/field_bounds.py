@@ -24,7 +24,7 @@ from ....api._internal.keys import prefix_end
 from ....api._internal.values.comparisons import Operand, Operator
 from ....api._internal.values.paths import Path, position_of
 from ....api.errors import InvalidRequest
-from ...statemachine.queries import LISTED_RANGES_MAX
+from ...reading.queries import LISTED_RANGES_MAX
 
 Span: TypeAlias = tuple[bytes, bytes]
 """The encoded values with start <= value < end."""

@@ -1,4 +1,4 @@
-"""What a gateway does with the filter of a request. Leaders evaluate it (statemachine/filtered_queries.py)."""
+"""What a gateway does with the filter of a request. Leaders evaluate it (reading/filtered_queries.py)."""
 
 from collections.abc import Sequence
 

@@ -32,11 +32,11 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
+from ...reading.queries import RANGES_MAX, projected
 from ...runtime.event_loop import next_idle_slice
 from ...runtime.slices import ITEM_WORK, with_pauses
 from ...statemachine.encoding import NO_INDEXES, ROW, ROW_HEAD_BYTES, decode_row, value_in_row
 from ...statemachine.levels import not_enabled
-from ...statemachine.queries import RANGES_MAX, projected
 from ...statemachine.query_spec import NO_INDEX, Output, PageLimits, QuerySpec, RecordTest, Sorting, Source
 from ...statemachine.range_checks import RangeDigest
 from ...storage.keyspace import END, Bounds, bounds_after, keys_with_prefix

@@ -17,7 +17,7 @@ from ....api._internal.indexes.time_zones import are_alike
 from ....api._internal.slicing import Sliced, per_slice
 from ....api._internal.values.paths import Path
 from ....api.errors import InvalidRequest
-from ...statemachine.queries import RANGES_MAX
+from ...reading.queries import RANGES_MAX
 from ...storage import keyspace
 from ...storage.keyspace import Bounds
 from .field_bounds import ANY_VALUE, Scope, Values, sole_values_of, values_of

@@ -7,8 +7,8 @@ from ....api._internal.indexes.index_definitions import FIRST_RULES, POSITION_RU
 from ....api._internal.slicing import Sliced
 from ....api._internal.values.paths import VALUES_LEVEL, Path, path_text
 from ....api.errors import format_key
+from ...reading.queries import LISTED_RANGES_MAX
 from ...statemachine.levels import UNIONS_LEVEL
-from ...statemachine.queries import LISTED_RANGES_MAX
 from .field_bounds import Scope
 from .index_choice import Order, access_to, has_own_filter, own_path, shared_path
 

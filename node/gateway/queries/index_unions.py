@@ -1,7 +1,7 @@
 """Chooses an index for each branch of an `$or`, and makes the one query that reads them all (P19).
 
 A record that matches the filter matches a branch together with the conditions beside the `$or`. So it has an entry in
-the part of the index that serves those. Leaders test the whole filter. See statemachine/united_indexes.py.
+the part of the index that serves those. Leaders test the whole filter. See reading/united_indexes.py.
 """
 
 from collections.abc import Sequence
@@ -13,9 +13,9 @@ from ....api._internal.filters.parsing import Filter
 from ....api._internal.indexes.index_definitions import IndexDefinition
 from ....api._internal.slicing import Sliced
 from ....api.limits import MIB
-from ...statemachine.queries import LISTED_RANGES_MAX
+from ...reading.queries import LISTED_RANGES_MAX
+from ...reading.united_indexes import UNITED_INDEX, united_ranges
 from ...statemachine.query_spec import Branch, QuerySpec
-from ...statemachine.united_indexes import UNITED_INDEX, united_ranges
 from ...storage.keyspace import Bounds
 from .field_bounds import Scope, intersection
 from .index_choice import VALUE_WORK_BYTES, Access, Order, Strength, ranked_within, sole_values_at

@@ -16,7 +16,7 @@ from ....api._internal.wire.hash_tags import has_hash_tag
 from ....api._internal.wire.merge import Page, truncate_to_bytes
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
-from ...statemachine.queries import FILTERS_MAX
+from ...reading.queries import FILTERS_MAX
 from ...statemachine.query_spec import NO_INDEX, Edges, PageLimits, QuerySpec, RecordTest, Source, selected_entries
 from ...storage.keyspace import END, bounds_after, keys_with_prefix
 from .coverage import Coverage, Reading

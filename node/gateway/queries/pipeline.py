@@ -9,9 +9,9 @@ from itertools import chain
 
 from ....api._internal.wire.merge import Page
 from ....api._internal.wire.positions import position_in, token_of
+from ...reading.queries import counted_values
 from ...replication.pending import keys_locked
 from ...runtime.slices import with_pauses
-from ...statemachine.queries import counted_values
 from ...statemachine.query_spec import QuerySpec, Sorting
 from ...storage.keyspace import END, bounds_after
 from ..leader.local_claims import LocalClaims

@@ -13,7 +13,7 @@ from ....api.errors import Reason, RingholdError, error_for
 from ....api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
-from ...statemachine.assumed_indexes import CatalogDiffers
+from ...reading.assumed_indexes import CatalogDiffers
 from ...storage.keyspace import NOTHING
 from .coverage import Coverage, Reading
 from .criteria_plans import NO_PREFERENCES, CriteriaPlanning, Preferences, QueryPlan

@@ -9,7 +9,7 @@ from ....api._internal.indexes.prefix_table import PrefixTable
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.limits import MIB
 from ....api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
-from ...statemachine.assumed_indexes import serving_in
+from ...reading.assumed_indexes import serving_in
 from ...statemachine.catalog import DROPPING, FAILED, definition_of
 from ...statemachine.query_spec import (
     Edges,

@@ -30,9 +30,9 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
+from ...reading.projection import PATHS_MAX
 from ...statemachine.encoding import decode_row
 from ...statemachine.levels import not_enabled
-from ...statemachine.projection import PATHS_MAX
 from ...statemachine.query_spec import Output, QuerySpec, Sorting
 from ...storage.keyspace import END, Bounds, bounds_from
 from ..records import fill_record, is_stale

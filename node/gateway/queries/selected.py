@@ -13,7 +13,7 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.topology import Topology
-from ...statemachine.queries import IndexCount
+from ...reading.queries import IndexCount
 from .coverage import GatheredPage, Reading
 from .criteria_plans import QueryPlan
 from .plans import Plan

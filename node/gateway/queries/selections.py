@@ -26,8 +26,8 @@ from ....api._internal.keys import prefix_end
 from ....api.errors import InvalidRequest, Reason, format_key
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
-from ...statemachine.projection import PATHS_MAX
-from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
+from ...reading.projection import PATHS_MAX
+from ...reading.queries import FILTERS_MAX, RANGES_MAX
 from ...storage import keyspace
 from ...storage.keyspace import Bounds
 

@@ -17,9 +17,9 @@ from ....api._internal.wire.merge import NodeMatches, Page
 from ....api.errors import Overloaded, Reason, RingholdError, Unavailable, error_for
 from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupRequest, Request
 from ...peers.exchange import RequestLost
+from ...reading.queries import RowsDamaged, meets, projected
 from ...replication.pending import NotLeader, keys_locked
 from ...runtime.slices import with_pauses
-from ...statemachine.queries import RowsDamaged, meets, projected
 from ...statemachine.query_spec import QuerySpec
 from ...storage.keyspace import END, Bounds, escape, leading_fields
 from ..leader.local_claims import NOT_DECLARED, Holder, LocalClaims, Lookup

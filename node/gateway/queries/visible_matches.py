@@ -9,8 +9,8 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from ....api._internal.keys import prefix_end
 from ....api._internal.wire.merge import Match, Page, response_bytes, truncate_to_bytes
+from ...reading.queries import has_key_prefix
 from ...runtime.clock import Clock
-from ...statemachine.queries import has_key_prefix
 from ...statemachine.query_spec import QuerySpec
 from ...storage.keyspace import END, Bounds, bounds_after, make_pair, split_pair
 

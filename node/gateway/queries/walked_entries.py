@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from ....api._internal.wire import page_token
-from ...statemachine.continued_counts import BY_SCANNING, BY_SORTING
+from ...reading.continued_counts import BY_SCANNING, BY_SORTING
 from ...statemachine.query_spec import WHOLE_PAIR, CountProgress
 from ..records import incomplete_error
 from .coverage import Coverage

@@ -24,7 +24,7 @@ from ....api._internal.keys import key_after
 from ....api._internal.wire.filtered import Request, set_filter
 from ....api.errors import TRANSIENT_ERRORS, InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import kv_pb2
-from ...statemachine.queries import FILTERS_MAX, RANGES_MAX
+from ...reading.queries import FILTERS_MAX, RANGES_MAX
 from . import models
 from .call import RestCall, Route
 from .parameters import Parameters, Stale, ValueType

@@ -20,8 +20,8 @@ from ringhold.node.gateway.queries.field_bounds import Scope
 from ringhold.node.gateway.queries.index_advice import Unserved, advice_on, needs_index
 from ringhold.node.gateway.queries.index_choice import access_to, parse_order
 from ringhold.node.gateway.queries.walk_positions import SweepPosition, WalkPosition
+from ringhold.node.reading.united_indexes import BranchOrder
 from ringhold.node.statemachine.query_spec import Branch
-from ringhold.node.statemachine.united_indexes import BranchOrder
 from ringhold.node.storage.keyspace import leading_fields, make_pair
 
 

@@ -13,8 +13,9 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway import delete_range
 from ringhold.node.gateway.watch import streams
 from ringhold.node.gateway.watch.core import positions
+from ringhold.node.reading import queries
 from ringhold.node.server import watch_call
-from ringhold.node.statemachine import branches, dedupe, history, queries, records
+from ringhold.node.statemachine import branches, dedupe, history, records
 
 PAGE = (Path(__file__).parents[3] / "docs/reference/grpc.md").read_text()
 

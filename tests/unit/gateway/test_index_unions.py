@@ -20,11 +20,11 @@ from ringhold.node.gateway.leader.sent_branches import add_ranges
 from ringhold.node.gateway.leader.service import query_spec
 from ringhold.node.gateway.queries.index_choice import parse_order
 from ringhold.node.gateway.queries.index_unions import UnionSearch, branches_of, united_part
-from ringhold.node.statemachine import merged_ranges
-from ringhold.node.statemachine.continued_counts import BY_INDEX, BY_SCANNING, BY_SORTING, count_index
-from ringhold.node.statemachine.filtered_queries import filtered_query
+from ringhold.node.reading import merged_ranges
+from ringhold.node.reading.continued_counts import BY_INDEX, BY_SCANNING, BY_SORTING, count_index
+from ringhold.node.reading.filtered_queries import filtered_query
+from ringhold.node.reading.united_indexes import BranchOrder, read_as_one
 from ringhold.node.statemachine.query_spec import Branch, CountProgress, PageLimits, QuerySpec, RecordTest, Source
-from ringhold.node.statemachine.united_indexes import BranchOrder, read_as_one
 from ringhold.node.storage.keyspace import END, Bounds, bounds_after, make_pair
 from ringhold.node.storage.memory import MemoryEngine, WriteBatch
 

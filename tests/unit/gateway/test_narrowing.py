@@ -19,7 +19,7 @@ from ringhold.node.gateway.queries import field_bounds, index_choice
 from ringhold.node.gateway.queries.criteria_plans import selected_part
 from ringhold.node.gateway.queries.field_bounds import Scope
 from ringhold.node.gateway.queries.index_choice import access_to, parse_order
-from ringhold.node.statemachine.filtered_queries import filtered_query
+from ringhold.node.reading.filtered_queries import filtered_query
 from ringhold.node.statemachine.query_spec import PageLimits, QuerySpec, RecordTest, Source
 from ringhold.node.storage.keyspace import END, Bounds, bounds_after
 

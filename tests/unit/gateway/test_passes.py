@@ -14,7 +14,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.leader.service import query_spec
 from ringhold.node.gateway.queries import named_plans
-from ringhold.node.statemachine import queries
+from ringhold.node.reading import queries
 from ringhold.node.storage.engine import ViewClosed
 
 VALUES = [b"v%d" % number for number in range(8)]

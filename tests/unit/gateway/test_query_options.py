@@ -24,7 +24,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.key_pages import PendingKeys
 from ringhold.node.gateway.queries.coverage import Coverage
 from ringhold.node.gateway.routing.failures import to_failure
-from ringhold.node.statemachine.queries import FILTERS_MAX
+from ringhold.node.reading.queries import FILTERS_MAX
 
 
 @pytest.mark.parametrize(

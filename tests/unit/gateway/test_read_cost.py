@@ -11,7 +11,7 @@ from ringhold.api.errors import InvalidRequest
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway import batches
-from ringhold.node.statemachine import queries
+from ringhold.node.reading import queries
 from ringhold.node.storage.memory import MemoryEngine, MemoryView
 from ringhold.ring.topology import group_of_partition
 

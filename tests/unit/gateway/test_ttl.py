@@ -11,8 +11,8 @@ from ringhold.api.errors import ConditionNotMet, InvalidRequest, KeyNotFound
 from ringhold.api.limits import TTL_MS_MAX, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.leader.service import parse_proposed
+from ringhold.node.reading import queries
 from ringhold.node.replication import expiry
-from ringhold.node.statemachine import queries
 from ringhold.node.statemachine.operations import Command, encode_set_keeping_ttl, needs_space
 from ringhold.node.storage.keyspace import Kind
 from ringhold.ring.hashing import partition_of

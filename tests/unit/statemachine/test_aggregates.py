@@ -11,11 +11,11 @@ from ringhold.api._internal.aggregates.notation import NamedAggregation
 from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api.limits import KIB, MIB
 from ringhold.api.proto.ringhold.v1.aggregates_pb2 import AggregatePart
-from ringhold.node.statemachine import aggregates
-from ringhold.node.statemachine.aggregates import aggregate_in_slices
+from ringhold.node.reading import aggregates
+from ringhold.node.reading.aggregates import aggregate_in_slices
+from ringhold.node.reading.queries import NO_TTL, RowsDamaged
 from ringhold.node.statemachine.encoding import StoredRecord
 from ringhold.node.statemachine.expiry import ReadTime
-from ringhold.node.statemachine.queries import NO_TTL, RowsDamaged
 from ringhold.node.statemachine.query_spec import (
     AggregateSpec,
     Output,

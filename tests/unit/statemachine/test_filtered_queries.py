@@ -10,11 +10,11 @@ from support.rows import DictEngine, run_in_slices
 from ringhold.api._internal.filters.parsing import parse_filter
 from ringhold.api._internal.wire.merge import response_bytes
 from ringhold.api.limits import MIB
-from ringhold.node.statemachine import filtered_queries, queries
+from ringhold.node.reading import filtered_queries, queries
+from ringhold.node.reading.filtered_queries import filtered_count, filtered_query
+from ringhold.node.reading.queries import NO_TTL, RowsDamaged
 from ringhold.node.statemachine.encoding import StoredRecord, decode_row
 from ringhold.node.statemachine.expiry import ReadTime
-from ringhold.node.statemachine.filtered_queries import filtered_count, filtered_query
-from ringhold.node.statemachine.queries import NO_TTL, RowsDamaged
 from ringhold.node.statemachine.query_spec import (
     Output,
     PageLimits,

@@ -5,7 +5,7 @@ from support.rows import DictEngine, apply, command_of, query, run_in_slices, se
 
 from ringhold.api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as records
-from ringhold.node.statemachine.queries import RowsDamaged, query_in_slices
+from ringhold.node.reading.queries import RowsDamaged, query_in_slices
 from ringhold.node.statemachine.query_spec import (
     Output,
     PageLimits,

@@ -4,8 +4,8 @@ import pytest
 from support.planner_cases import Cases
 
 from ringhold.api._internal.filters.parsing import parse_filter
+from ringhold.node.reading.sieve import Sieve
 from ringhold.node.statemachine.encoding import StoredRecord
-from ringhold.node.statemachine.sieve import Sieve
 from ringhold.node.storage.checksums import add_checksum
 
 

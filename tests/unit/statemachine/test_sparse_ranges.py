@@ -2,7 +2,7 @@
 
 import random
 
-from ringhold.node.statemachine.sparse_ranges import FAILURES_AHEAD_MAX, SparseRanges
+from ringhold.node.reading.sparse_ranges import FAILURES_AHEAD_MAX, SparseRanges
 from ringhold.node.storage.memory import MemoryEngine, WriteBatch
 
 RANGES = [(b"%03d" % number, b"%03d" % (number + 3)) for number in range(10, 210, 10)]

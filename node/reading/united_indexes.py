@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from ...api._internal.indexes.index_values import COMPOUND
 from ...api._internal.keys import prefix_end
+from ..statemachine.query_spec import Branch, Source
 from ..storage.engine import EngineView, KeyRange, Row
 from ..storage.keyspace import (
     AFTER_END,
@@ -25,7 +26,6 @@ from ..storage.keyspace import (
     escaped_fields,
     leading_fields,
 )
-from .query_spec import Branch, Source
 
 UNITED_INDEX = "$or"
 """The name of the one index. A query that unites indexes reads no stored one by this name."""

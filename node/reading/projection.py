@@ -17,7 +17,7 @@ from ...api._internal.documents.json_texts import (
 from ...api._internal.documents.merge_patch import MEMBER_WORK_BYTES
 from ...api._internal.slicing import Sliced
 from ...api._internal.values.paths import Path, names_of
-from .encoding import ROW_HEAD_BYTES, split_expiry, value_of, with_expiry
+from ..statemachine.encoding import ROW_HEAD_BYTES, split_expiry, value_of, with_expiry
 
 PATHS_MAX = 32
 

@@ -21,6 +21,9 @@ from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIEL
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.hash_tags import has_hash_tag
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
+from ..statemachine.encoding import ROW_HEAD_BYTES, split_indexes
+from ..statemachine.expiry import ReadTime
+from ..statemachine.query_spec import Edges, QuerySpec, Source
 from ..storage.checksums import HEADER_BYTES, Damaged, verify_checksum
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import (
@@ -33,10 +36,7 @@ from ..storage.keyspace import (
     split_component,
     split_pair,
 )
-from .encoding import ROW_HEAD_BYTES, split_indexes
-from .expiry import ReadTime
 from .projection import chosen_by, project_row
-from .query_spec import Edges, QuerySpec, Source
 from .sparse_ranges import SparseRanges
 from .united_indexes import united_pairs
 

@@ -1,12 +1,12 @@
 """Checks that a group has the indexes of a query as the gateway has assumed them, and that they are complete (P5)."""
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog, LocalIndex
+from ..statemachine.catalog import CatalogCopy, Outline, load_copy, outline_of
+from ..statemachine.query_spec import Edges, QuerySpec
 from ..storage.checksums import Damaged
 from ..storage.engine import EngineView
 from ..storage.keyspace import split_component
-from .catalog import CatalogCopy, Outline, load_copy, outline_of
 from .queries import GroupCount, RowsDamaged
-from .query_spec import Edges, QuerySpec
 
 
 class CatalogDiffers(Exception):

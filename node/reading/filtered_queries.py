@@ -12,9 +12,10 @@ from typing import TypeAlias
 from ...api._internal.slicing import NEEDS_MEMORY, WORK_PER_STEP, Sliced, per_slice
 from ...api._internal.wire.hash_tags import has_hash_tag
 from ...api._internal.wire.merge import Match, NodeMatches, response_bytes, truncate_to_bytes
+from ..statemachine.encoding import value_in_row
+from ..statemachine.query_spec import QuerySpec
 from ..storage.engine import EngineView, KeyRange
 from ..storage.keyspace import END, PREFIX_BYTES, bounds_after, escape, row_key
-from .encoding import value_in_row
 from .merged_ranges import MergedRanges
 from .queries import (
     HELD_BYTES_MAX,
@@ -35,7 +36,6 @@ from .queries import (
     row_keys_of,
     verified_row,
 )
-from .query_spec import QuerySpec
 from .sieve import Sieve
 
 RECORD_WORK = 128

@@ -10,10 +10,10 @@ from operator import itemgetter
 from typing import NamedTuple
 
 from ...api._internal.slicing import Sliced, per_slice
+from ..statemachine.query_spec import QuerySpec
 from ..storage.engine import EngineView
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, bounds_after, escape, leading_fields, prefix
 from .queries import PAIR_WORK, SEEK_WORK, GroupPair, selected_by_key
-from .query_spec import QuerySpec
 from .sparse_ranges import SparseRanges
 from .united_indexes import BranchOrder
 

@@ -9,8 +9,8 @@ from ...api._internal.filters.evaluation import flat_comparisons
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.values.paths import MISSING
 from ...api.limits import KIB
+from ..statemachine.encoding import value_in_row
 from ..storage.checksums import Damaged, verify_checksums
-from .encoding import value_in_row
 
 SIEVED_BYTES_MAX = KIB
 """Of a row, and of the filter. Larger ones may need a pause while they are decoded or compiled (P8)."""

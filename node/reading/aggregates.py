@@ -16,6 +16,9 @@ from ...api._internal.keys import prefix_end
 from ...api._internal.slicing import WORK_PER_STEP, Sliced, per_slice
 from ...api.limits import KIB, MIB
 from ...ring.hashing import hashed_part
+from ..statemachine.cost import Cost
+from ..statemachine.encoding import EXPIRING_ROW, NUMBER_BYTES, ROW_HEAD_BYTES, SIZE_BYTES
+from ..statemachine.query_spec import QuerySpec
 from ..storage.checksums import Damaged, verify_checksums
 from ..storage.engine import EngineView, Row
 from ..storage.keyspace import (
@@ -28,10 +31,7 @@ from ..storage.keyspace import (
     row_key,
     row_ranges,
 )
-from .cost import Cost
-from .encoding import EXPIRING_ROW, NUMBER_BYTES, ROW_HEAD_BYTES, SIZE_BYTES
 from .queries import PAIR_WORK, ROWS_PER_READ, GroupCount, ReadTimes, RowsDamaged
-from .query_spec import QuerySpec
 
 RECORDS_PER_BATCH = 256
 BYTES_PER_BATCH = 64 * KIB

@@ -22,6 +22,10 @@ from ...api._internal.keys import common_prefixes
 from ...api._internal.slicing import Sliced, per_slice
 from ...api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ...api.limits import KIB, MIB
+from ..statemachine.contract import load_state
+from ..statemachine.encoding import ROW_HEAD_BYTES
+from ..statemachine.index_rows import stored_entries
+from ..statemachine.query_spec import WHOLE_PAIR, CountProgress, QuerySpec, selected_entries
 from ..storage.checksums import Damaged
 from ..storage.engine import EngineView
 from ..storage.keyspace import (
@@ -35,10 +39,7 @@ from ..storage.keyspace import (
     prefix,
     row_ranges,
 )
-from .contract import load_state
-from .encoding import ROW_HEAD_BYTES
 from .filtered_queries import Examination
-from .index_rows import stored_entries
 from .queries import (
     INDEX_NAMES_PER_PAGE_MAX,
     LOOKUP_WORK,
@@ -59,7 +60,6 @@ from .queries import (
     sum_indexes,
     verified_row,
 )
-from .query_spec import WHOLE_PAIR, CountProgress, QuerySpec, selected_entries
 from .united_indexes import united_pairs
 
 BY_INDEX = b"i"

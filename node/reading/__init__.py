@@ -1,0 +1,1 @@
+"""Reads the pages, counts and aggregates of a partition from its rows (pure). See docs/internals/pages.md."""
