@@ -36,20 +36,20 @@ from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operati
 from ..storage.engine import Engine
 from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
 from .batches import BatchInProgress, check_batch
-from .delete_filtered import FilteredDeletes, scan_of
-from .delete_matches import MatchDeletes
-from .delete_range import RangeDeletes
-from .first_notes import Notes, note_in
+from .bulk.delete_filtered import FilteredDeletes, scan_of
+from .bulk.delete_matches import MatchDeletes
+from .bulk.delete_range import RangeDeletes
+from .bulk.first_notes import Notes, note_in
+from .bulk.key_pages import KeyPages
+from .bulk.patch_first import FirstPatches
+from .bulk.patch_matches import MatchPatches
 from .gathering import GatheringRoom
-from .key_pages import KeyPages
 from .leader.local_claims import LocalClaims
 from .leader.local_history import LocalHistory
 from .leader.local_query import LocalQueries
 from .leader.service import LeaderService
 from .mutations import MUTATIONS, MutationRequest, MutationResponse, operation_of, refusal_of
 from .outcomes import applied_outcome, check_answered, read_outcome
-from .patch_first import FirstPatches
-from .patch_matches import MatchPatches
 from .queries.aggregates import Aggregates
 from .queries.coverage import Coverage
 from .queries.filters import filter_of

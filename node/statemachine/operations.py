@@ -157,7 +157,7 @@ class Operand(Enum):
     The `BYTES` of a COMPARE_NUMBER are the operator (1) and the number as text. Those of a DELETE_MATCHING are lists of
     ranges of index entries: it deletes a record that has an entry in a range of each list. Those of a CHECK_RANGES
     are a read token (range_checks.py). Those of a NOTE are only stored in the outcome of its command
-    (gateway/first_notes.py).
+    (gateway/bulk/first_notes.py).
     """
 
     NONE = auto()

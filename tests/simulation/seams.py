@@ -18,14 +18,14 @@ from ringhold.api.client._core.routing import Routing
 from ringhold.node.backups import pages
 from ringhold.node.backups.leader import BackupLeader
 from ringhold.node.datadir import verification
-from ringhold.node.gateway import key_pages
-from ringhold.node.gateway.delete_range import RangeDeletes
-from ringhold.node.gateway.first_notes import Notes
+from ringhold.node.gateway.bulk import key_pages
+from ringhold.node.gateway.bulk.delete_range import RangeDeletes
+from ringhold.node.gateway.bulk.first_notes import Notes
+from ringhold.node.gateway.bulk.patch_first import FirstPatches
 from ringhold.node.gateway.leader import local_claims, local_query
 from ringhold.node.gateway.leader.local_claims import LocalClaims
 from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.gateway.leader.passes import Passes
-from ringhold.node.gateway.patch_first import FirstPatches
 from ringhold.node.gateway.queries import coverage
 from ringhold.node.gateway.queries.coverage import PageQuestion
 from ringhold.node.gateway.routing import ordered_commands

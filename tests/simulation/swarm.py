@@ -15,7 +15,8 @@ from typing import Any, NamedTuple, Self, TypeAlias
 from ringhold.api._internal.documents import json_texts
 from ringhold.api._internal.wire import commands
 from ringhold.node.backups import restoring
-from ringhold.node.gateway import batches, gateway, key_pages
+from ringhold.node.gateway import batches, gateway
+from ringhold.node.gateway.bulk import key_pages
 from ringhold.node.gateway.leader import kept_views, local_query, service, sorting
 from ringhold.node.gateway.queries import counts
 from ringhold.node.gateway.routing import ordered_commands, router

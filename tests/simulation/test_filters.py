@@ -17,7 +17,7 @@ from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api._internal.wire import page_token
 from ringhold.api._internal.wire.filtered import set_filter, with_plain_match
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway.delete_matches import PendingKeys
+from ringhold.node.gateway.bulk.delete_matches import PendingKeys
 
 OPEN = '{"state":"open"}'
 WHOLE = {"index": "i", "select": {}}

@@ -20,7 +20,7 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ringhold.api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway import delete_matches, key_pages
+from ringhold.node.gateway.bulk import delete_matches, key_pages
 from ringhold.node.gateway.leader import local_query
 from ringhold.node.gateway.queries.key_walk import KeyWalk
 from ringhold.node.gateway.queries.selected import Selection

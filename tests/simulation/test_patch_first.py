@@ -16,7 +16,7 @@ from ringhold import ConditionNotMet, Conflict, DuplicateValue, InvalidRequest, 
 from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest
-from ringhold.node.gateway import patch_first
+from ringhold.node.gateway.bulk import patch_first
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
 
 pytestmark = pytest.mark.long

@@ -15,7 +15,7 @@ from ....api._internal.wire.read_tokens import decode_read_token
 from ....api._internal.wire.transactions import keys_of_transaction
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
-from ...gateway.delete_matches import affected_prefixes
+from ...gateway.bulk.delete_matches import affected_prefixes
 from ...gateway.queries.scan import RangeRequest, selected_keys
 from ...gateway.usage.service import readable_scopes
 from ...statemachine.stored_names import public_name

@@ -10,7 +10,7 @@ from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import CLASS_BY_REASON
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
-from ringhold.node.gateway import delete_range
+from ringhold.node.gateway.bulk import delete_range
 from ringhold.node.gateway.watch import streams
 from ringhold.node.gateway.watch.core import positions
 from ringhold.node.reading import queries

@@ -10,21 +10,21 @@ from typing import NamedTuple, TypeAlias
 
 from xxhash import xxh3_128_digest
 
-from ...api._internal.access_rules import Permissions
-from ...api._internal.documents.edits import fit_to_level
-from ...api._internal.filters.parsing import Filter, invalid_filter, parse_filter
-from ...api._internal.wire.commands import ANCHOR_WANTED
-from ...api._internal.wire.hash_tags import home_key_of
-from ...api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdError, error_for, format_key, in_doubt
-from ...api.limits import Limits
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchFirstResponse, QueryRequest, QueryResponse
-from ...ring.hashing import partition_of
-from ...ring.topology import Topology
-from ..runtime.slices import with_pauses
-from ..statemachine.encoding import decode_row
-from ..statemachine.levels import check_enabled, owner_at
-from ..statemachine.operations import (
+from ....api._internal.access_rules import Permissions
+from ....api._internal.documents.edits import fit_to_level
+from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
+from ....api._internal.wire.commands import ANCHOR_WANTED
+from ....api._internal.wire.hash_tags import home_key_of
+from ....api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdError, error_for, format_key, in_doubt
+from ....api.limits import Limits
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchFirstResponse, QueryRequest, QueryResponse
+from ....ring.hashing import partition_of
+from ....ring.topology import Topology
+from ...runtime.slices import with_pauses
+from ...statemachine.encoding import decode_row
+from ...statemachine.levels import check_enabled, owner_at
+from ...statemachine.operations import (
     NOTE,
     READ,
     Command,
@@ -34,17 +34,17 @@ from ..statemachine.operations import (
     encode_operation,
     encode_transaction,
 )
-from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
+from ..anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
+from ..mutations import checked_ttl, refusal_of, requested_edits
+from ..outcomes import applied_outcome
+from ..queries.criteria_plans import check_criteria
+from ..records import fill_record, header_of, unreadable
+from ..submitter import Submitter
+from ..transactions.plans import group_of_key
 from .first_notes import ROUNDS_MAX, Choice, Note, Notes, has_lost
 from .first_rivals import Attempt, Candidate, Cohort, Rivals
 from .key_pages import KeyPages
-from .mutations import checked_ttl, refusal_of, requested_edits
-from .outcomes import applied_outcome
 from .patch_matches import refuse_filter_notation
-from .queries.criteria_plans import check_criteria
-from .records import fill_record, header_of, unreadable
-from .submitter import Submitter
-from .transactions.plans import group_of_key
 
 CANDIDATES_MAX = 64
 """Of one read. Raising it: more rivals do without a second read, but each read is dearer."""

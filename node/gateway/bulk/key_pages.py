@@ -12,27 +12,27 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from ...api._internal.access_rules import Permissions
-from ...api._internal.filters.parsing import Filter
-from ...api._internal.wire import page_token
-from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
-from ...api._internal.wire.positions import position_in, token_of
-from ...api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
-from ...api.limits import KIB, MIB, Limits
-from ...ring.hashing import partition_of
-from ...ring.topology import Topology, group_of_partition
-from ..reading.queries import FILTERS_MAX
-from ..replication.pending import Applied
-from ..statemachine.encoding import NOT_INDEXABLE, PATCHES_TOO_LARGE, OperationResult
-from ..statemachine.entry_conditions import encode_conditions
-from ..statemachine.levels import owner_at
-from ..statemachine.operations import DELETE_FILTERED, DELETE_MATCHING, PATCH_KINDS, Command, encode_operation
-from ..statemachine.patches import encode_filtered
-from ..statemachine.query_spec import Edges, PageLimits
-from .mutations import refusal_of
-from .outcomes import applied_outcome
-from .queries.walk_positions import SweepPosition
-from .submitter import Submitter
+from ....api._internal.access_rules import Permissions
+from ....api._internal.filters.parsing import Filter
+from ....api._internal.wire import page_token
+from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
+from ....api._internal.wire.positions import position_in, token_of
+from ....api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
+from ....api.limits import KIB, MIB, Limits
+from ....ring.hashing import partition_of
+from ....ring.topology import Topology, group_of_partition
+from ...reading.queries import FILTERS_MAX
+from ...replication.pending import Applied
+from ...statemachine.encoding import NOT_INDEXABLE, PATCHES_TOO_LARGE, OperationResult
+from ...statemachine.entry_conditions import encode_conditions
+from ...statemachine.levels import owner_at
+from ...statemachine.operations import DELETE_FILTERED, DELETE_MATCHING, PATCH_KINDS, Command, encode_operation
+from ...statemachine.patches import encode_filtered
+from ...statemachine.query_spec import Edges, PageLimits
+from ..mutations import refusal_of
+from ..outcomes import applied_outcome
+from ..queries.walk_positions import SweepPosition
+from ..submitter import Submitter
 
 KEYS_PER_PAGE_MAX = 256
 TOKEN_KEY_BYTES_MAX = 24 * KIB

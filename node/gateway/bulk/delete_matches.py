@@ -13,27 +13,27 @@ from itertools import chain, repeat
 
 from msgspec.structs import replace
 
-from ...api._internal.access_rules import Permissions, Right
-from ...api._internal.indexes.selections import SELECTION_LEVEL, check_whole_index
-from ...api._internal.keys import common_prefixes
-from ...api._internal.wire import page_token
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.hashing import partition_of
-from ...ring.topology import Topology, group_of_partition
-from ..statemachine.levels import not_enabled
-from ..statemachine.query_spec import QuerySpec, selected_entries
-from ..statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
-from ..storage.keyspace import END, NOTHING
+from ....api._internal.access_rules import Permissions, Right
+from ....api._internal.indexes.selections import SELECTION_LEVEL, check_whole_index
+from ....api._internal.keys import common_prefixes
+from ....api._internal.wire import page_token
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.hashing import partition_of
+from ....ring.topology import Topology, group_of_partition
+from ...statemachine.levels import not_enabled
+from ...statemachine.query_spec import QuerySpec, selected_entries
+from ...statemachine.stored_names import rebuilt_id_in, with_rebuilt_id
+from ...storage.keyspace import END, NOTHING
+from ..queries.counts import can_move, counts_pages
+from ..queries.coverage import Reading
+from ..queries.index_query import page_spec
+from ..queries.key_walk import KeyWalk, is_walk
+from ..queries.pipeline import Pipeline
+from ..queries.planner import Planner
+from ..queries.plans import Plan
+from ..queries.selected import Asking, Selection, plan_checksum
+from ..queries.walk_positions import SweepPosition
 from .key_pages import KeyPages, PendingKeys, Recheck
-from .queries.counts import can_move, counts_pages
-from .queries.coverage import Reading
-from .queries.index_query import page_spec
-from .queries.key_walk import KeyWalk, is_walk
-from .queries.pipeline import Pipeline
-from .queries.planner import Planner
-from .queries.plans import Plan
-from .queries.selected import Asking, Selection, plan_checksum
-from .queries.walk_positions import SweepPosition
 
 
 def affected_prefixes(user: Permissions | None, key_prefix: bytes) -> tuple[bytes, ...]:

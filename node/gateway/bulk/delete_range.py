@@ -11,23 +11,23 @@ from typing import Annotated
 
 import msgspec
 
-from ...api._internal.access_rules import Permissions
-from ...api._internal.wire import page_token
-from ...api._internal.wire.commands import REQUEST_ID_BYTES
-from ...api._internal.wire.positions import position_in, token_of
-from ...api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
-from ...api.limits import Limits
-from ...api.proto.ringhold.v1 import kv_pb2
-from ...ring.topology import Topology, group_of_partition
-from ..statemachine.levels import owner_at
-from ..statemachine.operations import DELETE_RANGE, Command, encode_operation
-from ..statemachine.query_spec import NO_INDEX
-from ..statemachine.records import RANGE_KEYS_MAX
-from ..storage.keyspace import Bounds
+from ....api._internal.access_rules import Permissions
+from ....api._internal.wire import page_token
+from ....api._internal.wire.commands import REQUEST_ID_BYTES
+from ....api._internal.wire.positions import position_in, token_of
+from ....api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
+from ....api.limits import Limits
+from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.topology import Topology, group_of_partition
+from ...statemachine.levels import owner_at
+from ...statemachine.operations import DELETE_RANGE, Command, encode_operation
+from ...statemachine.query_spec import NO_INDEX
+from ...statemachine.records import RANGE_KEYS_MAX
+from ...storage.keyspace import Bounds
+from ..outcomes import applied_outcome
+from ..queries.scan import check_selection, selected_keys
+from ..routing.router import Router
 from .key_pages import stopped_by_mode
-from .outcomes import applied_outcome
-from .queries.scan import check_selection, selected_keys
-from .routing.router import Router
 
 PARTITIONS_PER_PAGE = 8
 """Raising it deletes faster, and lets replicas apply more commands without a pause (P8)."""

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from ...api.limits import KIB, MIB
+from ....api.limits import KIB, MIB
 
 KEPT_BYTES_MAX = 4 * MIB
 """Of the records that were patched last. A call that has read an earlier version of another one tries it in vain."""

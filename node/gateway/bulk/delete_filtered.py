@@ -10,24 +10,24 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ...api._internal.access_rules import Permissions
-from ...api._internal.filters.parsing import Filter, invalid_filter, parse_filter
-from ...api._internal.indexes.selections import WALKS_LEVEL
-from ...api._internal.wire.page_token import query_checksum
-from ...api._internal.wire.positions import Cursor, edge_after, position_in, token_of
-from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
-from ...ring.topology import Topology
-from ..statemachine.levels import not_enabled
-from ..statemachine.query_spec import PageLimits
-from ..storage.keyspace import END, Bounds, bounds_from
+from ....api._internal.access_rules import Permissions
+from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
+from ....api._internal.indexes.selections import WALKS_LEVEL
+from ....api._internal.wire.page_token import query_checksum
+from ....api._internal.wire.positions import Cursor, edge_after, position_in, token_of
+from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.topology import Topology
+from ...statemachine.levels import not_enabled
+from ...statemachine.query_spec import PageLimits
+from ...storage.keyspace import END, Bounds, bounds_from
+from ..queries.coverage import Coverage, Reading
+from ..queries.criteria_plans import QueryPlan, check_criteria
+from ..queries.key_walk import KeyWalk, walk_criteria
+from ..queries.planner import Planner
+from ..queries.scan import scanned
+from ..queries.selected import is_selected_key, plan_checksum
+from ..queries.walk_positions import WalkPosition
 from .key_pages import KeyPages, PendingKeys, Recheck
-from .queries.coverage import Coverage, Reading
-from .queries.criteria_plans import QueryPlan, check_criteria
-from .queries.key_walk import KeyWalk, walk_criteria
-from .queries.planner import Planner
-from .queries.scan import scanned
-from .queries.selected import is_selected_key, plan_checksum
-from .queries.walk_positions import WalkPosition
 
 
 class DeletePage(msgspec.Struct, array_like=True, frozen=True):

@@ -10,31 +10,31 @@ from typing import Annotated
 import msgspec
 from xxhash import xxh3_128_digest
 
-from ...api._internal.access_rules import Permissions
-from ...api._internal.documents.edits import fit_to_level
-from ...api._internal.documents.json_texts import members_of
-from ...api._internal.filters.parsing import parse_filter
-from ...api._internal.values.paths import VALUES_LEVEL
-from ...api._internal.wire import page_token
-from ...api._internal.wire.commands import REQUEST_ID_BYTES
-from ...api._internal.wire.positions import position_in, token_of
-from ...api._internal.wire.status import to_operation_error
-from ...api.errors import InvalidRequest, Reason, error_for
-from ...api.proto.ringhold.v1 import queries_pb2
-from ...ring.topology import Topology
-from ..runtime.slices import with_pauses
-from ..statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
-from ..statemachine.levels import check_enabled, owner_at
-from ..statemachine.operations import CHECK, EDIT, Command, encode_operation
+from ....api._internal.access_rules import Permissions
+from ....api._internal.documents.edits import fit_to_level
+from ....api._internal.documents.json_texts import members_of
+from ....api._internal.filters.parsing import parse_filter
+from ....api._internal.values.paths import VALUES_LEVEL
+from ....api._internal.wire import page_token
+from ....api._internal.wire.commands import REQUEST_ID_BYTES
+from ....api._internal.wire.positions import position_in, token_of
+from ....api._internal.wire.status import to_operation_error
+from ....api.errors import InvalidRequest, Reason, error_for
+from ....api.proto.ringhold.v1 import queries_pb2
+from ....ring.topology import Topology
+from ...runtime.slices import with_pauses
+from ...statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict
+from ...statemachine.levels import check_enabled, owner_at
+from ...statemachine.operations import CHECK, EDIT, Command, encode_operation
+from ..mutations import checked_ttl, refusal_of, requested_edits
+from ..outcomes import applied_outcome, read_outcome
+from ..queries.coverage import Coverage
+from ..queries.criteria_plans import asked_groups, check_criteria
+from ..queries.key_walk import walk_criteria
+from ..queries.planner import Planner
+from ..queries.selected import is_selected_key
+from ..queries.walk_positions import WalkPosition
 from .key_pages import KeyPages, PendingKeys, Recheck
-from .mutations import checked_ttl, refusal_of, requested_edits
-from .outcomes import applied_outcome, read_outcome
-from .queries.coverage import Coverage
-from .queries.criteria_plans import asked_groups, check_criteria
-from .queries.key_walk import walk_criteria
-from .queries.planner import Planner
-from .queries.selected import is_selected_key
-from .queries.walk_positions import WalkPosition
 
 NO_LONGER_MATCHING = (CONDITION_NOT_MET, NOT_FOUND)
 

@@ -1,0 +1,1 @@
+"""Changes the records that a range, an index or a filter selects."""
