@@ -18,7 +18,6 @@ from typing import TypeAlias
 
 from google.protobuf.message import Message
 
-from ringhold.api._internal.access_rules import AccessRules, Grant, Right, Role, User
 from ringhold.api._internal.wire.commands import REQUEST_ID_BYTES
 from ringhold.api.client._core.access import credentials, new_token, token_operation
 from ringhold.api.proto.ringhold.storage.v1 import records_pb2 as stored
@@ -31,6 +30,7 @@ from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
+from ringhold.ring.access import AccessRules, Grant, Right, Role, User
 from ringhold.ring.topology import Quota
 
 from .bodies import VALUE, batch_request, get_request, indexed_batch, key_of, page_request, set_request

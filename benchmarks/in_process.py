@@ -19,7 +19,6 @@ from typing import Any, Generic, NoReturn, TypeAlias
 import grpc
 from google.protobuf.message import Message
 
-from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api.client._core.routing import Metadata
 from ringhold.api.errors import CLUSTER_ID_KEY
 from ringhold.api.limits import Limits
@@ -56,6 +55,7 @@ from ringhold.node.storage.opening import open_engine
 from ringhold.node.storage.sequenced import SequencedEngine
 from ringhold.node.storage.sync_thread import SyncThread
 from ringhold.node.storage.synced_position import EnginePosition, MemoryPositionStore
+from ringhold.ring.access import AccessRules
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.node import NodeDescriptor
 from ringhold.ring.topology import NO_ACCESS_RULES, Topology, group_of_partition

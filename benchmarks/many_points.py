@@ -22,7 +22,6 @@ from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from ringhold.api import backup
-from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api.backup import contents
 from ringhold.api.backup.continuous.listings import TimelineReader
 from ringhold.api.backup.continuous.points import BackupPoint, PointId, PointSegment, SeriesHead, SeriesSummary
@@ -30,6 +29,7 @@ from ringhold.api.backup.continuous.retention import CHECKED_SERIES
 from ringhold.api.backup.continuous.series import newest_point_after
 from ringhold.api.backup.continuous.series_writer import SeriesWriter
 from ringhold.api.backup.continuous.states import chain_at
+from ringhold.ring.access import AccessRules
 from ringhold.ring.hashing import partition_of
 
 from .errors import BenchmarkFailed

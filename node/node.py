@@ -12,11 +12,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Protocol, TypeAlias
 
-from ..api._internal.access_rules import AccessRules
 from ..api.errors import Reason, Unavailable
 from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply
 from ..gossip.core.events import ReportChange
 from ..gossip.ports import GossipTransport as GossipExchange
+from ..ring.access import AccessRules
 from ..ring.topology import NO_ACCESS_RULES, SYSTEM_GROUP, NodeState, Topology
 from .admin.administration import Administration
 from .admin.catching_up import CatchingUp

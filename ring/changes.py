@@ -12,7 +12,7 @@ from typing import Literal
 
 from msgspec import UNSET, UnsetType
 
-from ..api._internal.access_rules import AccessOperation, AccessRules
+from .access import AccessOperation, AccessRules
 from .node import NodeDescriptor
 from .placement import ELIGIBLE_STATES, place, place_system_voters
 from .topology import (

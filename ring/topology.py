@@ -13,7 +13,7 @@ from typing import TypeAlias
 
 import msgspec
 
-from ..api._internal.access_rules import AccessRules
+from .access import AccessRules
 from .hashing import check_partition_count
 from .node import NodeDescriptor
 

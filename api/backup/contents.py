@@ -12,9 +12,9 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
+from ...ring.access import AccessRules
 from ...ring.hashing import check_partition_count
 from ...ring.topology import Quota
-from .._internal.access_rules import AccessRules
 from .._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
 from .errors import BackupDamaged
 

@@ -12,8 +12,8 @@ from itertools import dropwhile
 import msgspec
 from msgspec.structs import replace
 
+from ...ring.access import AccessRules
 from ...ring.topology import Quota
-from .._internal.access_rules import AccessRules
 from .._internal.indexes.index_definitions import FIRST_RULES
 from .._internal.restore_positions import POSITION_PREFIX, position_in
 from .._internal.wire.access import operation_of

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from ...ring.access import AccessOperation, Right
 from ...ring.hashing import hashed_part
-from .._internal.access_rules import AccessOperation, Right
 from .._internal.arguments import to_bytes
 from .._internal.indexes.index_definitions import FIRST_RULES, level_of_rules
 from .._internal.indexes.time_zones import NAMED_ZONES_LEVEL

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from .._internal.access_rules import ADMIN_ROLE, HASH_BYTES, AccessOperation, AccessRules, InvalidAccessRules, Token
+from ...ring.access import ADMIN_ROLE, HASH_BYTES, AccessOperation, AccessRules, InvalidAccessRules, Token
 from ..client import AccessList, Client
 from .errors import RestoreRefused
 

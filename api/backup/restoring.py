@@ -10,7 +10,7 @@ from copy import deepcopy
 from hashlib import sha256
 from threading import Lock
 
-from .._internal.access_rules import User
+from ...ring.access import User
 from .._internal.indexes.index_definitions import why_outdated
 from .._internal.wire.changes import OPERATIONS_MAX
 from .._internal.wire.commands import REQUEST_ID_BYTES

@@ -5,7 +5,7 @@
 
 from typing import TYPE_CHECKING
 
-from .._internal.access_rules import (
+from ...ring.access import (
     DeleteAllUsers,
     DeleteRole,
     DeleteUser,

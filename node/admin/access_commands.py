@@ -6,7 +6,6 @@ from math import ceil
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.access_rules import AccessOperation, EndSession, Right, Role
 from ...api._internal.wire.access import operations_of, rules_message
 from ...api.errors import RateLimited, Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
@@ -21,6 +20,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ...api.proto.ringhold.v1 import auth_pb2
 from ...gossip.core.member import Member
 from ...ring import changes
+from ...ring.access import AccessOperation, EndSession, Right, Role
 from ...ring.topology import ENDED_SESSIONS_LEVEL, QUOTAS_LEVEL, ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
 from ..gateway.routing.router import Router
 from ..membership.topology_follower import wait_until_adopted

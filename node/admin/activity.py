@@ -11,7 +11,6 @@ from heapq import nlargest
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.access_rules import Permissions, Right
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Reply, Request
 from ...api.proto.ringhold.v1.cluster_pb2 import (
@@ -22,6 +21,7 @@ from ...api.proto.ringhold.v1.cluster_pb2 import (
     SilentNode,
     SlowRequest,
 )
+from ...ring.access import Permissions, Right
 from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology
 from ..gateway.routing.failures import PEER_ERRORS
 from ..gateway.routing.router import Router

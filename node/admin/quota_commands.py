@@ -5,13 +5,13 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.wire.changes import change_invalid
 from ...api.proto.ringhold.internal.v1 import peer_pb2
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, Reply, Request
 from ...api.proto.ringhold.v1 import usage_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring import changes
+from ...ring.access import Permissions, Right
 from ...ring.topology import QUOTA_BYTES_MAX, QUOTAS_LEVEL, SYSTEM_GROUP, InvalidTopology, Quota, Topology
 from ..context import NodeContext
 from ..gateway.routing.router import Router

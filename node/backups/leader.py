@@ -9,13 +9,13 @@ from contextlib import asynccontextmanager
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRules
 from ...api._internal.wire.access import message_of
 from ...api.errors import Overloaded, Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import BackupReply, HoldReply, ReleaseReply, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, CommittedPart, GroupMode
 from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
+from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS

@@ -3,11 +3,11 @@
 from collections.abc import Sequence
 from random import Random
 
-from ...api._internal.access_rules import Permissions
 from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES
 from ...api.errors import InvalidRequest, Reason, RingholdError, format_key
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1.backups_pb2 import BackupRecord, RestoreRecordsRequest, RestoreRecordsResponse
+from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..gateway.mutations import checked_ttl, refusal_of

@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from contextlib import suppress
 
-from ...api._internal.access_rules import Permissions
 from ...api._internal.wire.slots import SLOT_RULE, UNNAMED_SLOT
 from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, BackupRequest, InstantPageRequest, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, LastBackup, Slot
 from ...api.proto.ringhold.v1 import backups_pb2 as pb2
+from ...ring.access import Permissions
 from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partition_of_group
 from ..context import NodeContext
 from ..gateway.peer_service import PeerHandler, in_task

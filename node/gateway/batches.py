@@ -8,7 +8,6 @@ from typing import TypeAlias
 
 import msgspec
 
-from ...api._internal.access_rules import Permissions
 from ...api._internal.documents.edits import ZoneBudget, fit_to_level, work_to_check, zoned_operands
 from ...api._internal.slicing import per_slice
 from ...api._internal.wire.commands import ANCHOR_WANTED, MUTATIONS_PER_COMMAND_MAX, command_id
@@ -16,6 +15,7 @@ from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InDoubt, InvalidRequest, Reason, RingholdError
 from ...api.limits import Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..replication.pending import Applied, RecordLost

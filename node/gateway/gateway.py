@@ -13,13 +13,13 @@ from itertools import chain
 
 import msgspec
 
-from ...api._internal.access_rules import Permissions
 from ...api._internal.documents.edits import fit_to_level
 from ...api._internal.wire.commands import ANCHOR_WANTED, REQUEST_ID_BYTES
 from ...api._internal.wire.status import to_operation_error
 from ...api._internal.wire.transactions import keys_of_transaction
 from ...api.limits import KIB, Limits
 from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ...ring.access import Permissions
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..peers.exchange import Exchange

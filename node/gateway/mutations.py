@@ -7,13 +7,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.documents.edits import edits_in
 from ...api._internal.documents.merge_patch import check_patch
 from ...api._internal.wire.status import to_operation_error
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for, format_key
 from ...api.limits import MIB, TTL_MS_MAX, Limits
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.access import Permissions, Right
 from ..statemachine.branches import READ_BYTES_MAX
 from ..statemachine.encoding import (
     ABOVE_REVISION,

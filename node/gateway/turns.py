@@ -11,11 +11,11 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ...api.errors import InvalidRequest, Overloaded, Reason
 from ...api.limits import Limits
 from ...api.proto.ringhold.v1 import turns_pb2
+from ...ring.access import Permissions, Right
 from ..runtime.clock import Clock
 
 LEASE_S = 2.0

@@ -8,10 +8,10 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ...api._internal.access_rules import Permissions, Right, permissions_of
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupMode
 from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
+from ...ring.access import Permissions, Right, permissions_of
 from ...ring.topology import Quota, Topology
 from ..context import NodeContext
 from ..statemachine.encoding import NO_INDEXES, with_derived

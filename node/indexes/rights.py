@@ -6,7 +6,6 @@ a unique one a duplicate, and any one a record that exceeds its limits or has an
 
 from collections.abc import Iterable
 
-from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.indexes.index_definitions import (
     DEFINITION_BYTES,
     DEFINITIONS_MAX,
@@ -18,6 +17,7 @@ from ...api._internal.indexes.index_definitions import (
 )
 from ...api.errors import Reason, error_for, format_key
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
+from ...ring.access import Permissions, Right
 from ..statemachine.catalog import REBUILDS_MAX, definition_of
 from ..statemachine.dedupe import SHARE_FACTOR
 from .successors import current_entry, entries_by_name

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterator, Sequence
 
-from ...api._internal.access_rules import Permissions, Right
 from ...api._internal.indexes.index_definitions import FIRST_RULES, POSITION_RULES
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for, format_key
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
+from ...ring.access import Permissions, Right
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.routing.router import Router

@@ -7,12 +7,12 @@ import re
 from hashlib import sha256
 from pathlib import Path
 
-from ...api._internal.access_rules import AccessOperation, Grant, Right, Role, Token, User
 from ...api._internal.host.files import read_plain_utf8
 from ...api._internal.wire.access import message_of
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
+from ...ring.access import AccessOperation, Grant, Right, Role, Token, User
 from ..node import RunningNode
 from ..runtime.clock import Clock
 from ..runtime.events import EventLog

@@ -10,7 +10,6 @@ from functools import partial
 
 from google.protobuf.message import DecodeError
 
-from ...api._internal.access_rules import Right
 from ...api._internal.wire.changes import HEALING_OPERATIONS, check_change
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import (
@@ -23,6 +22,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import (
 from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring import changes
+from ...ring.access import Right
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
 from ...ring.topology import HEALING_LEVEL, SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
 from ..gateway.routing.router import Router

@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any, Protocol, TypeVar
 
-from ...api._internal.access_rules import InvalidAccessRules
 from ...api.errors import Reason, Unavailable, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import EpochReply, Reply, Request
+from ...ring.access import InvalidAccessRules
 from ...ring.changes import TopologyChange, TopologyChangeRefused
 from ...ring.topology import SYSTEM_GROUP, InvalidTopology, Topology
 from ..gateway.peer_service import in_task

@@ -10,10 +10,10 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Itera
 from contextlib import aclosing
 from typing import TypeAlias, TypeVar
 
-from ...api._internal.access_rules import Permissions
 from ...api._internal.wire.changes import change_invalid
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.v1 import cluster_pb2, kv_pb2
+from ...ring.access import Permissions
 from .metrics.metric_families import Family
 
 Asked = TypeVar("Asked")

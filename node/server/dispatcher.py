@@ -12,10 +12,10 @@ from typing import Any, TypeAlias, cast, overload
 
 from google.protobuf.message import DecodeError, Message
 
-from ...api._internal.access_rules import Permissions
 from ...api.errors import CLUSTER_ID_KEY, InvalidRequest, Overloaded, Reason, RingholdError, cluster_mismatch, error_for
 from ...api.limits import KIB, Limits, too_large
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.access import Permissions
 from ..runtime.clock import Clock
 from ..runtime.event_loop import idle_s
 from ..runtime.supervisor import Supervisor

@@ -1,9 +1,9 @@
 """Serves the gRPC API of the Go predecessor, by translating it to ringhold.v1.KV."""
 
-from ...api._internal.access_rules import Permissions
 from ...api.errors import Reason, error_for
 from ...api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ...api.proto.ringhold.v1 import kv_pb2
+from ...ring.access import Permissions
 from ..gateway.gateway import Gateway
 
 PAGE_ITEMS = 1_000

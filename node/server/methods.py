@@ -10,7 +10,6 @@ from typing import Any, Final, Literal
 
 from google.protobuf.message import Message
 
-from ...api._internal.access_rules import Grant, Permissions, Right
 from ...api._internal.wire.access import grant_messages
 from ...api._internal.wire.filtered import with_plain_match, with_plain_query
 from ...api.errors import Reason
@@ -27,6 +26,7 @@ from ...api.proto.ringhold.v1 import (
     usage_pb2,
 )
 from ...gossip.cluster_secrets import ClusterSecrets
+from ...ring.access import Grant, Permissions, Right
 from ..admin.access_commands import AccessCommands
 from ..admin.activity import ActivityCollector
 from ..admin.explanation import KeyExplainer

@@ -5,9 +5,9 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, TypeAlias
 
-from ...api._internal.access_rules import Permissions, Right
 from ...api.errors import AccessDenied, InvalidRequest, Overloaded, Reason
 from ...api.proto.ringhold.v1.kv_pb2 import WatchRequest, WatchResponse
+from ...ring.access import Permissions, Right
 from ..gateway.watch.streams import WatchStream
 from ..runtime.slices import ITEM_WORK, Slice
 from .access.rights import keep_allowed

@@ -7,7 +7,6 @@ level in its row of `OPCODES`. See docs/operate/upgrade.md.
 
 import re
 
-from ...api._internal.access_rules import Permissions
 from ...api._internal.aggregates.aggregations import Aggregation
 from ...api._internal.documents.edits import ZONED_KINDS
 from ...api._internal.filters.parsing import Filter
@@ -15,6 +14,7 @@ from ...api._internal.indexes.index_definitions import IndexDefinition
 from ...api._internal.indexes.time_zones import NAMED_ZONES_LEVEL
 from ...api._internal.values.paths import VALUES_LEVEL
 from ...api.errors import Reason, RingholdError, error_for
+from ...ring.access import Permissions
 from ...ring.topology import FEATURE_LEVEL
 from .operations import COMPARE_FIELD, CONDITIONAL, EDIT, OPCODES, parse_operations, split_operation
 from .patches import decode_edited, decode_relation

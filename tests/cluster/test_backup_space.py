@@ -10,7 +10,7 @@ from support.nodes import node_processes, running_nodes, wait_until
 
 from ringhold import Client
 from ringhold.api import backup
-from ringhold.api._internal.access_rules import Grant, Right, Role
+from ringhold.ring.access import Grant, Right, Role
 
 pytestmark = pytest.mark.long
 

@@ -14,7 +14,6 @@ from support.events import ignore_level
 from support.rest import Unused, refuse_at_level_1
 from support.small_cluster import SmallCluster, small_cluster
 
-from ringhold.api._internal.access_rules import AccessRules, Grant, Right, Role, Token, User
 from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.admin.access_commands import AccessCommands
@@ -30,6 +29,7 @@ from ringhold.node.rebalance.topology_changes import run_inline
 from ringhold.node.runtime.supervisor import Supervisor
 from ringhold.node.server.grpc.services import client_services
 from ringhold.node.server.methods import Backends, handlers_of
+from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 from ringhold.ring.topology import FEATURE_LEVEL, Topology
 
 NO_USERS = AccessRules()

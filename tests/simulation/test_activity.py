@@ -10,7 +10,6 @@ from simulation.scripted import KEYS, ScriptedCluster, run_script
 from support.call_server import dispatcher_of, plain_caller
 from support.virtual_time import pass_time
 
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api.errors import KeyNotFound
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ActivityRequest, ActivityResponse, SlowRequest
@@ -19,6 +18,7 @@ from ringhold.node.admin.heavy_hitters import ITEMS_MAX, HeavyHitters
 from ringhold.node.server.methods import BACKUPS, KV, METHODS
 from ringhold.node.server.metrics.activity_totals import activity_totals
 from ringhold.node.server.metrics.observer import EndedRequest, RequestObserver
+from ringhold.ring.access import Permissions, Right
 
 SLOW_S = 0.1
 GET, SET, BATCH = (METHODS[f"{KV}/{name}"] for name in ("Get", "Set", "Batch"))

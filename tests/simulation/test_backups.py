@@ -12,7 +12,6 @@ from simulation.stored_state import rows_of_kind
 from support.simulated_cluster import cluster, put, remove
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api._internal.wire.access import operations_of
 from ringhold.api.errors import Compacted, Conflict, InvalidRequest, Reason, RingholdError, Unavailable, Unsupported
 from ringhold.api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2
@@ -22,6 +21,7 @@ from ringhold.node.backups.pages import InstantPages
 from ringhold.node.replication import instant_sweeper
 from ringhold.node.statemachine import instants
 from ringhold.node.storage.keyspace import Kind
+from ringhold.ring.access import AccessRules
 
 KEYS = [b"k%02d" % number for number in range(24)]
 

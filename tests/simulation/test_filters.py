@@ -13,11 +13,11 @@ from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import InvalidRequest, Unsupported
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api._internal.wire import page_token
 from ringhold.api._internal.wire.filtered import set_filter, with_plain_match
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.bulk.delete_matches import PendingKeys
+from ringhold.ring.access import Permissions, Right
 
 OPEN = '{"state":"open"}'
 WHOLE = {"index": "i", "select": {}}

@@ -6,7 +6,6 @@ from simulation.test_unique_builds import store
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.access_rules import Grant, Permissions, Right, Role, User
 from ringhold.api._internal.wire.access import message_of
 from ringhold.api.client._core.declared_indexes import create_request
 from ringhold.api.errors import AccessDenied, ChangeRefused
@@ -18,6 +17,7 @@ from ringhold.node.indexes import rights
 from ringhold.node.indexes.service import describe
 from ringhold.node.server.access.rights import check_index_creation
 from ringhold.node.statemachine.catalog import BUILDING, FAILED, NAME_TAKEN, decode_copy
+from ringhold.ring.access import Grant, Permissions, Right, Role, User
 
 GRANTS = {
     "owner": "read:b/ write:b/ index:b_",

@@ -10,10 +10,10 @@ from support.simulated_cluster import cluster, put
 from support.virtual_time import virtual_time
 
 from ringhold import Conflict
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api._internal.indexes.index_values import UntypedText
 from ringhold.api.client._core.wire import query_request, watch_request
 from ringhold.api.proto.ringhold.v1 import indexes_pb2
+from ringhold.ring.access import Permissions, Right
 
 
 async def build(node, name, fields):

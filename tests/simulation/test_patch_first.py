@@ -13,11 +13,11 @@ from support.simulated_cluster import cluster
 from support.virtual_time import eventually, virtual_time
 
 from ringhold import ConditionNotMet, Conflict, DuplicateValue, InvalidRequest, Unsupported
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest
 from ringhold.node.gateway.bulk import patch_first
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.ring.access import Permissions, Right
 
 pytestmark = pytest.mark.long
 

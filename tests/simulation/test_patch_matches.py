@@ -13,7 +13,6 @@ from support.simulated_cluster import cluster, value_of
 from support.virtual_time import virtual_time
 
 from ringhold import InvalidRequest, Unsupported
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api._internal.wire import page_token
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
 from ringhold.api.proto.ringhold.v1.queries_pb2 import PatchMatchesRequest
@@ -21,6 +20,7 @@ from ringhold.node.gateway.bulk import key_pages
 from ringhold.node.gateway.bulk.patch_matches import PatchPage
 from ringhold.node.gateway.queries import key_walk
 from ringhold.node.statemachine.dedupe import DEDUPE_WINDOW_MS
+from ringhold.ring.access import Permissions, Right
 
 KEYS = [b"k%02d" % number for number in range(24)]
 FROM_ZERO = '{"a": {"$gte": 0}}'

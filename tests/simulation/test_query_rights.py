@@ -8,7 +8,6 @@ from simulation.test_index_builds import settled, soon
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
@@ -18,6 +17,7 @@ from ringhold.node.gateway.queries.counts import PADDED_BYTES
 from ringhold.node.reading import continued_counts
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
 from ringhold.node.server.methods import KV, METHODS, QUERIES
+from ringhold.ring.access import Permissions, Right
 
 ANN = Permissions("ann", {Right.READ: (b"ann/",), Right.QUERY: (b"shared",)})
 

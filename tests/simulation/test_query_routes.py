@@ -15,7 +15,6 @@ from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AnyOf, Between, RingholdError
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.calls import CallContext
@@ -31,6 +30,7 @@ from ringhold.node.indexes.catalogs import Catalogs
 from ringhold.node.indexes.claim_collector import ClaimCollector
 from ringhold.node.statemachine.catalog import load_copy
 from ringhold.node.storage.keyspace import escape
+from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP
 
 

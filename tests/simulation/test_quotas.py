@@ -13,7 +13,6 @@ from support.damage import flip_bit
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.access_rules import Grant, Permissions, Right, Role, User
 from ringhold.api._internal.wire.access import message_of
 from ringhold.api.errors import AccessDenied, ChangeRefused, InvalidRequest, KeyNotFound, QuotaExceeded, Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author
@@ -27,6 +26,7 @@ from ringhold.node.own_records.saved_tallies import TALLY_PREFIX, load_tallies
 from ringhold.node.replication import tallies
 from ringhold.node.statemachine.backup_commands import REQUEST_BYTES
 from ringhold.ring import changes, topology
+from ringhold.ring.access import Grant, Permissions, Right, Role, User
 from ringhold.ring.hashing import partition_of
 from ringhold.ring.topology import Quota, Topology, group_of_partition
 

@@ -7,7 +7,6 @@ from simulation.test_index_builds import settled, soon
 from support.simulated_cluster import cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api._internal.wire.read_tokens import decode_read_token, encode_read_token
 from ringhold.api.errors import AccessDenied, InvalidRequest, Unsupported
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
@@ -15,6 +14,7 @@ from ringhold.node.gateway.transactions.requests import ranges_operation
 from ringhold.node.server.methods import KV, METHODS
 from ringhold.node.statemachine import range_checks
 from ringhold.node.statemachine.levels import check_enabled
+from ringhold.ring.access import Permissions, Right
 
 PREFIX = b"t/{ann}/"
 ANN = Permissions("ann", {Right.READ: (PREFIX,), Right.QUERY: (b"n",)})

@@ -7,7 +7,6 @@ from simulation.test_index_builds import damage_on, found, group_of, listed, set
 from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api.errors import DuplicateValue
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
 from ringhold.api.proto.ringhold.v1 import backups_pb2, indexes_pb2, kv_pb2
@@ -17,6 +16,7 @@ from ringhold.node.indexes.service import describe
 from ringhold.node.replication.pending import keys_locked
 from ringhold.node.statemachine.catalog import decode_copy
 from ringhold.node.statemachine.steps import CANDIDATES_MAX, GRANTS_MAX
+from ringhold.ring.access import Permissions, Right
 
 
 async def store(node, values, **others):

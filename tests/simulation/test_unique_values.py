@@ -13,7 +13,6 @@ from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import AnyOf, RingholdError
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api._internal.indexes.selections import require_select
 from ringhold.api.client._core.calls import CallContext
 from ringhold.api.client._core.page_routes import directing_key, observe_claims
@@ -22,6 +21,7 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ringhold.node.gateway.queries import pipeline
 from ringhold.node.gateway.queries.coverage import Coverage
 from ringhold.node.gateway.queries.unique_values import Draft, Settling
+from ringhold.ring.access import Permissions, Right
 
 EARLY, LATE = sorted([first := key_outside(), key_outside(group_of(first))], key=group_of)
 

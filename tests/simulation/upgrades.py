@@ -12,7 +12,6 @@ import random
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
-from ringhold.api._internal.access_rules import permissions_of
 from ringhold.api.errors import RingholdError
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation
@@ -35,6 +34,7 @@ from ringhold.node.statemachine.operations import (
 )
 from ringhold.node.statemachine.topology import decode_change
 from ringhold.node.storage.engine import EngineFailed
+from ringhold.ring.access import permissions_of
 from ringhold.ring.topology import FEATURE_LEVEL, SYSTEM_GROUP, NodeState
 
 from .loop import holds_within

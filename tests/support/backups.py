@@ -10,7 +10,6 @@ from pathlib import Path
 from threading import Event
 
 from ringhold import Client, Record, Set
-from ringhold.api._internal.access_rules import Role
 from ringhold.api.backup import BackupDestination, BackupManifest
 from ringhold.api.backup.chains import BackupChain
 from ringhold.api.backup.contents import (
@@ -27,6 +26,7 @@ from ringhold.api.backup.contents import (
     encode_chunk,
 )
 from ringhold.api.backup.creating import next_id, now_ms
+from ringhold.ring.access import Role
 
 from .nodes import wait_until
 

@@ -12,7 +12,6 @@ from typing import Any, cast
 from aiohttp import web
 from multidict import CIMultiDict
 
-from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api.errors import error_for
 from ringhold.api.limits import Limits
 from ringhold.gossip.cluster_secrets import ClusterSecrets
@@ -23,6 +22,7 @@ from ringhold.node.server.http_connections import serving_http
 from ringhold.node.server.methods import Backends, handlers_of
 from ringhold.node.server.rest.api import RestApi
 from ringhold.node.server.rest.browsers import BrowserPolicy
+from ringhold.ring.access import AccessRules
 
 from .call_server import dispatcher_of
 from .small_cluster import SmallCluster, small_cluster

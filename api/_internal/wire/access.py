@@ -1,10 +1,9 @@
-"""Converts users, roles and tokens between their values (api/_internal/access_rules.py) and protobuf messages."""
+"""Converts users, roles and tokens between their values (ring/access.py) and protobuf messages."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from ...proto.ringhold.v1 import auth_pb2
-from ..access_rules import (
+from ....ring.access import (
     KNOWN_RIGHTS,
     UNKNOWN_RIGHT_PREFIX,
     AccessOperation,
@@ -21,6 +20,7 @@ from ..access_rules import (
     Token,
     User,
 )
+from ...proto.ringhold.v1 import auth_pb2
 from .changes import OPERATIONS_MAX, change_invalid
 
 RIGHT_NAMES = {auth_pb2.Right.Value(f"RIGHT_{right.name}"): right for right in Right}

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ..._internal.access_rules import ADMIN_ROLE, AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
+from ....ring.access import ADMIN_ROLE, AccessOperation, AccessRules, DeleteRole, DeleteUser, RevokeToken
 from ...client import AccessList, Client, TokenDescription
 from ..creating import now_ms
 from .modes import CopiedAccess

@@ -18,7 +18,7 @@ from ..output import number_view
 from ..views.access import identity_view, roles_view, token_view, tokens_view, users_view
 
 if TYPE_CHECKING:
-    from ..._internal.access_rules import AccessOperation
+    from ....ring.access import AccessOperation
     from ...client import AccessList, Client, Grant
 
 UserName = Annotated[str, argument("NAME", "The name of the user.")]
@@ -117,7 +117,7 @@ def set_role(
     cluster.view, cluster.change, metrics, backup and admin. Without a colon and a prefix, the right is granted for all
     keys or indexes.
     """
-    from ..._internal.access_rules import InvalidAccessRules, Role
+    from ....ring.access import InvalidAccessRules, Role
 
     parsed = tuple(grant for text in grants for grant in parse_grants(text))
     try:
@@ -210,7 +210,7 @@ def check_change(client: "Client", operation: "AccessOperation", *, force: bool)
 
     Nodes accept both: a change must be repeatable, and programs may take the last token on purpose.
     """
-    from ..._internal.access_rules import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
+    from ....ring.access import ADMIN_ROLE, DeleteRole, DeleteUser, RevokeToken, User
 
     access = client.admin.list_access()
     match operation:
@@ -231,7 +231,7 @@ def check_change(client: "Client", operation: "AccessOperation", *, force: bool)
 
 def takes_last_admin_token(access: "AccessList", operation: "AccessOperation", now_ms: int) -> bool:
     """Whether an unexpired token has the right `admin` before the operation, and none after it."""
-    from ..._internal.access_rules import HASH_BYTES, AccessRules, InvalidAccessRules, Right, Token
+    from ....ring.access import HASH_BYTES, AccessRules, InvalidAccessRules, Right, Token
 
     def has_admin_token(rules: AccessRules) -> bool:
         permissions = rules.permissions()
@@ -263,7 +263,7 @@ def parse_grants(text: str) -> "list[Grant]":
     >>> [(grant.right.value, grant.prefix) for grant in parse_grants("read,write:orders/")]
     [('read', b'orders/'), ('write', b'orders/')]
     """
-    from ..._internal.access_rules import Grant, InvalidAccessRules, Right
+    from ....ring.access import Grant, InvalidAccessRules, Right
 
     names, colon, prefix = text.partition(":")
     if colon and not prefix:  # as after `read:$PREFIX` with an unset variable

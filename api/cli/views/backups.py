@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from ..._internal.access_rules import Role, Token, User
+from ....ring.access import Role, Token, User
 from ...errors import format_key
 from ..output import (
     Json,

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from ..._internal.access_rules import AccessOperation
+from ....ring.access import AccessOperation
 from ..._internal.arguments import Duration, Text, check_int, to_bytes, wrong_type
 from ...proto.ringhold.v1.auth_pb2 import ListAccessRequest
 from ...proto.ringhold.v1.cluster_pb2 import ActivityRequest, ExplainRequest, StatusRequest, TopologyRequest

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from hashlib import sha256
 
-from ..._internal.access_rules import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
+from ....ring.access import AccessOperation, Grant, InvalidAccessRules, Role, Token, User
 from ..._internal.arguments import check_seconds, check_str, wrong_type
 from ..._internal.wire.access import carried_operations_of, grants_of, message_of, role_of
 from ...errors import InvalidRequest, Reason

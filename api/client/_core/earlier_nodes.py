@@ -6,8 +6,8 @@ release 21e0793 would drop a condition or a TTL, so the client refuses for them.
 
 from google.protobuf.message import Message
 
+from ....ring.access import Right
 from ....ring.topology import HEALING_LEVEL
-from ..._internal.access_rules import Right
 from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL, IndexDefinition
 from ..._internal.indexes.selections import SELECTION_LEVEL, selects_whole_index
 from ..._internal.values.paths import VALUES_LEVEL, has_escaped_dot

@@ -11,13 +11,13 @@ from typing import Annotated
 
 import msgspec
 
-from ....api._internal.access_rules import Permissions
 from ....api._internal.wire import page_token
 from ....api._internal.wire.commands import REQUEST_ID_BYTES
 from ....api._internal.wire.positions import position_in, token_of
 from ....api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.access import Permissions
 from ....ring.topology import Topology, group_of_partition
 from ...statemachine.levels import owner_at
 from ...statemachine.operations import DELETE_RANGE, Command, encode_operation

@@ -12,13 +12,13 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from ....api._internal.access_rules import Permissions
 from ....api._internal.filters.parsing import Filter
 from ....api._internal.wire import page_token
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX, REQUEST_ID_BYTES, command_id
 from ....api._internal.wire.positions import position_in, token_of
 from ....api.errors import DataLoss, InvalidRequest, ReadOnly, Reason, RingholdError, error_for
 from ....api.limits import KIB, MIB, Limits
+from ....ring.access import Permissions
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...reading.queries import FILTERS_MAX

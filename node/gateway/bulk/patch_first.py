@@ -10,7 +10,6 @@ from typing import NamedTuple, TypeAlias
 
 from xxhash import xxh3_128_digest
 
-from ....api._internal.access_rules import Permissions
 from ....api._internal.documents.edits import fit_to_level
 from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
 from ....api._internal.wire.commands import ANCHOR_WANTED
@@ -19,6 +18,7 @@ from ....api.errors import Incomplete, InDoubt, Overloaded, Reason, RingholdErro
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....api.proto.ringhold.v1.queries_pb2 import PatchFirstRequest, PatchFirstResponse, QueryRequest, QueryResponse
+from ....ring.access import Permissions
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology
 from ...runtime.slices import with_pauses

@@ -11,7 +11,6 @@ from typing import Self
 import msgspec
 from google.protobuf.message import DecodeError
 
-from ....api._internal.access_rules import Permissions
 from ....api._internal.aggregates.aggregations import check_sizes, decode_aggregation
 from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.values.paths import VALUES_LEVEL
@@ -20,6 +19,7 @@ from ....api._internal.wire.positions import position_in, token_of
 from ....api.errors import Reason
 from ....api.limits import KIB, Limits, too_large
 from ....api.proto.ringhold.v1 import queries_pb2
+from ....ring.access import Permissions
 from ....ring.topology import Topology, partition_of_group
 from ...reading.queries import GroupCount
 from ...statemachine.levels import check_notation_enabled, not_enabled

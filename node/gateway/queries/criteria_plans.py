@@ -10,7 +10,6 @@ from copy import copy
 from functools import partial
 from typing import NamedTuple
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.filters.parsing import Filter, parse_filter
 from ....api._internal.indexes.index_definitions import FIRST_RULES
 from ....api._internal.indexes.index_values import join_fields
@@ -24,6 +23,7 @@ from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions, Right
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...reading.queries import RANGES_MAX

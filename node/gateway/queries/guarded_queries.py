@@ -11,7 +11,6 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ....api._internal.access_rules import Permissions
 from ....api._internal.filters.parsing import Filter
 from ....api._internal.slicing import Sliced
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
@@ -31,6 +30,7 @@ from ....api._internal.wire.read_tokens import (
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions
 from ....ring.topology import Topology
 from ...reading.queries import RANGES_MAX, projected
 from ...runtime.event_loop import next_idle_slice

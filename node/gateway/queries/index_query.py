@@ -5,7 +5,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.index_values import split_fields
 from ....api._internal.indexes.selections import WALKS_LEVEL
 from ....api._internal.keys import common_prefixes
@@ -15,6 +14,7 @@ from ....api._internal.wire.merge import Match
 from ....api._internal.wire.positions import position_in, token_of
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.access import Permissions, Right
 from ....ring.topology import Topology
 from ...statemachine.encoding import decode_row
 from ...statemachine.levels import not_enabled

@@ -7,11 +7,11 @@ See docs/internals/pages.md.
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeVar
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.index_definitions import IndexDefinition
 from ....api.errors import Reason, RingholdError, error_for
 from ....api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions, Right
 from ....ring.topology import Topology
 from ...reading.assumed_indexes import CatalogDiffers
 from ...storage.keyspace import NOTHING

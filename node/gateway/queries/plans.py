@@ -3,12 +3,12 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.index_definitions import IndexDefinition
 from ....api._internal.indexes.prefix_table import PrefixTable
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.limits import MIB
 from ....api.proto.ringhold.storage.v1.records_pb2 import CatalogEntry, GroupCatalog, LocalIndex
+from ....ring.access import Permissions, Right
 from ...reading.assumed_indexes import serving_in
 from ...statemachine.catalog import DROPPING, FAILED, definition_of
 from ...statemachine.query_spec import (

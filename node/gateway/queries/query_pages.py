@@ -10,7 +10,6 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
-from ....api._internal.access_rules import Permissions
 from ....api._internal.filters.parsing import parse_filter
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
 from ....api._internal.values.paths import path_text
@@ -29,6 +28,7 @@ from ....api._internal.wire.positions import (
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions
 from ....ring.topology import Topology
 from ...reading.projection import PATHS_MAX
 from ...statemachine.encoding import decode_row

@@ -5,13 +5,13 @@ from types import MappingProxyType
 
 from msgspec import Struct
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.wire.hash_tags import has_hash_tag, tag_of
 from ....api._internal.wire.merge import Page
 from ....api._internal.wire.page_token import query_checksum
 from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions, Right
 from ....ring.topology import Topology
 from ...reading.queries import IndexCount
 from .coverage import GatheredPage, Reading

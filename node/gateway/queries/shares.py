@@ -6,11 +6,11 @@ See docs/internals/pages.md.
 
 from functools import lru_cache
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.selections import has_shares
 from ....api._internal.wire.merge import Page
 from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.access import Permissions, Right
 from ....ring.topology import Topology, partition_of_group
 from ...statemachine.query_spec import QuerySpec
 from ..leader.local_query import without

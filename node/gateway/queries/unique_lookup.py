@@ -10,12 +10,12 @@ from contextlib import nullcontext
 from functools import partial
 from typing import TypeAlias
 
-from ....api._internal.access_rules import Right
 from ....api._internal.documents.json_texts import has_many_values
 from ....api._internal.indexes.index_definitions import DEFINITIONS_MAX
 from ....api._internal.wire.merge import NodeMatches, Page
 from ....api.errors import Overloaded, Reason, RingholdError, Unavailable, error_for
 from ....api.proto.ringhold.internal.v1.peer_pb2 import LookupRequest, Request
+from ....ring.access import Right
 from ...peers.exchange import RequestLost
 from ...reading.queries import RowsDamaged, meets, projected
 from ...replication.pending import NotLeader, keys_locked

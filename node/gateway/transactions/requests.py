@@ -1,6 +1,5 @@
 """Checks a transaction, converts it to operations of the log, and builds its response, like etcd's Txn."""
 
-from ....api._internal.access_rules import Permissions
 from ....api._internal.documents.edits import (
     ZoneBudget,
     fit_to_level,
@@ -17,6 +16,7 @@ from ....api._internal.wire.status import to_operation_error
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.access import Permissions
 from ....ring.hashing import partition_of
 from ...statemachine.encoding import Outcome
 from ...statemachine.levels import not_enabled

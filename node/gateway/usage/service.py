@@ -5,12 +5,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.keys import common_prefixes
 from ....api.errors import Incomplete, InvalidRequest, Overloaded, Reason, RingholdError, error_for, format_key
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1.kv_pb2 import ScanRequest
 from ....api.proto.ringhold.v1.usage_pb2 import CountUsageRequest, CountUsageResponse, PrefixUsage
+from ....ring.access import Permissions, Right
 from ....ring.topology import Topology, group_of_partition
 from ...runtime.supervisor import Supervisor
 from ..queries.scan import check_selection, selected_groups

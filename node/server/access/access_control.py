@@ -5,12 +5,12 @@ from typing import Any, TypeAlias
 
 from google.protobuf.message import Message
 
-from ....api._internal.access_rules import AccessRules
 from ....api._internal.wire.addresses import is_loopback
 from ....api._internal.wire.status import to_operation_error
 from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, error_for
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.access import AccessRules
 from ....ring.topology import FEATURE_LEVEL
 from ...peers.unauthenticated_callers import host_of
 from ...runtime.clock import Clock

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Mapping
 from hashlib import sha256
 
-from ....api._internal.access_rules import TOKEN_ID_CHARACTERS, AccessRules, Permissions, has_ended
 from ....api.errors import Reason, RingholdError, error_for
+from ....ring.access import TOKEN_ID_CHARACTERS, AccessRules, Permissions, has_ended
 from ...runtime.clock import wall_clock_ms
 from .caller import Caller
 

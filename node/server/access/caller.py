@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from ....api._internal.access_rules import AccessRules, Permissions
 from ....api.errors import CLIENT_RELEASE_KEY
+from ....ring.access import AccessRules, Permissions
 from ...tls.subject import Subject
 
 

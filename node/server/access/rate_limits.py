@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 from google.protobuf.message import Message
 
-from ....api._internal.access_rules import AccessRules, Permissions
 from ....api._internal.wire.transactions import keys_of_transaction
 from ....api.errors import RateLimited, Reason
 from ....api.limits import KIB
 from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.access import AccessRules, Permissions
 from ...runtime.clock import Clock
 from .rights import AccessPolicy
 

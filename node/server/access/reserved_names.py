@@ -7,10 +7,10 @@ reserved no names, and a program whose records have entries under one must go on
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import TypeAlias
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api.errors import Conflict, InvalidRequest, Reason, RingholdError, error_for, format_key
 from ....api.proto.api import distributed_storage_engine_pb2 as legacy_pb2
 from ....api.proto.ringhold.v1 import kv_pb2
+from ....ring.access import Permissions, Right
 from ...runtime.clock import Clock
 
 Find: TypeAlias = Callable[[kv_pb2.GetByIndexRequest, float, Permissions], Awaitable[kv_pb2.GetByIndexResponse]]

@@ -9,12 +9,12 @@ from collections.abc import Callable, Mapping, MutableSequence
 from dataclasses import KW_ONLY, dataclass
 from typing import Any, TypeAlias
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.indexes.selections import requested_definition
 from ....api._internal.wire.read_tokens import decode_read_token
 from ....api._internal.wire.transactions import keys_of_transaction
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.proto.ringhold.v1 import auth_pb2, indexes_pb2, kv_pb2, turns_pb2, usage_pb2
+from ....ring.access import Permissions, Right
 from ...gateway.bulk.delete_matches import affected_prefixes
 from ...gateway.queries.scan import RangeRequest, selected_keys
 from ...gateway.usage.service import readable_scopes

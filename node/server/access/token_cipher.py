@@ -10,12 +10,12 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api._internal.wire.page_token import check_intact, invalid_token
 from ....api.errors import InvalidRequest
 from ....api.proto.ringhold.v1.kv_pb2 import GetByIndexRequest
 from ....api.proto.ringhold.v1.queries_pb2 import QueryRequest
 from ....gossip.cluster_secrets import ClusterSecrets, prove
+from ....ring.access import Permissions, Right
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV

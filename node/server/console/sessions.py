@@ -15,10 +15,10 @@ from typing import NamedTuple
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
-from ....api._internal.access_rules import SESSION_ID_BYTES
 from ....api._internal.documents.json_forms import token_text
 from ....api.errors import Reason, error_for
 from ....gossip.cluster_secrets import ClusterSecrets, prove
+from ....ring.access import SESSION_ID_BYTES
 
 SESSION_MS_MAX = 12 * 3_600 * 1_000
 TIME_BYTES = 8

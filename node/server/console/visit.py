@@ -8,10 +8,10 @@ from urllib.parse import urlencode
 from aiohttp import web
 from google.protobuf.message import Message
 
-from ....api._internal.access_rules import Permissions, Right
 from ....api.cli.errors import UsageError
 from ....api.errors import InvalidRequest, Reason, RingholdError
 from ....api.proto.ringhold.v1.cluster_pb2 import TopologyRequest
+from ....ring.access import Permissions, Right
 from ...runtime.clock import wall_clock_ms
 from ..methods import METHODS
 from ..rest.api import CONSOLE_PREFIX

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from fuzz.choices import Choices
 from support.ring_nodes import node_record
 
-from ringhold.api._internal.access_rules import AccessOperation, AccessRules, Grant, Right, Role, Token, User
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
 from ringhold.node.statemachine.contract import UnknownCommand
 from ringhold.node.statemachine.staged import StagedBatch
 from ringhold.node.statemachine.topology import TopologyStateMachine, decode_change, encode_change
 from ringhold.node.storage.engine import WriteBatch
 from ringhold.node.storage.memory import MemoryEngine
+from ringhold.ring.access import AccessOperation, AccessRules, Grant, Right, Role, Token, User
 from ringhold.ring.changes import TopologyChange, change_access, decommission
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import InvalidTopology, Topology

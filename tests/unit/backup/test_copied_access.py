@@ -1,9 +1,9 @@
 """The users, roles and tokens that a standby takes from its source."""
 
 from ringhold import AccessList, Grant, Right, Role
-from ringhold.api._internal.access_rules import AccessRules, Token, User
 from ringhold.api.backup.continuous.copied_access import all_as_copied, own_access, plan_access
 from ringhold.api.backup.continuous.modes import CopiedAccess
+from ringhold.ring.access import AccessRules, Token, User
 
 ROOT, OPS, RESCUE = (User(name, ("admin",)) for name in ("root", "ops", "rescue"))
 READER = Role("app", (Grant(Right.READ),))

@@ -4,8 +4,8 @@ import pytest
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.access_rules import permissions_of
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.ring.access import permissions_of
 
 
 @pytest.mark.parametrize("leader", ["a", "b"])

@@ -10,13 +10,13 @@ from support.small_cluster import PARTITIONS, REQUEST_LOST, SmallCluster, small_
 from support.transacting import abandon, declare, lose, settled, states, steps_in, transact, value
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api.errors import DuplicateValue, RingholdError
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.gateway.transactions import attempts
 from ringhold.node.gateway.transactions.coordinator import LARGE_COMMANDS_MAX, SMALL_COMMAND_CLAIMS_MAX
 from ringhold.node.statemachine.operations import parse_command
 from ringhold.node.storage.keyspace import PREFIX_BYTES, Kind, kind_range
+from ringhold.ring.access import Permissions, Right
 from ringhold.ring.topology import group_of_partition
 
 

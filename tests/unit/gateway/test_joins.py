@@ -8,10 +8,10 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api.errors import InvalidRequest, Overloaded, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
+from ringhold.ring.access import Permissions, Right
 
 READER = Permissions("u", {Right.READ: (b"",)})
 VALUES = [b"%d" % number for number in range(8)]

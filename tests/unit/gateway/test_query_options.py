@@ -14,7 +14,6 @@ from support.small_cluster import small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import AnyOf, Between, InvalidRequest, KeyNotFound, RingholdError, StartsWith
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api._internal.indexes.index_values import UntypedText
 from ringhold.api._internal.wire import page_token
 from ringhold.api.client._core.wire import options_request, query_request, with_fields
@@ -25,6 +24,7 @@ from ringhold.node.gateway.bulk.key_pages import PendingKeys
 from ringhold.node.gateway.queries.coverage import Coverage
 from ringhold.node.gateway.routing.failures import to_failure
 from ringhold.node.reading.queries import FILTERS_MAX
+from ringhold.ring.access import Permissions, Right
 
 
 @pytest.mark.parametrize(

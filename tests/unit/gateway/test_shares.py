@@ -9,7 +9,6 @@ from support.client_core import set_request
 from support.small_cluster import PARTITIONS, small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.access_rules import Permissions, Right
 from ringhold.api.client._core import calls, page_calls
 from ringhold.api.client._core.client_core import ClientCore
 from ringhold.api.client._core.config import ClientConfig
@@ -20,6 +19,7 @@ from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import cluster_pb2, kv_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
+from ringhold.ring.access import Permissions, Right
 
 KEYS = [b"key:%03d" % number for number in range(90)]
 READER = Permissions("reader", {Right.READ: (b"",)})

@@ -11,7 +11,6 @@ from support.client_core import set_request
 from support.small_cluster import SmallCluster, small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.access_rules import Grant, Right, permissions_of
 from ringhold.api._internal.wire import page_token
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -19,6 +18,7 @@ from ringhold.node.gateway.leader import service
 from ringhold.node.gateway.queries import visible_matches
 from ringhold.node.server.access.rights import keep_allowed
 from ringhold.node.storage.keyspace import make_pair, split_pair
+from ringhold.ring.access import Grant, Right, permissions_of
 
 USER = permissions_of("u", [Grant(right, prefix) for right in (Right.READ, Right.WATCH) for prefix in (b"a/", b"c/")])
 LIMITS = Limits(page_examined_max=40, page_counted_max=40, page_bytes_max=600)

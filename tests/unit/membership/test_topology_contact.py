@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from support.ring_nodes import node_records
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.access_rules import User
 from ringhold.api.errors import Unavailable
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Heartbeat
 from ringhold.node.membership.topology_contact import LEASE_S, TopologyContact
 from ringhold.node.runtime.clock import LoopClock
+from ringhold.ring.access import User
 from ringhold.ring.changes import change_access
 from ringhold.ring.placement import initial_topology
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from support.ring_nodes import node_records
 
-from ringhold.api._internal.access_rules import (
+from ringhold.ring.access import (
     ACCESS_BYTES_MAX,
     AccessOperation,
     AccessRules,

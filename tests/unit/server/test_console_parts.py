@@ -17,20 +17,6 @@ from hypothesis import strategies as st
 from support.console import SECRETS, console_context
 from support.rest import rest_node
 
-from ringhold.api._internal.access_rules import (
-    ACCESS_BYTES_MAX,
-    ENDED_SESSIONS_MAX,
-    SINGLY_ENDED_SESSIONS_MAX,
-    AccessRules,
-    EndSession,
-    Grant,
-    RevokeToken,
-    Right,
-    Role,
-    Token,
-    User,
-    has_ended,
-)
 from ringhold.api._internal.slicing import finished, per_slice
 from ringhold.api.proto.ringhold.v1 import cluster_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
@@ -45,6 +31,20 @@ from ringhold.node.server.console.ring_picture import SEGMENTS_MAX, Placements
 from ringhold.node.server.console.sessions import SESSION_MS_MAX, session_cookie, session_in
 from ringhold.node.server.console.texts import editable_value, edited_value, key_text, typed_key, typed_value
 from ringhold.node.server.http_connections import serving_http
+from ringhold.ring.access import (
+    ACCESS_BYTES_MAX,
+    ENDED_SESSIONS_MAX,
+    SINGLY_ENDED_SESSIONS_MAX,
+    AccessRules,
+    EndSession,
+    Grant,
+    RevokeToken,
+    Right,
+    Role,
+    Token,
+    User,
+    has_ended,
+)
 
 ROOT = Path(__file__).resolve().parents[3]
 SOURCE = ROOT / "node" / "server" / "console"

@@ -9,12 +9,12 @@ import pytest
 from support.call_server import call_server, dispatcher_of, plain_caller
 from support.polling import poll_until
 
-from ringhold.api._internal.access_rules import AccessRules, DeleteUser, Grant, Right, Role, Token, User
 from ringhold.api.errors import InvalidRequest, Overloaded, RateLimited, Reason, RingholdError, error_for
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1 import kv_pb2
 from ringhold.node.server.access.caller import Caller
 from ringhold.node.server.methods import AUTH, KV, METHODS, describe_user
+from ringhold.ring.access import AccessRules, DeleteUser, Grant, Right, Role, Token, User
 
 SET, REQUEST = METHODS[f"{KV}/Set"], kv_pb2.SetRequest(key=b"k")
 WRITER = Role("writer", (Grant(Right.WRITE),), requests_per_s_max=1_000)

@@ -6,11 +6,11 @@ import grpc
 import pytest
 from support.rest import rest_node
 
-from ringhold.api._internal.access_rules import AccessRules, Token, User
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.limits import MIB, Limits
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2
 from ringhold.node.process.servers import make_grpc_server
+from ringhold.ring.access import AccessRules, Token, User
 
 RULES = AccessRules().changed([User("root", ("admin",)), User("nobody"), Token(sha256(b"t").digest(), "nobody")])
 GET, LARGE_SET = {"get": {"key": b"k"}}, {"set": {"key": b"k", "value": bytes(MIB)}}

@@ -4,7 +4,12 @@ from typing import Final
 
 from aiohttp import web
 
-from .....api._internal.access_rules import (
+from .....api._internal.durations import parse_ttl
+from .....api.cli.commands.access import parse_grants
+from .....api.client._core.access import access_list_of, change_access_request, new_token, token_operation
+from .....api.errors import Reason, error_for
+from .....api.proto.ringhold.v1 import auth_pb2
+from .....ring.access import (
     AccessOperation,
     DeleteRole,
     DeleteUser,
@@ -13,11 +18,6 @@ from .....api._internal.access_rules import (
     Role,
     User,
 )
-from .....api._internal.durations import parse_ttl
-from .....api.cli.commands.access import parse_grants
-from .....api.client._core.access import access_list_of, change_access_request, new_token, token_operation
-from .....api.errors import Reason, error_for
-from .....api.proto.ringhold.v1 import auth_pb2
 from ...access.authentication import token_id
 from ...rest.problems import malformed
 from ..visit import PageRoute, RenderedPage, Visit, link, page

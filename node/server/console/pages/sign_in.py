@@ -5,9 +5,9 @@ from typing import Final
 
 from aiohttp import web
 
-from .....api._internal.access_rules import EndSession
 from .....api.client._core.access import change_access_request, check_token
 from .....api.errors import Reason, RingholdError
+from .....ring.access import EndSession
 from ....runtime.clock import wall_clock_ms
 from ...access.authentication import token_id
 from ...rest.api import CONSOLE_PREFIX

@@ -9,7 +9,6 @@ import pytest
 from google.protobuf.message import Message
 from support.call_server import plain_caller
 
-from ringhold.api._internal.access_rules import AccessRules, Grant, Permissions, Right, Role, Token, User
 from ringhold.api.errors import AccessDenied, InvalidRequest, RingholdError, Unavailable, error_for
 from ringhold.api.proto.ringhold.v1 import auth_pb2, cluster_pb2, kv_pb2, turns_pb2
 from ringhold.gossip.cluster_secrets import ClusterSecrets
@@ -20,6 +19,7 @@ from ringhold.node.server.access.caller import Caller
 from ringhold.node.server.access.reserved_names import ReservedNames
 from ringhold.node.server.access.token_cipher import with_encrypted_tokens
 from ringhold.node.server.methods import METHODS, METRICS, Method
+from ringhold.ring.access import AccessRules, Grant, Permissions, Right, Role, Token, User
 
 SECRETS = {"root": "of root", "shop": "of the shop"}
 RULES = AccessRules().changed(

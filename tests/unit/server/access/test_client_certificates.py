@@ -9,11 +9,11 @@ from support.call_server import dispatcher_of
 from support.grpc_servers import SERVERS, Context, MakeServer, add_service
 from support.node_certificates import certificates, tls_of
 
-from ringhold.api._internal.access_rules import AccessRules, User
 from ringhold.api.errors import AccessDenied
 from ringhold.node.server.access.authentication import Authentication
 from ringhold.node.server.grpc.services import GrpcMethod
 from ringhold.node.server.methods import KV, METHODS
+from ringhold.ring.access import AccessRules, User
 
 RULES = AccessRules().changed([User("alice", ("admin",)), User("n-1")])
 

@@ -9,7 +9,6 @@ from support.client_core import set_request
 from support.small_cluster import small_cluster
 from support.virtual_time import pass_time, virtual_time
 
-from ringhold.api._internal.access_rules import AccessRules, Grant, Right, Role, Token, User
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import AccessDenied, InvalidRequest, KeyNotFound, Overloaded, Reason
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -17,6 +16,7 @@ from ringhold.node.gateway.leader.local_query import LocalQueries
 from ringhold.node.server.access import reserved_names
 from ringhold.node.server.legacy import LegacyService
 from ringhold.node.server.methods import KV, LEGACY, METHODS
+from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 
 ROLES = {
     "shop": "write:log/ write:orders/new/ query:city query:",

@@ -12,7 +12,6 @@ from aiohttp import web
 from support.call_server import call_server
 from support.rest import request_bytes, rest_node
 
-from ringhold.api._internal.access_rules import AccessRules, Token, User
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.errors import Overloaded
 from ringhold.api.limits import KIB, MIB, Limits
@@ -22,6 +21,7 @@ from ringhold.node.process.servers import make_grpc_server
 from ringhold.node.server.grpc import reception
 from ringhold.node.server.grpc.standard_services import add_standard_services
 from ringhold.node.server.http_connections import serving_http
+from ringhold.ring.access import AccessRules, Token, User
 
 RULES = AccessRules().changed([User("root", ("admin",)), Token(sha256(b"t").digest(), "root")])
 TOKEN = [("authorization", "Bearer t")]

@@ -11,10 +11,10 @@ from support.small_cluster import REPLY_LOST, small_cluster
 from support.virtual_time import virtual_time
 
 from ringhold import Grant, Incomplete, InvalidRequest, Right, Role, Token, Unsupported, User
-from ringhold.api._internal.access_rules import AccessRules
 from ringhold.api.limits import Limits
 from ringhold.api.proto.ringhold.v1.queries_pb2 import AggregateRequest
 from ringhold.node.server.admission.unread_answers import UnreadAnswers
+from ringhold.ring.access import AccessRules
 
 SALES = {f"a/{each}": {"city": "xy"[each % 2], "n": each % 3, "total": "0.10"} for each in range(60)}
 BODY = {"prefix": "a/", "allow_scan": True, "measures": {"sum": {"$sum": "total:number"}, "mean": {"$avg": "n"}}}

@@ -8,7 +8,6 @@ import pytest
 from support.rest import ALLOWED_HOST, ALLOWED_ORIGIN, request_bytes, rest_node
 from support.virtual_time import eventually
 
-from ringhold.api._internal.access_rules import AccessRules, Grant, Right, Role, Token, User
 from ringhold.api.errors import CLASS_BY_REASON, error_for
 from ringhold.api.limits import KIB, MIB, Limits
 from ringhold.api.proto.ringhold.v1 import indexes_pb2, kv_pb2
@@ -16,6 +15,7 @@ from ringhold.node.server import http_connections
 from ringhold.node.server.methods import METHODS, QUERIES, USAGE
 from ringhold.node.server.rest.problems import STATUS_BY_REASON, problem_json
 from ringhold.node.server.rest.routes import ROUTES
+from ringhold.ring.access import AccessRules, Grant, Right, Role, Token, User
 
 GRANTS = (*(Grant(right, b"a/") for right in (Right.READ, Right.WRITE, Right.WATCH)), Grant(Right.QUERY, b"city"))
 RULES = AccessRules().changed(
