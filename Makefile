@@ -17,7 +17,7 @@ endif
 unexport PYTHONDONTWRITEBYTECODE
 
 PYTHON ?= python3
-SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/report.py)
+SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/checkers/report.py)
 FIRST_SEED ?= 0
 CI_SEEDS := 20
 EVERY ?= 1

@@ -1,6 +1,6 @@
 """An asyncio event loop with virtual time and without threads, so that every run makes the same calls in order.
 
-It is based on asyncio's own loop, so that asyncio's cost is counted. The simulator's loop (tests/simulation/loop.py)
+It is based on asyncio's own loop, so that asyncio's cost is counted. The simulator's loop (in tests/simulation)
 replaces more, because it must be able to crash nodes.
 """
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from pathlib import Path
 
-from simulation.history import Completion, History
+from simulation.checkers.history import Completion, History
 from support.history_checks import check_final_state, log_tails
 from support.load import Failure, Load, running_load
 from support.nodes import NodeProcess, metrics_of, running_nodes, wait_until

@@ -20,7 +20,7 @@ from pathlib import Path
 from random import Random
 from signal import SIGKILL
 
-from simulation.history import Completion, History, Read
+from simulation.checkers.history import Completion, History, Read
 from support.gateways import GatewayClient, gateway_client
 from support.history_checks import index_difference, log_tails, lost_writes, violations
 from support.load import INDEX, INDEX_MATCHES_MAX, KEYS, running_load

@@ -12,7 +12,7 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
-from simulation.history import Completion, History, Mutation, Read
+from simulation.checkers.history import Completion, History, Mutation, Read
 
 from ringhold import Compare, CompareNumber, Delete, Get, Increment, Set
 

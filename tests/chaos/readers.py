@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from simulation.history import History
+from simulation.checkers.history import History
 from support.load import DEADLINE_S, Failure
 
 from ringhold import Client, RingholdError, Tls

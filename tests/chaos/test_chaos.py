@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from chaos import porcupine
 from chaos.network import why_unavailable
-from simulation.history import History, Read
+from simulation.checkers.history import History, Read
 from support.skips import skip_without
 
 FAULTS = ("cut-grpc", "silence-raft", "isolate", "cut-outgoing", "pause", "failing-sync", "full-disk")

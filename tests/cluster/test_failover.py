@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from simulation.history import History
+from simulation.checkers.history import History
 from support.gateways import read_through_all_gateways
 from support.history_checks import check_final_state, key_history, log_tails
 from support.load import INDEX, INDEX_MATCHES_MAX, KEYS, Failure, Load, running_load

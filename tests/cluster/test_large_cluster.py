@@ -16,7 +16,7 @@ from pathlib import Path
 from threading import Event
 
 import pytest
-from simulation.history import History
+from simulation.checkers.history import History
 from support.changing_cluster import PROGRESS_TIMEOUT_S, SETTLE_TIMEOUT_S, ChangingCluster, IndexReader
 from support.history_checks import check_final_state, log_tails
 from support.load import DEADLINE_S, running_load

@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from simulation.history import History
+from simulation.checkers.history import History
 from support.history_checks import check_final_state
 from support.load import running_load
 from support.node_certificates import certificates

@@ -8,7 +8,7 @@ from decimal import Decimal
 import pytest
 from chaos import porcupine
 from chaos.transactions import running_transactions
-from simulation.stored_state import applied_indexes, compare_replicas
+from simulation.checkers.stored_state import applied_indexes, compare_replicas
 from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
 from support.releases import FORMAT_3
 

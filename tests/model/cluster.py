@@ -15,12 +15,12 @@ from typing import Any, cast
 from unittest.mock import patch
 
 import grpc
-from simulation.clocks import SimulatedClock
-from simulation.invariants import InvariantChecker, checking_invariants
-from simulation.loop import SimulationLoop, holds_within
-from simulation.machines import Machine
-from simulation.trace import Trace
-from simulation.wiring import Wiring
+from simulation.checkers.invariants import InvariantChecker, checking_invariants
+from simulation.world.clocks import SimulatedClock
+from simulation.world.loop import SimulationLoop, holds_within
+from simulation.world.machines import Machine
+from simulation.world.trace import Trace
+from simulation.world.wiring import Wiring
 from support.call_server import dispatcher_of
 
 import ringhold.api.client._async.transactions  # noqa: F401 - `replaced` reaches only modules that are imported

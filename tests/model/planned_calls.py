@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import Any, Self
 
-from simulation.index_model import Definition
+from simulation.checkers.index_model import Definition
 
 from . import filters
 from .calls import Session

@@ -13,7 +13,7 @@ from functools import cache
 from operator import eq, ge, gt, le, lt, ne
 from typing import Any, NamedTuple
 
-from simulation.index_model import Definition, object_in, rows_of
+from simulation.checkers.index_model import Definition, object_in, rows_of
 
 EXPIRY_LATE_S = 0.3
 MISSING = object()

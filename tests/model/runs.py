@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, fields, replace
 from typing import Any, NamedTuple, TypeAlias
 
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 
 from ringhold import RingholdError
 

@@ -7,7 +7,7 @@ from model.query_calls import CreateIndex
 from model.record_calls import Patch, Transact
 from model.runs import draw_steps, run_seed, shrunk
 from model.worlds import draw_world
-from simulation.planted_bugs import ALL_BUGS
+from simulation.bugs.planted_bugs import ALL_BUGS
 
 from ringhold.node.server.methods import AUTH, BACKUPS, CLUSTER, LEGACY, METHODS, USAGE
 

@@ -11,7 +11,7 @@ from uuid import UUID
 import pytest
 from model.cluster import client_of
 from model.worlds import draw_world
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 from support.planner_cases import Cases, entries_of
 from support.virtual_time import virtual_time
 

@@ -9,7 +9,7 @@ from typing import ClassVar
 
 import pytest
 from model.cluster import client_of, replaced
-from simulation.machines import PARTITIONS
+from simulation.world.machines import PARTITIONS
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import DuplicateValue, Get, Index, InvalidRequest, ModelMismatch, Patch, ReadOnly, Set

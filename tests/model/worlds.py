@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from simulation.index_model import Definition
+from simulation.checkers.index_model import Definition
 
 from .reference import encoded
 

@@ -14,7 +14,7 @@ from typing import TypeAlias
 import pytest
 from fuzz.choices import Choices
 from fuzz.targets.transaction_steps import step_command
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 from support.groups_cluster import NODES, GroupsCluster, groups_cluster
 from support.raft_replica import initial_configuration
 from support.rows import set_of

@@ -12,17 +12,17 @@ import time
 from functools import partial
 from typing import Any
 
-from .bug_search import BUG_SEEDS_MAX, search_bugs
-from .large_cluster import HOSTS, NODES_PER_HOST, run_large_cluster
-from .link_faults import HEADER, LINK_FAULTS, run_link_fault, table_row
-from .move_crashes import crashes, run_crash, variants, violations_of
-from .planted_bugs import ALL_BUGS
-from .planted_bugs import BUGS as PLANTED
-from .probes import FAULTS, RARE_PATHS
-from .report import SEEDS_TO_MEET_ALL, Report
-from .swarm import FEATURES, LIMITS, Draw
-from .transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
-from .workers import WorkerPool, processes_for, run_with_bug
+from .bugs.bug_search import BUG_SEEDS_MAX, search_bugs
+from .bugs.planted_bugs import ALL_BUGS
+from .bugs.planted_bugs import BUGS as PLANTED
+from .checkers.probes import FAULTS, RARE_PATHS
+from .checkers.report import SEEDS_TO_MEET_ALL, Report
+from .workloads.large_cluster import HOSTS, NODES_PER_HOST, run_large_cluster
+from .workloads.move_crashes import crashes, run_crash, variants, violations_of
+from .workloads.swarm import FEATURES, LIMITS, Draw
+from .workloads.transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
+from .world.link_faults import HEADER, LINK_FAULTS, run_link_fault, table_row
+from .world.workers import WorkerPool, processes_for, run_with_bug
 
 LINK_SEEDS = 10
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from simulation.machines import Machine
-from simulation.scripted import KEYS, ScriptedCluster, run_script
+from simulation.world.machines import Machine
+from simulation.world.scripted import KEYS, ScriptedCluster, run_script
 from support.call_server import dispatcher_of, plain_caller
 from support.virtual_time import pass_time
 

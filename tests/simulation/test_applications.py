@@ -5,11 +5,11 @@ from collections.abc import Mapping
 from typing import Any
 
 import pytest
-from simulation import seams
-from simulation.bug_search import is_broken_patch
-from simulation.mixed_run import run_mixed
-from simulation.patches import Replace, patched
-from simulation.swarm import Draw
+from simulation.bugs.bug_search import is_broken_patch
+from simulation.workloads.mixed_run import run_mixed
+from simulation.workloads.swarm import Draw
+from simulation.world import seams
+from simulation.world.patches import Replace, patched
 
 from ringhold.node.statemachine.encoding import decode_outcome
 from ringhold.node.statemachine.history import NO_EXPIRIES

@@ -4,11 +4,11 @@ import asyncio
 from contextlib import suppress
 
 import pytest
-from simulation.backup_ledger import backed_up_in
-from simulation.backup_scripts import backup_outlasts_a_restore, draw_for_backups
-from simulation.machines import PARTITIONS
-from simulation.mixed_run import run_mixed
-from simulation.stored_state import rows_of_kind
+from simulation.checkers.backup_ledger import backed_up_in
+from simulation.checkers.stored_state import rows_of_kind
+from simulation.workloads.backup_scripts import backup_outlasts_a_restore, draw_for_backups
+from simulation.workloads.mixed_run import run_mixed
+from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster, put, remove
 from support.virtual_time import eventually, pass_time, virtual_time
 

@@ -1,10 +1,10 @@
 """When a node reports that another one may stop, and that one failure does not make all nodes deny it."""
 
 import pytest
-from simulation.fault_free import FaultFreeCluster, run_without_faults
-from simulation.machines import Machine
-from simulation.network import Channel
-from simulation.scripted import GROUP, ScriptedCluster, run_script
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.machines import Machine
+from simulation.world.network import Channel
+from simulation.world.scripted import GROUP, ScriptedCluster, run_script
 from support.virtual_time import pass_time
 
 from ringhold.node.admin.catching_up import PATIENCE_S

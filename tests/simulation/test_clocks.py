@@ -3,8 +3,8 @@
 import asyncio
 import random
 
-from simulation.clocks import APART_MAX, RATE_MAX, RATE_MIN, SimulatedClock, random_rate
-from simulation.loop import simulate
+from simulation.world.clocks import APART_MAX, RATE_MAX, RATE_MIN, SimulatedClock, random_rate
+from simulation.world.loop import simulate
 from support.virtual_time import pass_time
 
 

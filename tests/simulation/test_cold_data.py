@@ -4,7 +4,7 @@ import asyncio
 from math import inf
 
 import pytest
-from simulation.fault_free import run_without_faults
+from simulation.world.fault_free import run_without_faults
 from support.virtual_time import pass_time
 
 from ringhold.api.limits import Limits
@@ -48,8 +48,8 @@ async def with_cold_records(cluster):
 
 @pytest.fixture(autouse=True)
 def whole_pages_and_no_scrub(monkeypatch):
-    monkeypatch.setattr("simulation.simulator.Limits", lambda **_: Limits())
-    monkeypatch.setattr("simulation.machines.SCRUB_BYTES_PER_S", 0)
+    monkeypatch.setattr("simulation.world.simulator.Limits", lambda **_: Limits())
+    monkeypatch.setattr("simulation.world.machines.SCRUB_BYTES_PER_S", 0)
 
 
 def measured(work):

@@ -4,12 +4,12 @@ import asyncio
 from contextlib import suppress
 
 import pytest
-from simulation.index_ledger import GROUPS, group_of
-from simulation.journal_workload import FROZEN, NORMAL, STANDBY
-from simulation.machines import PARTITIONS
-from simulation.mixed_run import run_mixed
-from simulation.standby_scripts import draw_for_standby, rivals_share_a_standby
-from simulation.stored_state import rows_of_kind
+from simulation.checkers.index_ledger import GROUPS, group_of
+from simulation.checkers.stored_state import rows_of_kind
+from simulation.workloads.journal_workload import FROZEN, NORMAL, STANDBY
+from simulation.workloads.mixed_run import run_mixed
+from simulation.workloads.standby_scripts import draw_for_standby, rivals_share_a_standby
+from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
 

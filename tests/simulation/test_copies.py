@@ -6,11 +6,11 @@ from dataclasses import replace
 from itertools import product
 
 import pytest
-from simulation.fault_free import FaultFreeCluster
-from simulation.invariants import InvariantChecker
-from simulation.loop import simulate
-from simulation.machines import Machine
-from simulation.simulator import Simulator
+from simulation.checkers.invariants import InvariantChecker
+from simulation.world.fault_free import FaultFreeCluster
+from simulation.world.loop import simulate
+from simulation.world.machines import Machine
+from simulation.world.simulator import Simulator
 from support.virtual_time import pass_time
 
 from ringhold.node.membership.identity_conflict import IdentityConflict

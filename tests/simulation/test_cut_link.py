@@ -3,7 +3,7 @@
 from itertools import permutations
 
 import pytest
-from simulation.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2

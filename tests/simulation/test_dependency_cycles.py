@@ -5,8 +5,8 @@ from math import inf
 from random import Random
 
 import pytest
-from simulation.dependency_cycles import Append, ListRead, Transaction, anomalies
-from simulation.history import Completion
+from simulation.checkers.dependency_cycles import Append, ListRead, Transaction, anomalies
+from simulation.checkers.history import Completion
 
 MARKS = {"?": Completion.INFO, "!": Completion.FAIL}
 

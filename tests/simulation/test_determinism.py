@@ -6,9 +6,9 @@ import sys
 from pathlib import Path
 
 import pytest
-from simulation.mixed_run import MixedRun, run_mixed
-from simulation.simulator import RunResult
-from simulation.swarm import FEATURES, LIMITS, Draw
+from simulation.workloads.mixed_run import MixedRun, run_mixed
+from simulation.workloads.swarm import FEATURES, LIMITS, Draw
+from simulation.world.simulator import RunResult
 
 SEED = 5
 EXCLUDED_BY_OTHERS = {"first_level", "previous_level", "raised_level", "applications", "watches", "freezes"}

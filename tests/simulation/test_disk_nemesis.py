@@ -1,8 +1,8 @@
 """The disk nemesis damages a disk only if all others are healthy."""
 
 import pytest
-from simulation.mixed_run import run_mixed
-from simulation.swarm import Draw
+from simulation.workloads.mixed_run import run_mixed
+from simulation.workloads.swarm import Draw
 
 SEEDS_MAX = 10
 DAMAGES = (

@@ -4,12 +4,12 @@ import asyncio
 import random
 
 import pytest
-from simulation.link_faults import CALL_S_MAX, LINK_FAULTS, slowest_calls
-from simulation.mixed_run import MixedRun, run_mixed
-from simulation.network import NetworkConditions
-from simulation.scripted import KEYS, ScriptedCluster
-from simulation.simulator import FAULTS_S, Simulator, run_scenario
-from simulation.swarm import Draw
+from simulation.workloads.mixed_run import MixedRun, run_mixed
+from simulation.workloads.swarm import Draw
+from simulation.world.link_faults import CALL_S_MAX, LINK_FAULTS, slowest_calls
+from simulation.world.network import NetworkConditions
+from simulation.world.scripted import KEYS, ScriptedCluster
+from simulation.world.simulator import FAULTS_S, Simulator, run_scenario
 from support.virtual_time import pass_time
 
 from ringhold.node.config import ROUND_TRIP_MS_DEFAULT, ROUND_TRIP_MS_MAX

@@ -1,10 +1,10 @@
 """All guarantees hold while replicas pause within entries, as they do over large records (P12)."""
 
 import pytest
-from simulation import seams
-from simulation.mixed_run import run_mixed
-from simulation.patches import patched
-from simulation.swarm import Draw
+from simulation.workloads.mixed_run import run_mixed
+from simulation.workloads.swarm import Draw
+from simulation.world import seams
+from simulation.world.patches import patched
 
 PAUSE_S = 0.005
 """So that reads, snapshots and faults meet entries that are applied in part."""

@@ -4,11 +4,11 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 import pytest
-from simulation.healing_cluster import HEAL_AFTER_S, LONG_ENOUGH_S, HealingCluster, run
-from simulation.loop import holds_within
-from simulation.machines import DISK_RESERVE_BYTES
-from simulation.simulator import Simulator, run_scenario
-from simulation.workload import WorkloadSettings
+from simulation.workloads.workload import WorkloadSettings
+from simulation.world.healing_cluster import HEAL_AFTER_S, LONG_ENOUGH_S, HealingCluster, run
+from simulation.world.loop import holds_within
+from simulation.world.machines import DISK_RESERVE_BYTES
+from simulation.world.simulator import Simulator, run_scenario
 from support.virtual_time import pass_time
 
 from ringhold.api.errors import RingholdError

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import pytest
-from simulation.loop import Process, SimulationLoop
-from simulation.network import Network, NetworkConditions
-from simulation.trace import Trace
-from simulation.transport import PeerNetwork, SimulatedTransport
+from simulation.world.loop import Process, SimulationLoop
+from simulation.world.network import Network, NetworkConditions
+from simulation.world.trace import Trace
+from simulation.world.transport import PeerNetwork, SimulatedTransport
 from support.manual_sessions import NoSnapshots
 from support.virtual_time import pass_time, virtual_time
 

@@ -4,7 +4,7 @@ import asyncio
 import json
 
 import pytest
-from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
+from simulation.world.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.scrubbing import steps_of
 from support.simulated_cluster import cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time

@@ -4,11 +4,11 @@ import asyncio
 from contextlib import suppress
 
 import pytest
-from simulation.machines import PARTITIONS
 from simulation.test_activity import GET, Front
 from simulation.test_index_builds import soon
 from simulation.test_index_rights import with_users
 from simulation.test_usage import store
+from simulation.world.machines import PARTITIONS
 from support.call_server import plain_caller
 from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time

@@ -4,9 +4,9 @@ from collections import Counter
 from itertools import permutations
 
 import pytest
-from simulation.fault_free import FaultFreeCluster, run_without_faults
-from simulation.loop import holds_within
-from simulation.machines import Machine
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.loop import holds_within
+from simulation.world.machines import Machine
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2

@@ -4,9 +4,9 @@ import random
 from contextlib import suppress
 
 import pytest
-from simulation.simulator import Simulator, run_scenario
-from simulation.transport import SimulatedTransport
-from simulation.workload import WorkloadSettings
+from simulation.workloads.workload import WorkloadSettings
+from simulation.world.simulator import Simulator, run_scenario
+from simulation.world.transport import SimulatedTransport
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import RaftFrame, RaftMessage
 from ringhold.node.node import RunningNode

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
+from simulation.world.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.damage import replace
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time

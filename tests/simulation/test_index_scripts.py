@@ -1,9 +1,9 @@
 """The script of declared indexes, and the model that their checkers trust. test_seeds.py has them under faults."""
 
 import pytest
-from simulation.index_model import Definition, entries_under
-from simulation.index_scripts import draw_for_indexes, index_is_built_twice
-from simulation.mixed_run import run_mixed
+from simulation.checkers.index_model import Definition, entries_under
+from simulation.workloads.index_scripts import draw_for_indexes, index_is_built_twice
+from simulation.workloads.mixed_run import run_mixed
 
 
 @pytest.mark.long

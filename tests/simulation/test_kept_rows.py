@@ -6,8 +6,8 @@ from ringhold.node.storage.keyspace import Kind, kind_range
 from ringhold.node.storage.replica_records import GONE, RECOVERY_REASON, put_replica_record
 from ringhold.ring.topology import SYSTEM_GROUP
 
-from .fault_free import FaultFreeCluster, run_without_faults
-from .health import leader_of
+from .world.fault_free import FaultFreeCluster, run_without_faults
+from .world.health import leader_of
 
 GROUP = 1
 

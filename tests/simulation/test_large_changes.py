@@ -1,10 +1,10 @@
 """A watcher that keeps up gets all changes, however much one entry deletes, and replicas of two releases agree."""
 
 import pytest
-from simulation.fault_free import FaultFreeCluster
-from simulation.loop import holds_within
-from simulation.scripted import GROUP
-from simulation.upgrades import OLD_LEVEL, RAISE, run_upgrade
+from simulation.world.fault_free import FaultFreeCluster
+from simulation.world.loop import holds_within
+from simulation.world.scripted import GROUP
+from simulation.world.upgrades import OLD_LEVEL, RAISE, run_upgrade
 from support.virtual_time import pass_time
 
 from ringhold.api.errors import Compacted

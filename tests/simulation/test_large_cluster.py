@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from simulation.machines import PARTITIONS_VARIABLE
+from simulation.world.machines import PARTITIONS_VARIABLE
 
 
 @pytest.mark.exhaustive

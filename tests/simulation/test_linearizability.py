@@ -6,11 +6,11 @@ from collections import Counter
 from dataclasses import replace
 from math import inf
 
-from simulation.brute_force import any_order_explains
-from simulation.history import Completion, Mutation, Read
-from simulation.linearizability import check_key
-from simulation.register import RegisterRead, RegisterWrite
-from simulation.version_order import Verdict, check_by_version
+from simulation.checkers.brute_force import any_order_explains
+from simulation.checkers.history import Completion, Mutation, Read
+from simulation.checkers.linearizability import check_key
+from simulation.checkers.register import RegisterRead, RegisterWrite
+from simulation.checkers.version_order import Verdict, check_by_version
 
 HISTORIES = 10_000
 LONG_HISTORY = 5_000

@@ -4,9 +4,9 @@ import asyncio
 from itertools import groupby
 
 import pytest
-from simulation.link_faults import LinkFault, run_link_fault
-from simulation.scripted import KEYS, ScriptedCluster, run_script
-from simulation.simulator import HOLD_DOWN_S_MAX
+from simulation.world.link_faults import LinkFault, run_link_fault
+from simulation.world.scripted import KEYS, ScriptedCluster, run_script
+from simulation.world.simulator import HOLD_DOWN_S_MAX
 from support.virtual_time import pass_time
 
 from ringhold.node.peers.links import HOLD_DOWN_S_MIN

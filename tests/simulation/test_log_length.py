@@ -2,11 +2,11 @@
 
 from contextlib import AbstractContextManager
 
-from simulation import seams
-from simulation.checker import LOG_LENGTH_MAX, long_logs
-from simulation.patches import patched
-from simulation.scripted import GROUP, KEYS, ScriptedCluster
-from simulation.simulator import Simulator, run_scenario
+from simulation.checkers.checker import LOG_LENGTH_MAX, long_logs
+from simulation.world import seams
+from simulation.world.patches import patched
+from simulation.world.scripted import GROUP, KEYS, ScriptedCluster
+from simulation.world.simulator import Simulator, run_scenario
 
 
 def without_compaction() -> AbstractContextManager[object]:

@@ -4,7 +4,7 @@ import asyncio
 from contextvars import ContextVar
 
 import pytest
-from simulation.loop import Deadlock, Process, SimulationLoop, simulate
+from simulation.world.loop import Deadlock, Process, SimulationLoop, simulate
 from support.virtual_time import pass_time
 
 COLOUR: ContextVar[str] = ContextVar("colour", default="none")

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from itertools import groupby
 
 import pytest
-from simulation.move_crashes import STEPS, Crash, Step, crashes, run_crash, variants, violations_of
-from simulation.workers import WorkerPool, processes_for
+from simulation.workloads.move_crashes import STEPS, Crash, Step, crashes, run_crash, variants, violations_of
+from simulation.world.workers import WorkerPool, processes_for
 
 
 @pytest.fixture(scope="module")

@@ -3,10 +3,10 @@
 from functools import partial
 
 import pytest
-from simulation.fault_free import FaultFreeCluster, run_without_faults
-from simulation.health import leader_of
-from simulation.loop import wait_until
-from simulation.machines import PARTITIONS
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.health import leader_of
+from simulation.world.loop import wait_until
+from simulation.world.machines import PARTITIONS
 from support.scrapes import samples_of
 from support.virtual_time import pass_time
 

@@ -8,16 +8,16 @@ from random import Random
 from typing import Any, NamedTuple
 
 import pytest
-from simulation import seams
-from simulation.fault_free import FaultFreeCluster
-from simulation.healing_cluster import run
-from simulation.health import leader_of
-from simulation.invariants import checking_invariants
-from simulation.loop import holds_within, simulate
-from simulation.machines import Machine
-from simulation.patches import patched
-from simulation.simulator import Simulator, run_scenario
-from simulation.workload import WorkloadSettings
+from simulation.checkers.invariants import checking_invariants
+from simulation.workloads.workload import WorkloadSettings
+from simulation.world import seams
+from simulation.world.fault_free import FaultFreeCluster
+from simulation.world.healing_cluster import run
+from simulation.world.health import leader_of
+from simulation.world.loop import holds_within, simulate
+from simulation.world.machines import Machine
+from simulation.world.patches import patched
+from simulation.world.simulator import Simulator, run_scenario
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1.cluster_pb2 import ClusterOperation

@@ -4,11 +4,11 @@ import ast
 from pathlib import Path
 
 import pytest
-from simulation import seams
-from simulation.bug_tests import COPY_VIOLATIONS, FOUND_BY_FEW_SEEDS, LONG_TESTS_ONLY, RAFT_SCENARIOS, assert_found
-from simulation.patches import patched
-from simulation.planted_bugs import ALL_BUGS
-from simulation.script_tables import BUG_SCRIPTS, TRANSACTION_SCRIPTS
+from simulation.bugs.bug_tests import COPY_VIOLATIONS, FOUND_BY_FEW_SEEDS, LONG_TESTS_ONLY, RAFT_SCENARIOS, assert_found
+from simulation.bugs.planted_bugs import ALL_BUGS
+from simulation.bugs.script_tables import BUG_SCRIPTS, TRANSACTION_SCRIPTS
+from simulation.world import seams
+from simulation.world.patches import patched
 
 
 @pytest.mark.long
@@ -29,7 +29,7 @@ def test_every_planted_bug_has_a_test() -> None:
     """Each context manager in a file *_bugs.py is a known bug, and is in one of the tables that tests run."""
     defined = {
         node.name
-        for path in Path(__file__).parent.glob("*_bugs.py")
+        for path in Path(__file__).parent.glob("bugs/*_bugs.py")
         for node in ast.parse(path.read_text()).body
         if isinstance(node, ast.FunctionDef) and "contextmanager" in map(ast.unparse, node.decorator_list)
     }

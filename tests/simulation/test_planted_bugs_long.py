@@ -1,7 +1,7 @@
 """Planted bugs that need more seeds. In a separate file, so that it runs in parallel."""
 
 import pytest
-from simulation.bug_tests import LONG_TESTS_ONLY, assert_found
+from simulation.bugs.bug_tests import LONG_TESTS_ONLY, assert_found
 
 
 @pytest.mark.exhaustive

@@ -4,10 +4,10 @@ import asyncio
 import json
 
 import pytest
-from simulation.machines import PARTITIONS
-from simulation.stored_state import check_group, compare_replicas
+from simulation.checkers.stored_state import check_group, compare_replicas
 from simulation.test_index_builds import create, damage_on, settled, soon
 from simulation.test_unique_builds import built, holder_of, store
+from simulation.world.machines import PARTITIONS
 from support.scrubbing import damage_in
 from support.simulated_cluster import cluster, put, value_of
 from support.virtual_time import eventually, pass_time, virtual_time

@@ -2,8 +2,8 @@
 
 from math import inf
 
-from simulation.history import Completion, Mutation, Page, PageMatch, Query, Read
-from simulation.queries import check_page, timelines_of
+from simulation.checkers.history import Completion, Mutation, Page, PageMatch, Query, Read
+from simulation.checkers.queries import check_page, timelines_of
 
 CITY = Query("city", None, None, descending=False, limit=10, with_records=False)
 

@@ -7,10 +7,10 @@ from itertools import count, product
 from random import Random
 
 import pytest
-from simulation.machines import PARTITIONS
 from simulation.test_claim_audit import store_without_claims
 from simulation.test_index_builds import group_of, settled, soon
 from simulation.test_unique_builds import built, create, numbered, store
+from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster
 from support.virtual_time import pass_time, virtual_time
 

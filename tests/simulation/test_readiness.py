@@ -1,7 +1,7 @@
 """When a starting node reports that it is ready."""
 
-from simulation.fault_free import FaultFreeCluster, run_without_faults
-from simulation.network import Channel
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.network import Channel
 from support.virtual_time import pass_time
 
 

@@ -9,12 +9,9 @@ from typing import Any
 
 import pytest
 from msgspec import structs
-from simulation import seams
-from simulation.brute_force import any_order_explains, any_order_of_steps_explains
-from simulation.history import Completion
-from simulation.mixed_run import MixedRun, run_mixed
-from simulation.patches import Replace, patched
-from simulation.record_model import (
+from simulation.checkers.brute_force import any_order_explains, any_order_of_steps_explains
+from simulation.checkers.history import Completion
+from simulation.checkers.record_model import (
     Checked,
     Deleted,
     Found,
@@ -26,10 +23,13 @@ from simulation.record_model import (
     Touched,
     check_operations,
 )
-from simulation.simulator import RunResult
-from simulation.swarm import Draw
 from simulation.test_applications import BUGS as APPLICATION_BUGS
 from simulation.test_linearizability import random_history
+from simulation.workloads.mixed_run import MixedRun, run_mixed
+from simulation.workloads.swarm import Draw
+from simulation.world import seams
+from simulation.world.patches import Replace, patched
+from simulation.world.simulator import RunResult
 
 from ringhold.node.statemachine.operations import INCREMENT, TOUCH, ConditionKind
 

@@ -5,8 +5,8 @@ import random
 from collections.abc import Sequence
 
 import pytest
-from simulation.clocks import SimulatedClock
-from simulation.loop import simulate, wait_until
+from simulation.world.clocks import SimulatedClock
+from simulation.world.loop import simulate, wait_until
 from support.events import ignore
 from support.raft_replica import initial_configuration
 from support.ring_nodes import with_node

@@ -4,10 +4,10 @@ import asyncio
 from random import Random
 
 import pytest
-from simulation.fault_free import run_without_faults
-from simulation.invariants import checking_invariants
-from simulation.loop import simulate
-from simulation.simulator import Simulator
+from simulation.checkers.invariants import checking_invariants
+from simulation.world.fault_free import run_without_faults
+from simulation.world.loop import simulate
+from simulation.world.simulator import Simulator
 from support.virtual_time import pass_time
 
 from ringhold import Get, Increment, InvalidRequest, RingholdError, Set

@@ -4,8 +4,8 @@ from hashlib import sha256
 from itertools import product
 
 import pytest
-from simulation.fault_free import FaultFreeCluster, run_without_faults
-from simulation.network import Channel
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.network import Channel
 from support.virtual_time import pass_time
 
 from ringhold.api._internal.wire.access import message_of

@@ -3,10 +3,10 @@
 from collections.abc import Awaitable, Callable, Sequence
 
 import pytest
-from simulation import seams
-from simulation.fault_free import FaultFreeCluster, run_without_faults
-from simulation.machines import DISK_RESERVE_BYTES, Machine
-from simulation.patches import patched
+from simulation.world import seams
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.machines import DISK_RESERVE_BYTES, Machine
+from simulation.world.patches import patched
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -21,7 +21,7 @@ RECORDS, KEY_BYTES, ENTRIES = 160, 900, 32
 
 @pytest.fixture(autouse=True)
 def fast_copies(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("simulation.machines.SNAPSHOT_BYTES_PER_S_MAX", 2_000_000)
+    monkeypatch.setattr("simulation.world.machines.SNAPSHOT_BYTES_PER_S_MAX", 2_000_000)
 
 
 class SharedDevice(FakeDevice):

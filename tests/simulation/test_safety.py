@@ -1,6 +1,13 @@
 """The safety checkers, on correct and incorrect events."""
 
-from simulation.safety import AtMostOnce, CommittedEntry, DurableStateSafety, ElectionSafety, LogSafety, VoteSafety
+from simulation.checkers.safety import (
+    AtMostOnce,
+    CommittedEntry,
+    DurableStateSafety,
+    ElectionSafety,
+    LogSafety,
+    VoteSafety,
+)
 
 
 def test_a_term_has_one_leader() -> None:

@@ -3,9 +3,9 @@
 import re
 
 import pytest
-from simulation.planted_bugs import ALL_BUGS
-from simulation.script_tables import BUG_SCRIPTS, PATH_SCRIPTS
-from simulation.scripted import run_script
+from simulation.bugs.planted_bugs import ALL_BUGS
+from simulation.bugs.script_tables import BUG_SCRIPTS, PATH_SCRIPTS
+from simulation.world.scripted import run_script
 
 SCRIPTS = dict.fromkeys([*(script for script, _ in BUG_SCRIPTS.values()), *PATH_SCRIPTS.values()])
 

@@ -1,10 +1,10 @@
 """A scrub keeps its position, its age and its duplicates when the node restarts."""
 
 import pytest
-from simulation import machines
 from simulation.test_claim_audit import DUPLICATES, problems_of, store_without_claims
 from simulation.test_index_builds import damage_on
 from simulation.test_unique_builds import built, numbered, store
+from simulation.world import machines
 from support.damage import flip_bit
 from support.scrubbing import steps_of
 from support.simulated_cluster import cluster

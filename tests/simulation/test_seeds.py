@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 
 import pytest
-from simulation.report import SEEDS_TO_MEET_ALL, Report
-from simulation.simulator import FAULTS_S, RunResult
-from simulation.swarm import Draw
-from simulation.workers import WorkerPool, processes_for
+from simulation.checkers.report import SEEDS_TO_MEET_ALL, Report
+from simulation.workloads.swarm import Draw
+from simulation.world.simulator import FAULTS_S, RunResult
+from simulation.world.workers import WorkerPool, processes_for
 
 OPERATIONS_MIN = 100
 OVERLAPPING_FAULTS_MIN = 5

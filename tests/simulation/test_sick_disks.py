@@ -5,9 +5,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 import pytest
-from simulation.healing_cluster import HealingCluster, run
-from simulation.health import leader_of
-from simulation.machines import SYNC_S
+from simulation.world.healing_cluster import HealingCluster, run
+from simulation.world.health import leader_of
+from simulation.world.machines import SYNC_S
 from support.virtual_time import pass_time
 
 from ringhold.api.errors import RingholdError, Unavailable

@@ -3,10 +3,10 @@
 import re
 
 import pytest
-from simulation.bug_tests import COPY_VIOLATIONS, TEST_SEEDS_MAX
-from simulation.mixed_run import run_mixed
-from simulation.searches import draw_for_copies
-from simulation.workers import run_with_bug
+from simulation.bugs.bug_tests import COPY_VIOLATIONS, TEST_SEEDS_MAX
+from simulation.bugs.searches import draw_for_copies
+from simulation.workloads.mixed_run import run_mixed
+from simulation.world.workers import run_with_bug
 
 
 @pytest.mark.long

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Sequence
 
 import pytest
-from simulation.machines import SYNC_WAIT_S_MAX, Machine
-from simulation.scripted import GROUP, KEYS, ScriptedCluster, run_script
+from simulation.world.machines import SYNC_WAIT_S_MAX, Machine
+from simulation.world.scripted import GROUP, KEYS, ScriptedCluster, run_script
 from support.virtual_time import pass_time
 
 FAST_S = (0.0001, 0.0003)

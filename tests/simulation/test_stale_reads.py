@@ -1,8 +1,8 @@
 """The checker of stale reads, on possible and impossible results."""
 
-from simulation.history import Completion, Entry, Mutation, StaleRead
-from simulation.queries import Timeline
-from simulation.stale_reads import check_stale_reads
+from simulation.checkers.history import Completion, Entry, Mutation, StaleRead
+from simulation.checkers.queries import Timeline
+from simulation.checkers.stale_reads import check_stale_reads
 
 PARIS = frozenset([("city", b"Paris")])
 

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Sequence
 
 import pytest
-from simulation.fault_free import FaultFreeCluster, run_without_faults
-from simulation.loop import SimulationLoop
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.loop import SimulationLoop
 from support.virtual_time import pass_time
 
 RECORDS = 5

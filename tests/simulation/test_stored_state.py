@@ -1,6 +1,6 @@
 """The checker of stored replicas, on equal and on manipulated engines."""
 
-from simulation.stored_state import applied_indexes, check_group, compare_replicas, replicas_of
+from simulation.checkers.stored_state import applied_indexes, check_group, compare_replicas, replicas_of
 from support.rows import command_of, delete_of, set_of
 
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import LogEntry

@@ -3,13 +3,13 @@
 import re
 
 import pytest
-from simulation.backup_workload import Backup
-from simulation.planted_bugs import ALL_BUGS
-from simulation.script_tables import TRANSACTION_SCRIPTS
-from simulation.transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
-from simulation.transaction_scenario import run_restores
-from simulation.transaction_scripts import run_transaction_script
-from simulation.transaction_workload import DOCUMENTS, NUMBERS
+from simulation.bugs.planted_bugs import ALL_BUGS
+from simulation.bugs.script_tables import TRANSACTION_SCRIPTS
+from simulation.workloads.backup_workload import Backup
+from simulation.workloads.transaction_crashes import SHAPES, all_crashes, outcome_of, run_transaction_crash
+from simulation.workloads.transaction_scenario import run_restores
+from simulation.workloads.transaction_scripts import run_transaction_script
+from simulation.workloads.transaction_workload import DOCUMENTS, NUMBERS
 
 from ringhold.api.proto.ringhold.v1.backups_pb2 import BackupRecord
 

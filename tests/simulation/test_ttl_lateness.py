@@ -5,9 +5,9 @@ from collections.abc import Awaitable, Callable
 from itertools import permutations
 
 import pytest
-from simulation.fault_free import FaultFreeCluster, run_without_faults
-from simulation.machines import Machine
-from simulation.scripted import GROUP, KEYS
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.machines import Machine
+from simulation.world.scripted import GROUP, KEYS
 from support.virtual_time import pass_time
 
 from ringhold.api.proto.ringhold.v1.kv_pb2 import SetRequest

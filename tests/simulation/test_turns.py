@@ -9,8 +9,8 @@ from random import Random
 from typing import Any
 
 import pytest
-from simulation.fault_free import FaultFreeCluster, run_without_faults
-from simulation.rpc import ClientNetwork
+from simulation.world.fault_free import FaultFreeCluster, run_without_faults
+from simulation.world.rpc import ClientNetwork
 from support.virtual_time import end_tasks, eventually, pass_time
 
 from ringhold import AsyncClient, RingholdError

@@ -8,7 +8,7 @@ import pytest
 from simulation.test_index_builds import group_of, listed, soon
 from simulation.test_query_routes import claim_group, hand_over, key_outside, look_up
 from simulation.test_unique_builds import built, store
-from simulation.transaction_scenario import before_steps
+from simulation.workloads.transaction_scenario import before_steps
 from support.simulated_cluster import cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 

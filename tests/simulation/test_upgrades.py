@@ -4,14 +4,14 @@ import asyncio
 from contextlib import nullcontext
 
 import pytest
-from simulation.activities import PreviousLevel
-from simulation.loop import holds_within
-from simulation.mixed_run import run_mixed
-from simulation.patches import patched
-from simulation.seams import method, used_by
-from simulation.swarm import Draw
-from simulation.upgrades import OLD_LEVEL, RAISE, run_upgrade
-from simulation.workload import WorkloadSettings
+from simulation.workloads.activities import PreviousLevel
+from simulation.workloads.mixed_run import run_mixed
+from simulation.workloads.swarm import Draw
+from simulation.workloads.workload import WorkloadSettings
+from simulation.world.loop import holds_within
+from simulation.world.patches import patched
+from simulation.world.seams import method, used_by
+from simulation.world.upgrades import OLD_LEVEL, RAISE, run_upgrade
 
 from ringhold.api.errors import Unsupported
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Author

@@ -5,9 +5,9 @@ from collections import Counter
 from random import Random
 
 import pytest
-from simulation.machines import PARTITIONS
 from simulation.test_index_builds import soon
 from simulation.test_index_rights import with_users
+from simulation.world.machines import PARTITIONS
 from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 

@@ -4,9 +4,9 @@ import re
 from typing import NamedTuple
 
 import pytest
-from simulation.mixed_run import MixedRun, run_mixed
-from simulation.planted_bugs import ALL_BUGS
-from simulation.swarm import Draw
+from simulation.bugs.planted_bugs import ALL_BUGS
+from simulation.workloads.mixed_run import MixedRun, run_mixed
+from simulation.workloads.swarm import Draw
 
 SEEDS_MAX = 400
 """Any change of the product's timing changes what a seed does, so the search goes on until one finds the bug."""

@@ -2,8 +2,8 @@
 
 import pytest
 from model.cluster import client_of
-from simulation import seams
-from simulation.patches import patched
+from simulation.world import seams
+from simulation.world.patches import patched
 from support.simulated_cluster import cluster, put
 from support.virtual_time import pass_time, virtual_time
 

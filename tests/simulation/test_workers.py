@@ -1,7 +1,7 @@
 """Seeds give the same results in worker processes."""
 
 import pytest
-from simulation.workers import WorkerPool, processes_for, run_with_bug
+from simulation.world.workers import WorkerPool, processes_for, run_with_bug
 
 SEEDS = (23, 1, 19)
 """They draw few features, so their runs are short."""

@@ -6,10 +6,10 @@ from dataclasses import replace
 from functools import partial
 
 import pytest
-from simulation.loop import holds_within
-from simulation.machines import PARTITIONS
-from simulation.simulator import Simulator, run_scenario
-from simulation.workload import WorkloadSettings
+from simulation.workloads.workload import WorkloadSettings
+from simulation.world.loop import holds_within
+from simulation.world.machines import PARTITIONS
+from simulation.world.simulator import Simulator, run_scenario
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import MembershipReply, RaftMessage
 from ringhold.gossip.core.member import MemberUpdate

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
 
-from simulation.history import History
+from simulation.checkers.history import History
 
 from ringhold import Client, RingholdError, Set
 

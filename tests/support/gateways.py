@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import grpc
-from simulation.history import History, Page, PageMatch, Query, Read
+from simulation.checkers.history import History, Page, PageMatch, Query, Read
 
 from ringhold import KeyNotFound, RingholdError, Tls
 from ringhold.api._internal.wire.channels import open_channel

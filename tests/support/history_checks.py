@@ -3,9 +3,9 @@
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 
-from simulation.history import Completion, History, Mutation, Page, Read
-from simulation.linearizability import SearchAborted, check_key
-from simulation.queries import check_page, timelines_of
+from simulation.checkers.history import Completion, History, Mutation, Page, Read
+from simulation.checkers.linearizability import SearchAborted, check_key
+from simulation.checkers.queries import check_page, timelines_of
 
 from .gateways import gateway_client
 from .load import INDEX, INDEX_MATCHES_MAX, KEYS

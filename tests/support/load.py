@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TypeVar
 
-from simulation.history import History, Mutation, Page, PageMatch, Query, Read
+from simulation.checkers.history import History, Mutation, Page, PageMatch, Query, Read
 
 from ringhold import Client, Delete, Get, InDoubt, KeyNotFound, Operation, Record, RingholdError, Set, Tls
 from ringhold.api.client import OperationResult

@@ -1,6 +1,6 @@
 """The metrics of a simulated node."""
 
-from simulation.machines import Machine
+from simulation.world.machines import Machine
 
 from ringhold.node.peers.unauthenticated_callers import UnauthenticatedCallers
 from ringhold.node.runtime.event_loop import idle_s

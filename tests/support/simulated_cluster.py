@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from random import Random
 
-from simulation.clocks import SimulatedClock
-from simulation.invariants import InvariantChecker, checking_invariants
-from simulation.loop import SimulationLoop
-from simulation.machines import PARTITIONS, Machine
-from simulation.trace import Trace
-from simulation.wiring import Wiring
+from simulation.checkers.invariants import InvariantChecker, checking_invariants
+from simulation.world.clocks import SimulatedClock
+from simulation.world.loop import SimulationLoop
+from simulation.world.machines import PARTITIONS, Machine
+from simulation.world.trace import Trace
+from simulation.world.wiring import Wiring
 from support.gate import Gate
 from support.virtual_time import eventually
 

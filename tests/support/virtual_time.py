@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from functools import wraps
 from typing import Any, ParamSpec
 
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 
 Arguments = ParamSpec("Arguments")
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from fuzz.choices import Choices
 from fuzz.targets.journal_commands import journal_command
-from simulation.index_ledger import GROUPS, group_of
+from simulation.checkers.index_ledger import GROUPS, group_of
 from support.simulated_cluster import cluster, put
 from support.virtual_time import virtual_time
 

@@ -10,7 +10,7 @@ import pytest
 from fuzz.targets.index_derivation import check_masking
 from hypothesis import given
 from hypothesis import strategies as st
-from simulation.index_model import rows_of
+from simulation.checkers.index_model import rows_of
 
 from ringhold.api._internal.documents import json_texts
 from ringhold.api._internal.documents.merge_patch import Patcher

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import aclosing, suppress
 
 import pytest
-from simulation.machines import DISK_RESERVE_BYTES, PARTITIONS
+from simulation.world.machines import DISK_RESERVE_BYTES, PARTITIONS
 from support.scrapes import scrape
 from support.simulated_cluster import DEADLINE_S, Cluster, cluster, put, remove, value_of
 from support.virtual_time import eventually, pass_time, virtual_time
@@ -317,7 +317,7 @@ async def test_sets_are_refused_before_the_smaller_disks_are_full() -> None:
 @virtual_time
 async def test_one_small_disk_does_not_limit_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its node keeps running without the newest data. It catches up when its disk has more space."""
-    monkeypatch.setattr("simulation.machines.SNAPSHOT_BYTES_PER_S_MAX", 10_000_000)
+    monkeypatch.setattr("simulation.world.machines.SNAPSHOT_BYTES_PER_S_MAX", 10_000_000)
     async with cluster(sizes=(100_000_000, 100_000_000, 4_000_000)) as made:
         device = made.machines[2].device
         assert await fill(made, 200) == 200

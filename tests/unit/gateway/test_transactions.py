@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from simulation.stored_state import check_group
+from simulation.checkers.stored_state import check_group
 from support.small_cluster import PARTITIONS, SmallCluster, small_cluster
 from support.virtual_time import virtual_time
 

@@ -3,7 +3,7 @@
 from typing import Any
 
 import pytest
-from simulation.stored_state import check_group, rows_of_kind
+from simulation.checkers.stored_state import check_group, rows_of_kind
 from support.small_cluster import PARTITIONS, SmallCluster, small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from simulation.stored_state import check_group, rows_of_kind
+from simulation.checkers.stored_state import check_group, rows_of_kind
 from support.damage import flip_bit
 from support.small_cluster import PARTITIONS, REQUEST_LOST, SmallCluster, small_cluster
 from support.virtual_time import eventually, pass_time, virtual_time

@@ -4,8 +4,8 @@ import re
 from pathlib import Path
 
 import pytest
-from simulation.bug_tests import RAFT_SCENARIOS
-from simulation.planted_bugs import ALL_BUGS
+from simulation.bugs.bug_tests import RAFT_SCENARIOS
+from simulation.bugs.planted_bugs import ALL_BUGS
 from support.raft_scenarios import run_scenario
 
 FOLDER = Path(__file__).with_name("scenarios")

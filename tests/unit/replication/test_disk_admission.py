@@ -5,7 +5,7 @@ from collections.abc import Awaitable
 from typing import Any
 
 import pytest
-from simulation.machines import DISK_RESERVE_BYTES
+from simulation.world.machines import DISK_RESERVE_BYTES
 from support.simulated_cluster import DEADLINE_S, Cluster, cluster, put, remove, value_of
 from support.virtual_time import pass_time, virtual_time
 

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 from support.crash_loss import CrashLoss
 from support.gate import Gate
 from support.rows import set_of

@@ -3,7 +3,7 @@
 import asyncio
 from random import Random
 
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 from support.rows import delete_of, set_of
 from support.single_node_groups import entries_of, leading_groups, open_groups, propose, rows_of, unapplied_entries
 from support.virtual_time import run_ready_tasks

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose
 from support.virtual_time import pass_time, run_ready_tasks, virtual_time

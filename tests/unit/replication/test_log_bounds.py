@@ -5,7 +5,7 @@ from pathlib import Path
 from random import Random
 
 import pytest
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 from support.groups_cluster import GroupsCluster, groups_cluster
 from support.rows import set_of
 from support.single_node_groups import leading_groups, propose, rows_of

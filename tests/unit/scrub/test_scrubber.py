@@ -8,7 +8,7 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 from support.damage import flip_bit, replace
 from support.events import ignore
 from support.groups_cluster import groups_cluster

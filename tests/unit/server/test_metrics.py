@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from simulation.machines import PARTITIONS
+from simulation.world.machines import PARTITIONS
 from support.scrapes import samples_of
 from support.simulated_cluster import Cluster, cluster, put
 from support.virtual_time import eventually, pass_time, virtual_time

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 import pytest
-from simulation.loop import simulate
+from simulation.world.loop import simulate
 from support.crash_loss import CrashLoss
 from support.groups_cluster import GroupsCluster, groups_cluster
 from support.ring_nodes import node_record, with_node

@@ -4,7 +4,7 @@ import json
 import random
 
 import pytest
-from simulation.stored_state import check_array_fields
+from simulation.checkers.stored_state import check_array_fields
 from support.indexed_group import IndexedGroup
 from support.record_group import GROUP, START_MS
 

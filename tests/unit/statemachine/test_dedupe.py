@@ -3,7 +3,7 @@
 from itertools import product
 
 import pytest
-from simulation.stored_state import check_outcomes
+from simulation.checkers.stored_state import check_outcomes
 from support.record_group import GROUP, START_MS, Group
 from support.scrubbing import steps_of
 

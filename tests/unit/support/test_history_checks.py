@@ -1,6 +1,6 @@
 """The checks of the tests with real nodes, because the cluster tests find only what these report."""
 
-from simulation.history import History, Page, PageMatch, Query, Read
+from simulation.checkers.history import History, Page, PageMatch, Query, Read
 from support.history_checks import index_difference, lost_writes, violations
 
 ENTRIES = frozenset({("colour", b"red")})

@@ -1,0 +1,54 @@
+"""How the mixed workload looks for each planted bug: with which draws, and with which script instead of its phases."""
+
+from typing import NamedTuple
+
+from ..workloads.backup_scripts import backup_outlasts_a_restore, draw_for_backups
+from ..workloads.index_scripts import draw_for_indexes, index_is_built_twice
+from ..workloads.mixed_run import MixedRun, MixedScript
+from ..workloads.standby_scripts import draw_for_standby, rivals_share_a_standby
+from ..workloads.swarm import Draw, Drawing
+from .backup_bugs import BACKUP_BUGS
+from .copy_bugs import COPY_BUGS
+from .index_bugs import INDEX_BUGS
+from .journal_bugs import JOURNAL_BUGS, STANDBY_BUGS
+from .planted_bugs import PlantedBug
+from .queue_bugs import QUEUE_BUGS
+from .transaction_bugs import TRANSACTION_BUGS
+
+
+class Search(NamedTuple):
+    drawing: Drawing
+    script: MixedScript = MixedRun.run
+
+
+def draw_for_replication(seed: int) -> Draw:
+    """Bugs below the features need faults more than anything else, and other clients would only cost time."""
+    return Draw.only(seed, "registers", *Draw.of(seed).features & {"moves"})
+
+
+def draw_for_journals(seed: int) -> Draw:
+    return Draw.only(seed, "documents", "transactions", "ttls", "continuous_backup", "freezes", faults_s=0)
+
+
+def draw_for_copies(seed: int) -> Draw:
+    return Draw.only(seed, "registers", "slow_copies", limits=["views", "copies"], faults_s=0)
+
+
+def draw_for_queue(seed: int) -> Draw:
+    return Draw.only(seed, "queue", "impatient_callers", faults_s=0)
+
+
+def search_for(bug: PlantedBug) -> Search:
+    if bug in QUEUE_BUGS:
+        return Search(draw_for_queue)
+    if bug in COPY_BUGS:
+        return Search(draw_for_copies)
+    if bug in INDEX_BUGS:
+        return Search(draw_for_indexes, index_is_built_twice)
+    if bug in BACKUP_BUGS:
+        return Search(draw_for_backups, backup_outlasts_a_restore)
+    if bug in JOURNAL_BUGS:
+        return Search(draw_for_journals)
+    if bug in STANDBY_BUGS:
+        return Search(draw_for_standby, rivals_share_a_standby)
+    return Search(Draw.of if bug in TRANSACTION_BUGS else draw_for_replication)

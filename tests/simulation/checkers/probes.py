@@ -1,0 +1,292 @@
+"""Counts how often runs take rare paths of the product, as FoundationDB's code probes do."""
+
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from typing import Any
+
+from ringhold.node.gateway.queries.coverage import PageQuestion
+from ringhold.node.gateway.routing.retries import Attempts
+from ringhold.node.peers.exchange import RequestLost, RequestNotSent
+from ringhold.node.replication.pending import AnchorOutOfRange, NotLeader
+from ringhold.node.statemachine.dedupe import DedupeTable
+from ringhold.node.statemachine.encoding import Verdict
+
+from ..world import seams
+from ..world.machines import PARTITIONS
+from ..world.patches import CountPath, Probe, Replace, patched
+from .raft_probes import RAFT_PROBES
+from .rebalance_probes import REBALANCE_PATHS, REBALANCE_PROBES
+from .storage_probes import DESTROYED_BY, ROWS_DAMAGED_BY, STORAGE_PROBES
+
+RARE_PATHS = (
+    *DESTROYED_BY.values(),
+    *REBALANCE_PATHS,
+    *ROWS_DAMAGED_BY.values(),
+    "anchor refused",
+    "attempt lost",
+    "attempt not sent",
+    "candidate lost",
+    "check-quorum step-down",
+    "crash during bootstrap",
+    "command of a deposed leader",
+    "commit of an earlier term's entry",
+    "conflicting entries truncated",
+    "crash with lost writes",
+    "dedupe table hit",
+    "dedupe records evicted",
+    "outcome learnt by retry",
+    "resolved: aborted",
+    "resolved: applied",
+    "resolved: unknown",
+    "first attempt at a settled leader",
+    "follower caught up from storage",
+    "quiesced group woken",
+    "leadership transferred because of a stuck sync",
+    "outcome unknown",
+    "lease expired",
+    "log dropped",
+    "log replayed",
+    "node joined",
+    "page continued",
+    "page merged from truncated results",
+    "partial page",
+    "support outlived its epoch",
+    "queries shared a pass",
+    "query retried",
+    "ReadIndex round confirmed",
+    "redirect",
+    "retry answered from dedupe table",
+    "retry expired",
+    "retry of an aborted request",
+    "leadership returned to the preferred leader",
+    "session lost",
+    "shares merged by a client",
+    "stale response with bound",
+    "stale response without bound",
+    "node stopped by disk failure",
+    "support lapsed",
+    "sync outlasted the wait",
+    "sync waited for",
+    "leadership transfer",
+    "vote refused after a restart",
+    "vote refused because of support",
+    "batch number below the mark",
+    "copied disk refused",
+    "damage repaired from memory",
+    "engine rebuilt",
+    "generation forgotten",
+    "snapshot interrupted by a crash",
+    "learner promoted",
+    "log compacted past a member",
+    "damaged machine recovered",
+    "member replaced",
+    "restored disk refused",
+    "replica opened without rows",
+    "snapshot given up",
+    "snapshot installed",
+    "snapshot offered",
+    "snapshot resumed",
+    "snapshot restarted",
+    "changed row sent again",
+    "changed keys compressed",
+    "lost chunks sent again",
+    "writers waited for a copy",
+    "copy of a view sent",
+    "copy ended by a follower",
+    "slow copy ended under writes",
+    "tombstone reported",
+)
+"""Every one of these must occur in `SEEDS_TO_MEET_ALL` seeds (report.py), or in its script (script_tables.py)."""
+
+FAULTS = (
+    "degraded network",
+    "clock drift",
+    "cold start",
+    "crash",
+    "crash between steps",
+    "crash of all",
+    "failed read",
+    "failed sync",
+    "failed write",
+    "full disk",
+    "only heartbeats blocked",
+    "only raft blocked",
+    "only requests blocked",
+    "partition, isolated",
+    "partition, no incoming",
+    "partition, from clients",
+    "partition, halves",
+    "partition, bridge",
+    "partition, no outgoing",
+    "partition, one way",
+    "partition, to clients",
+    "pause",
+    "pause between steps",
+    "restart",
+    "sessions cut",
+    "short disks",
+    "slow disk",
+    "stuck sync",
+    "suspension of all",
+    "suspension of one",
+    "bit flips",
+    "bit flips while down",
+    "copied disk",
+    "rows deleted",
+    "lost disk",
+    "synced batches lost",
+    "restored disk",
+    "snapshot interrupted",
+    "wiped engine",
+    "cordon",
+    "long outage",
+    "hung disk",
+    "decommission",
+    "recommission",
+    "node added",
+    "replication factor",
+)
+
+
+@contextmanager
+def counting_paths() -> Iterator["Counter[str]"]:
+    """Count the paths that are taken during the block."""
+    counts: Counter[str] = Counter()
+
+    def note(path: str) -> None:
+        counts[path] += 1
+
+    places: list[Probe] = [
+        (seams.ATTEMPTS_HANDLE_FAILURE, count_failed_attempts),
+        (seams.PROPOSALS_PROPOSE, count_refused_anchors),
+        (seams.DEDUPE_TABLE_REPEATED, count_dedupe_hits),
+        (seams.DEDUPE_TABLE_REFUSAL, count_expired),
+        (seams.DEDUPE_TABLE_EVICT, count_evictions),
+        (seams.PAGE_QUESTION_ASSIGN, count_asked_again),
+        (seams.COVERAGE_MERGE_PAGE, count_cut_answers),
+        (seams.ROUTING_SETTLED_PARTITION, partial(count_results, "first attempt at a settled leader")),
+        (seams.PAGE_CALLS_MERGE_SHARES, partial(count_results, "shares merged by a client")),
+        (seams.PASSES_BEGIN, count_shared_passes),
+        *RAFT_PROBES,
+        *STORAGE_PROBES,
+        *REBALANCE_PROBES,
+    ]
+    with ExitStack() as stack:
+        for seam, make in places:
+            stack.enter_context(patched(seam, make(note)))
+        yield counts
+
+
+def count_shared_passes(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def begin(passes: Any, joined: Any) -> None:
+            if joined.queries > 1:
+                note("queries shared a pass")
+            original(passes, joined)
+
+        return begin
+
+    return make
+
+
+def count_results(path: str, note: CountPath) -> Replace:
+    """For a short cut, which returns None if it can't be taken."""
+
+    def make(original: Any) -> Any:
+        def counted(*arguments: Any) -> Any:
+            if (result := original(*arguments)) is not None:
+                note(path)
+            return result
+
+        return counted
+
+    return make
+
+
+def count_failed_attempts(note: CountPath) -> Replace:
+    paths = {NotLeader: "redirect", RequestLost: "attempt lost", RequestNotSent: "attempt not sent"}
+
+    def make(original: Any) -> Any:
+        async def failed(self: Attempts, error: Exception, **named: Any) -> None:
+            note(paths.get(type(error), "attempt refused"))
+            await original(self, error, **named)
+
+        return failed
+
+    return make
+
+
+def count_refused_anchors(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def propose(*arguments: Any, **named: Any) -> Any:
+            try:
+                return original(*arguments, **named)
+            except AnchorOutOfRange:
+                note("anchor refused")
+                raise
+
+        return propose
+
+    return make
+
+
+def count_dedupe_hits(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def repeated(*arguments: Any) -> Any:
+            note("dedupe table hit")
+            return original(*arguments)
+
+        return repeated
+
+    return make
+
+
+def count_expired(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def refusal(self: DedupeTable, verdict: Verdict) -> Any:
+            if verdict == Verdict.EXPIRED:
+                note("command refused as expired")
+            return original(self, verdict)
+
+        return refusal
+
+    return make
+
+
+def count_evictions(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def evict(self: DedupeTable, *arguments: Any) -> None:
+            before = self._state.dedupe_records
+            original(self, *arguments)
+            if self._state.dedupe_records < before:
+                note("dedupe records evicted")
+
+        return evict
+
+    return make
+
+
+def count_asked_again(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def assign(self: PageQuestion, groups: Any) -> Any:
+            if not self.is_stale and len(groups) < PARTITIONS:
+                note("query retried")
+            return original(self, groups)
+
+        return assign
+
+    return make
+
+
+def count_cut_answers(note: CountPath) -> Replace:
+    def make(original: Any) -> Any:
+        def merge_page(answers: Any, **settings: Any) -> Any:
+            if len(answers) > 1 and any(answer.has_more for answer in answers):
+                note("page merged from truncated results")
+            return original(answers, **settings)
+
+        return merge_page
+
+    return make

@@ -1,0 +1,87 @@
+"""A replica is rebuilt while the clients write, so slowly that the copy outlasts any view and the log (P22).
+
+When the writes have ended, every copy ends. So this one must end before, and at its first attempt.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from ringhold.node.snapshots import chunks
+
+from ..checkers.copy_checker import shared_rows
+from ..checkers.index_ledger import GROUPS
+from ..world.health import leader_of, replica_problem
+from ..world.loop import wait_until
+from ..world.machines import Machine
+from ..world.simulator import LivenessViolation, Simulator
+from ..world.snapshot_streams import NOTICE_S
+
+COPY_S = 6.0
+"""How long the rows that the group has at the beginning take. The clients have written them in less time."""
+
+COPY_S_MAX = 5 * COPY_S
+"""Writers may take half of the stream, and lengthen the walk until they have to wait."""
+
+SLOW_LINK_CHANCE = 0.5
+"""Otherwise the rate limit is low."""
+
+CHUNK_S_MAX = 0.03
+"""No request may fail here, so half of the link must carry the rows of all waiting requests within their timeout.
+test_live_copies.py shows that a copy also ends over a slower one."""
+
+BREAK_CHANCE = 0.5
+
+
+class SlowCopy:
+    """Of the group with the most entries, to one of its followers. The cluster must be healthy."""
+
+    def __init__(self, simulator: Simulator) -> None:
+        self._simulator = simulator
+        self._rng = simulator._derived_rng()
+        machines = simulator.machines
+        leader = max(filter(None, (leader_of(group, machines) for group in GROUPS)), key=lambda each: each.commit_index)
+        self._group = leader.group
+        members = [machine for machine in machines if machine.node_id in leader.configuration.members]
+        self._target: Machine = self._rng.choice([each for each in members if each.node_id != leader.node_id])
+
+    async def run(self) -> None:
+        """Returns when the replica has caught up. Raises LivenessViolation."""
+        simulator, target, group = self._simulator, self._target, self._group
+        running = target.node.snapshots.installer.counts.running
+        simulator.trace.record("simulator", f"slow copy of group {group} to {target.name}")
+        with self._slowed():
+            target.process.run(target.node.replication.replica_set.rebuild_from_peers, group, "it is to be copied")
+            await wait_until(lambda: group in running and running[group].rows > 0, COPY_S)
+            first = running.get(group)
+            if self._rng.random() < BREAK_CHANCE:
+                await asyncio.sleep(self._rng.uniform(0, COPY_S / 3))
+                for stream in list(simulator._peer_network.streams.values()):
+                    stream.sever(NOTICE_S)
+
+            def find_problem() -> str | None:
+                if running.get(group, first) is not first:
+                    reason = target.node.snapshots.installer._needs[group].last_failure
+                    raise LivenessViolation(f"under writes, the copy of group {group} begins again: {reason}")
+                return replica_problem(target, simulator.machines, group)
+
+            await simulator._wait_until_none(find_problem, COPY_S_MAX, "after a copy has begun under writes")
+        simulator.trace.count("slow copy ended under writes")
+
+    @contextmanager
+    def _slowed(self) -> Iterator[None]:
+        node, conditions = self._target.node, self._simulator.network.conditions
+        rows = shared_rows(node.replication.replica_set.engine, self._group)
+        size = sum(len(key) + len(value) for key, value in rows.items())
+        chunk_count = max(1, len(rows) / chunks.CHUNK_ROWS_MAX, size / chunks.CHUNK_BYTES_MAX)
+        throttles = [machine.node.snapshots.source._throttle for machine in self._simulator.machines]
+        usual_rate = throttles[0]._bytes_per_s_max
+        if self._rng.random() < SLOW_LINK_CHANCE:
+            conditions.chunk_s = min(COPY_S / chunk_count, CHUNK_S_MAX)
+        else:
+            for throttle in throttles:
+                throttle._bytes_per_s_max = max(size / COPY_S, chunks.CHUNK_BYTES_MAX / 2)
+        yield
+        conditions.chunk_s = 0.0
+        for throttle in throttles:
+            throttle._bytes_per_s_max = usual_rate

@@ -1,0 +1,317 @@
+"""What a seed draws: the features that take part, the limits that shrink, and how long the faults last.
+
+Leaving features out is swarm testing (Groce et al., 2012): one that is always there can hide the faults of the others.
+Small limits let small requests take the paths of large ones, as in FoundationDB. See docs/internals/testing.md.
+"""
+
+import random
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from itertools import accumulate, count
+from types import ModuleType
+from typing import Any, NamedTuple, Self, TypeAlias
+
+from ringhold.api._internal.documents import json_texts
+from ringhold.api._internal.wire import commands
+from ringhold.node.backups import restoring
+from ringhold.node.gateway import batches, gateway
+from ringhold.node.gateway.bulk import key_pages
+from ringhold.node.gateway.leader import kept_views, local_query, service, sorting
+from ringhold.node.gateway.queries import counts
+from ringhold.node.gateway.routing import ordered_commands, router
+from ringhold.node.gateway.transactions import claims, coordinator, resolver, shared_claims
+from ringhold.node.peers import links
+from ringhold.node.reading import aggregates, continued_counts, filtered_queries
+from ringhold.node.replication import expiry, lock_queues
+from ringhold.node.replication.applier import ApplierConfig
+from ringhold.node.runtime import slices
+from ringhold.node.snapshots import brake, changed_keys, installer, live_copy
+from ringhold.node.statemachine import journals, parts, rehearsal
+
+from ..world import machines, seams
+from ..world.patches import Replace, patched
+from ..world.simulator import FAULTS_S
+
+
+class Feature(NamedTuple):
+    """It takes part with this `chance`, if the seed has all that it `needs` and nothing that it `excludes`."""
+
+    chance: float
+    needs: tuple[str, ...] = ()
+    excludes: tuple[str, ...] = ()
+
+
+FEATURES: Mapping[str, Feature] = {
+    # What clients do with the documents, whose keys and indexes they all share (document_workload.py).
+    "documents": Feature(0.8),
+    "transactions": Feature(0.75, needs=("documents",)),
+    "patches": Feature(0.8, needs=("documents",)),
+    "batches": Feature(0.75, needs=("documents",)),
+    "ttls": Feature(0.5, needs=("documents",)),
+    "plain_indexes": Feature(0.55, needs=("documents",)),
+    "unique_indexes": Feature(0.7, needs=("documents",)),
+    "deletes_by_query": Feature(0.5, needs=("documents",)),
+    # Clients whose checkers need values of a certain form, and so keys of their own (activities.py).
+    "registers": Feature(0.6),
+    "record_model": Feature(0.2),
+    "applications": Feature(0.2),
+    "lists": Feature(0.25),
+    "bank": Feature(0.25),
+    # What concerns all keys.
+    "backups": Feature(0.35),
+    "restores": Feature(0.6, needs=("backups", "documents")),
+    "foreign_restores": Feature(0.4, needs=("backups",), excludes=("applications",)),  # they skip revisions
+    "watches": Feature(0.3, excludes=("applications", "foreign_restores")),  # the applications have watchers, too
+    "impatient_callers": Feature(0.55),
+    "late_steps": Feature(0.65),
+    "moves": Feature(0.6),
+    "previous_level": Feature(0.25),
+    "quotas": Feature(0.3, needs=("documents",), excludes=("previous_level",)),
+    "planned_queries": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
+    "raised_level": Feature(0.6, needs=("previous_level",)),
+    "healing": Feature(0.3, needs=("moves",), excludes=("previous_level",)),
+    "rebuilds": Feature(0.5, needs=("documents",)),
+    "partial_indexes": Feature(0.3, needs=("documents",), excludes=("previous_level",)),  # and caseless ones
+    "many_indexes": Feature(0.08, needs=("documents",), excludes=("previous_level",)),  # and long lists
+    "criteria": Feature(0.4, needs=("documents",), excludes=("previous_level",)),
+    "aggregates": Feature(0.5, needs=("documents",), excludes=("previous_level",)),
+    "filters": Feature(0.6, needs=("documents",), excludes=("previous_level",)),
+    "patterns": Feature(0.3, needs=("filters",)),  # and `$size` and `$type`
+    "continuous_backup": Feature(0.33, excludes=("previous_level",)),
+    # The checkers of these two know no range delete that is refused in only some partitions.
+    "freezes": Feature(0.7, needs=("continuous_backup",), excludes=("record_model", "applications")),
+    # The copies of an earlier release need not end under writes.
+    "slow_copies": Feature(0.25, excludes=("previous_level",)),
+    "steady_writes": Feature(0.25, excludes=("previous_level",)),
+    # Feature level 1 has few of the above, so such a seed has only registers and moves (upgrades.py).
+    "first_level": Feature(0.08),
+    "joined_queries": Feature(0.4, needs=("documents",)),
+    "sorts": Feature(0.5, needs=("planned_queries",)),  # and offsets
+    "bookings": Feature(0.2, excludes=("previous_level",)),
+    "queue": Feature(0.2, excludes=("previous_level",)),
+    "unions": Feature(0.3, needs=("planned_queries", "plain_indexes")),
+}
+"""Each row comes after those that it names."""
+
+WITH_CLIENTS = frozenset(["documents", "registers", "record_model", "applications", "lists", "bank", "bookings"])
+"""A seed that draws none of these gets the registers."""
+
+FAULT_DURATIONS_S = {FAULTS_S: 0.3, 15.0: 0.35, 4.0: 0.35}
+"""With their chances. Features meet most often without faults, when most requests succeed."""
+
+Shrunk: TypeAlias = Sequence[tuple[seams.Seam, Replace]]
+
+
+def constants(name: str, value: object, *modules: ModuleType) -> Shrunk:
+    """A constant in each module that uses it."""
+    return [(seams.constant(module, name), lambda _: value) for module in modules]
+
+
+def with_slow_steps(original: Any) -> Any:
+    """No virtual time passes in a callback. So the clock of a slice jumps, at other places for each replica."""
+    rng = random.Random(0)
+
+    def make_slice(self: Any, **named: Any) -> None:
+        times = accumulate(float(rng.random() < 0.2) for _ in count())
+        original(self, **{**named, "now": times.__next__})
+
+    return make_slice
+
+
+def with_tiny_slices(original: Any) -> Any:
+    """Any work ends a slice, both where replicas apply and where leaders derive."""
+
+    def make_groups(self: Any, *, config: Any, **named: Any) -> None:
+        original(self, config=replace(config, applier=ApplierConfig(work_max=1), preparing_work_max=1), **named)
+
+    return make_groups
+
+
+class Limit(NamedTuple):
+    """Limits of the product that shrink together. `settings` are fields of `Limits`."""
+
+    chance: float
+    shrunk: Shrunk
+    settings: Mapping[str, int] = {}
+
+
+LIMITS: Mapping[str, Limit] = {
+    "commands": Limit(
+        0.6,
+        [
+            *constants("MUTATIONS_PER_COMMAND_MAX", 2, commands, batches, key_pages, restoring, expiry),
+            *constants("ORDERED_COMMANDS_MAX", 2, ordered_commands),
+            *constants("COMMANDS_PER_REQUEST_MAX", 2, router),
+        ],
+    ),
+    "patch_budget": Limit(
+        0.6,
+        [*constants("LOGGED_BYTES_MAX", 0, rehearsal), *constants("WORK_BYTES_MAX", 0, rehearsal)],
+        {"value_bytes_max": 512},  # neither budget is less than a multiple of this
+    ),
+    "slices": Limit(
+        0.3,
+        [
+            (seams.REPLICATION_INIT, with_tiny_slices),
+            *constants("OPERATION_WORK", 16_384, batches),
+            *constants("MATCH_WORK", 16_384, local_query),
+            *constants("WORK_PER_SLICE", 512, slices),
+            *constants("CHECKING_WORK_MAX", 1, batches),
+            *constants("LIGHT_OPERATION_BYTES_MAX", 0, batches),
+            *constants("SMALL_TRANSACTION_BYTES_MAX", 0, gateway),
+            *constants("CHECKING_WORK_MAX", 1, service),
+            *constants("UNCOUNTED_BYTES_MAX", 0, service),
+            *constants("MEMBERS_AT_ONCE_MAX", 0, json_texts),
+            *constants("PIECE_BYTES", 8, json_texts),
+        ],
+    ),
+    "parts": Limit(
+        0.35,
+        [
+            *constants("PREPARED_PARTS_MAX", 12, parts),
+            *constants("CLAIMS_PER_PART_MAX", 2, claims),
+            *constants("PROBES_PER_PART_MAX", 1, claims),
+            *constants("SMALL_COMMAND_CLAIMS_MAX", 1, coordinator),
+            *constants("SAVED_STEPS_MIN", -1_000, shared_claims),
+            *constants("LARGE_COMMANDS_MAX", 1, coordinator),
+            *constants("WAITING_KEYS_MAX", 6, lock_queues),
+        ],
+    ),
+    "waits": Limit(
+        0.25,
+        [
+            *constants("STEP_S_MAX", 0.2, coordinator),
+            *constants("PART_OVERDUE_MS", 100, resolver),
+            *constants("DECISION_OVERDUE_MS", 300, resolver),
+        ],
+    ),
+    "pages": Limit(
+        0.75,
+        [
+            *constants("KEYS_PER_PAGE_MAX", 3, key_pages),
+            *constants("KEYS_PER_ROUND_MAX", 2, expiry),
+            (seams.RECORDS_RANGE_KEYS_MAX, lambda _: 2),
+            (seams.BUILDER_STEP_RECORDS_MAX, lambda _: 2),
+            (seams.INSTANTS_STEP_ROWS_MAX, lambda _: 2),
+            (seams.INSTANTS_SWEPT_ROWS_MAX, lambda _: 2),
+            *constants("SWEPT_ROWS_MAX", 2, journals),
+            (seams.PAGES_PAGE_BYTES_MAX, lambda _: 600),
+        ],
+    ),
+    "aggregate_work": Limit(
+        0.7,
+        [
+            *constants("RECORDS_PER_BATCH", 1, aggregates),
+            *constants("WORK_PER_PAGE_MAX", 1, aggregates),
+            *constants("WORK_PER_STEP", 1, aggregates),
+            *constants("WORK_PER_SLICE", 1, slices),
+            *constants("KEYS_BYTES_MAX", 40, aggregates),
+        ],
+    ),
+    "count_pages": Limit(
+        0.4, constants("SORTED_ENTRIES_MAX", 4, continued_counts), {"page_counted_max": 2, "page_examined_max": 2}
+    ),
+    "sorted_chunks": Limit(0.6, constants("CHUNK_MATCHES_MAX", 2, sorting)),
+    "kept_views": Limit(0.4, [*constants("KEPT_VIEWS_MAX", 0, kept_views), *constants("BEGINNINGS_MAX", 1, counts)]),
+    "filter_work": Limit(
+        0.5,
+        [
+            *constants("TESTED_BYTES_PER_PAGE_MAX", 3_000, filtered_queries),
+            *constants("WORK_PER_STEP", 1, filtered_queries),
+            *constants("WORK_PER_SLICE", 1, slices),
+            *constants("FILTER_WORK_MAX", 0, rehearsal),
+        ],
+    ),
+    "views": Limit(0.5, constants("VIEW_BYTES_MAX", 32 * 1024, machines)),
+    "caches": Limit(0.08, constants("CACHED_KEYS", 32, machines)),
+    "copies": Limit(
+        0.6,
+        [
+            *constants("RECENT_BYTES_MAX", 100, changed_keys),
+            *constants("KEPT_BYTES_MIN", 1, live_copy),
+            *constants("LEAD_CHUNKS_MAX", 2, brake),
+            *constants("UNSYNCED_BYTES_MAX", 2_000, installer),
+        ],
+    ),
+    "slow_steps": Limit(0.2, [(seams.SLICE_INIT, with_slow_steps)]),
+    "intervals": Limit(0.3, constants("INTERVALS_MAX", 3, journals)),
+    "rests": Limit(0.5, [*constants("REST_ROUNDS", 2, links), *constants("OVERDUE_ROUNDS", 6, links)]),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Draw:
+    """All that a run of the mixed workload depends on. `features` and `limits` are names from the tables above."""
+
+    seed: int
+    features: frozenset[str]
+    limits: frozenset[str]
+    faults_s: float
+
+    def __post_init__(self) -> None:
+        if unknown := (self.features - FEATURES.keys()) | (self.limits - LIMITS.keys()):
+            raise ValueError(f"unknown: {', '.join(sorted(unknown))}; known are {', '.join([*FEATURES, *LIMITS])}")
+        for name in sorted(self.features):
+            _, needs, excludes = FEATURES[name]
+            if not self.features.issuperset(needs) or self.features.intersection(excludes):
+                raise ValueError(f"{name} needs {list(needs)}, and excludes {list(excludes)}")
+        if self.features.isdisjoint({*WITH_CLIENTS, "queue", "backups", "continuous_backup"}):
+            raise ValueError("none of these features has a client")
+
+    @classmethod
+    def of(cls, seed: int, **chosen: Any) -> Self:
+        """What a seed draws, except for the fields that are `chosen`."""
+        return replace(cls._drawn(seed), **chosen)
+
+    @classmethod
+    def _drawn(cls, seed: int) -> Self:
+        """Each row has a generator of its own, so that a new row changes no other choice of a seed."""
+
+        def is_drawn(name: str, chance: float) -> bool:
+            return random.Random(f"{name} {seed}").random() < chance
+
+        features: set[str] = set()
+        for name, (chance, needs, excludes) in FEATURES.items():
+            if features.issuperset(needs) and features.isdisjoint(excludes) and is_drawn(name, chance):
+                features.add(name)
+        if "first_level" in features:
+            return cls(seed, frozenset(["first_level", "registers", *features & {"moves"}]), frozenset(), FAULTS_S)
+        if features.isdisjoint(WITH_CLIENTS):
+            features.add("registers")
+        limits = frozenset(name for name, limit in LIMITS.items() if is_drawn(name, limit.chance))
+        (faults_s,) = random.Random(f"faults {seed}").choices(list(FAULT_DURATIONS_S), list(FAULT_DURATIONS_S.values()))
+        return cls(seed, frozenset(features), limits, faults_s)
+
+    @classmethod
+    def only(cls, seed: int, *features: str, limits: Iterable[str] = (), faults_s: float = FAULTS_S) -> Self:
+        """For a test that knows what it needs."""
+        return cls(seed, frozenset(features), frozenset(limits), faults_s)
+
+    def has(self, *features: str) -> bool:
+        """Whether any of these takes part."""
+        assert FEATURES.keys() >= set(features), features
+        return not self.features.isdisjoint(features)
+
+    def arguments(self) -> str:
+        """The flags of `python -m simulation` that make this draw of any seed."""
+        features = ",".join(name for name in FEATURES if name in self.features)
+        limits = ",".join(name for name in LIMITS if name in self.limits)
+        return f"--features={features} --limits={limits} --faults-s={self.faults_s:g}"
+
+    def settings(self) -> dict[str, int]:
+        """The fields of `Limits` that shrink."""
+        return {field: value for name in sorted(self.limits) for field, value in LIMITS[name].settings.items()}
+
+    @contextmanager
+    def shrinking(self) -> Iterator[None]:
+        """The product has the small limits during the block."""
+        with ExitStack() as stack:
+            for name in sorted(self.limits):
+                for seam, make in LIMITS[name].shrunk:
+                    stack.enter_context(patched(seam, make))
+            yield
+
+
+Drawing: TypeAlias = Callable[[int], Draw]
+"""Makes the draw of a seed."""
