@@ -14,6 +14,7 @@ from typing import TypeAlias
 import msgspec
 
 from .access import AccessRules
+from .feature_levels import ENDED_SESSIONS_LEVEL, HEALING_LEVEL, QUOTAS_LEVEL, ROLE_LIMITS_LEVEL
 from .hashing import check_partition_count
 from .node import NodeDescriptor
 
@@ -27,15 +28,11 @@ EPOCH_JUMP_MAX = 2**32
 """How many changes a node can have missed. Without a limit, one wrong topology could use up all epochs."""
 
 FEATURE_LEVEL_MAX = 2**31 - 1
-ROLE_LIMITS_LEVEL = 2
-ENDED_SESSIONS_LEVEL = 3
-QUOTAS_LEVEL = 3
 QUOTAS_MAX = 100
 """Each replica keeps a tally for each quota, and nodes exchange those of their leaders."""
 
 QUOTA_PREFIX_BYTES_MAX = 256
 QUOTA_BYTES_MAX = 2**53 - 1
-HEALING_LEVEL = 3
 HEAL_AFTER_S_DEFAULT = 600
 """That of a new cluster: longer than a machine needs to reboot."""
 

@@ -20,7 +20,7 @@ LEFT_OUT = {
     "ringhold.api.cli": "commands",
 }
 EXTRAS_LEFT_OUT = {"rocksdb", "demo"}
-RING_MODULES = {"__init__", "access", "hashing", "node", "topology"}
+RING_MODULES = {"__init__", "access", "feature_levels", "hashing", "node", "topology"}
 """The other modules of `ringhold.ring` place replicas."""
 
 SAME_REQUIREMENTS = {"cryptography", "google-re2", "msgspec", "typing-extensions", "xxhash"}

@@ -3,11 +3,11 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import prod
 
+from ...ring.feature_levels import LATEST_RULES_LEVEL
 from .._internal.indexes.index_definitions import (
     DEFINITIONS_MAX,
     DEFINITIONS_PER_KEY_MAX,
     FIRST_DEFINITIONS_MAX,
-    LATEST_RULES_LEVEL,
     crowded_prefix,
 )
 from .._internal.indexes.index_derivation import Deriver, NotIndexable, check_total

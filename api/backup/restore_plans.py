@@ -7,12 +7,11 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from ...ring.access import AccessOperation, Right
+from ...ring.feature_levels import BACKUPS_LEVEL, FAILED_INDEXES_LEVEL, NAMED_ZONES_LEVEL, VALUES_LEVEL
 from ...ring.hashing import hashed_part
 from .._internal.arguments import to_bytes
 from .._internal.indexes.index_definitions import FIRST_RULES, level_of_rules
-from .._internal.indexes.time_zones import NAMED_ZONES_LEVEL
 from .._internal.restore_positions import RestorePosition, position_in, position_key
-from .._internal.values.paths import VALUES_LEVEL
 from ..client import Client, DeclaredIndex
 from ..client._core.declared_indexes import definition_of
 from ..errors import Reason, format_key
@@ -31,10 +30,6 @@ from .restored_access import missing_access
 from .saved_positions import count_records, has_records
 from .selection import Selection, missing_among
 from .workers import BackupEvents
-
-RESTORE_FEATURE_LEVEL = 2
-IDLE_FAILED_INDEX_LEVEL = 3
-"""From this feature level on, an index that has failed refuses no record."""
 
 CLOCK_SKEW_MS_MAX = 60_000
 
@@ -133,7 +128,7 @@ class RestorePlanner:
         selection = Selection(
             inventory=chain.inventory, prefix=self._prefix, to_prefix=self._to_prefix, ttl=position.ttl
         )
-        idle = [each for each in own if each.state == "FAILED" and level >= IDLE_FAILED_INDEX_LEVEL]
+        idle = [each for each in own if each.state == "FAILED" and level >= FAILED_INDEXES_LEVEL]
         enforced = [each for each in own if each not in idle]
         # A resumed restore has passed these checks, and must reach its end whatever clients have written since.
         contested = [] if is_resumed else self._contested_indexes(enforced)
@@ -190,10 +185,8 @@ class RestorePlanner:
     def _check_cluster(self) -> int:
         """Returns the feature level."""
         status = self._patience.call(self._client.admin.status)
-        if status.feature_level < RESTORE_FEATURE_LEVEL:
-            raise RestoreRefused(
-                f"a restore needs feature level {RESTORE_FEATURE_LEVEL}: run `ringhold cluster upgrade`"
-            )
+        if status.feature_level < BACKUPS_LEVEL:
+            raise RestoreRefused(f"a restore needs feature level {BACKUPS_LEVEL}: run `ringhold cluster upgrade`")
         for problem in status.problems:
             if problem.reason in ("FROZEN", "STANDBY", "STANDBY_INCOMPLETE"):
                 raise RestoreRefused(f"{problem.message}. Promote or unfreeze it before a restore")

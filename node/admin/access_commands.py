@@ -21,14 +21,15 @@ from ...api.proto.ringhold.v1 import auth_pb2
 from ...gossip.core.member import Member
 from ...ring import changes
 from ...ring.access import AccessOperation, EndSession, Right, Role
-from ...ring.topology import ENDED_SESSIONS_LEVEL, QUOTAS_LEVEL, ROLE_LIMITS_LEVEL, SYSTEM_GROUP, NodeState, Topology
+from ...ring.feature_levels import BACKUPS_LEVEL, ENDED_SESSIONS_LEVEL, INDEXES_LEVEL, QUOTAS_LEVEL, ROLE_LIMITS_LEVEL
+from ...ring.topology import SYSTEM_GROUP, NodeState, Topology
 from ..gateway.routing.router import Router
 from ..membership.topology_follower import wait_until_adopted
 from ..rebalance.authors import check_author
 from ..rebalance.topology_changes import TopologyChanges, errors_for_clients
 from ..replication.pending import NotLeader
 from ..runtime.clock import Clock
-from ..statemachine.levels import BACKUPS_LEVEL, INDEXES_LEVEL, not_enabled
+from ..statemachine.levels import not_enabled
 
 SIGN_OUTS_AT_ONCE_MAX = 20
 SIGN_OUT_INTERVAL_S = 3.0

@@ -12,7 +12,8 @@ from ...api.proto.ringhold.v1 import usage_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring import changes
 from ...ring.access import Permissions, Right
-from ...ring.topology import QUOTA_BYTES_MAX, QUOTAS_LEVEL, SYSTEM_GROUP, InvalidTopology, Quota, Topology
+from ...ring.feature_levels import QUOTAS_LEVEL
+from ...ring.topology import QUOTA_BYTES_MAX, SYSTEM_GROUP, InvalidTopology, Quota, Topology
 from ..context import NodeContext
 from ..gateway.routing.router import Router
 from ..membership.topology_follower import wait_until_adopted

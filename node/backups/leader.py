@@ -16,6 +16,7 @@ from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, Committe
 from ...api.proto.ringhold.v1.auth_pb2 import ChangeAccessRequest
 from ...api.proto.ringhold.v1.backups_pb2 import BeginInstantResponse, PartitionAtInstant
 from ...ring.access import ADMIN_ROLE, AccessOperation, AccessRules
+from ...ring.feature_levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL, WITNESSES_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
@@ -33,7 +34,6 @@ from ..statemachine.catalog import READY, Outline, load_catalog
 from ..statemachine.contract import UnknownCommand
 from ..statemachine.encoding import decode_outcome
 from ..statemachine.journals import lasting_keys, tag_of
-from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL, WITNESSES_LEVEL
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.topology import TopologyStateMachine
 from ..storage.checksums import Damaged

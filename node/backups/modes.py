@@ -3,6 +3,7 @@
 from ...api.errors import InvalidRequest, Reason, RingholdError, error_for
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, GroupMode
 from ...api.proto.ringhold.v1.backups_pb2 import ClusterMode
+from ...ring.feature_levels import SLOTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, Topology
 from ..statemachine.backup_commands import (
     BRIEF_POSITION_BYTES_MAX,
@@ -11,7 +12,6 @@ from ..statemachine.backup_commands import (
     REQUEST_BYTES,
     is_valid_mode,
 )
-from ..statemachine.levels import SLOTS_LEVEL
 from .calls import BackupPeers, mode_in
 from .coordinator import InstantCoordinator
 

@@ -9,6 +9,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, BackupRequest, In
 from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, LastBackup, Slot
 from ...api.proto.ringhold.v1 import backups_pb2 as pb2
 from ...ring.access import Permissions
+from ...ring.feature_levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partition_of_group
 from ..context import NodeContext
 from ..gateway.peer_service import PeerHandler, in_task
@@ -25,7 +26,7 @@ from ..statemachine.backup_commands import (
     is_valid_backup,
     is_valid_slot,
 )
-from ..statemachine.levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL, not_enabled
+from ..statemachine.levels import not_enabled
 from .calls import BackupPeers, decode_reply, for_groups, mode_in
 from .coordinator import InstantCoordinator, WantedInstant, journal_lost, keeps_interval
 from .leader import BackupLeader

@@ -20,6 +20,7 @@ from ...api._internal.wire.transactions import keys_of_transaction
 from ...api.limits import KIB, Limits
 from ...api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ...ring.access import Permissions
+from ...ring.feature_levels import QUERY_SHARES_LEVEL, TRANSACTIONS_LEVEL
 from ...ring.hashing import partition_of
 from ...ring.topology import Topology, group_of_partition
 from ..peers.exchange import Exchange
@@ -31,7 +32,7 @@ from ..runtime.clock import Clock
 from ..runtime.event_loop import next_slice
 from ..runtime.supervisor import Supervisor
 from ..statemachine.encoding import Outcome, Verdict, decode_row
-from ..statemachine.levels import TRANSACTIONS_LEVEL, check_enabled, owner_at
+from ..statemachine.levels import check_enabled, owner_at
 from ..statemachine.operations import PATCH_KINDS, READ, Command, encode_operation, encode_transaction
 from ..storage.engine import Engine
 from .anchors import NO_ANCHORS, first_attempts_ms, wanted_anchor
@@ -60,7 +61,7 @@ from .queries.pipeline import Pipeline
 from .queries.planner import Planner
 from .queries.query_pages import QueryPages
 from .queries.scan import scan_page
-from .queries.shares import QUERY_SHARES_LEVEL, offers_shares
+from .queries.shares import offers_shares
 from .records import fill_record, get_response, header_of, is_stale, stale_header_of, unreadable
 from .routing.retries import RetryConfig, RetryPolicy
 from .routing.router import Router

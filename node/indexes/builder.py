@@ -9,6 +9,7 @@ from ...api._internal.slicing import Sliced
 from ...api.errors import Reason, RingholdError
 from ...api.limits import KIB
 from ...api.proto.ringhold.storage.v1.records_pb2 import IndexCommand, IndexStep, LocalIndex
+from ...ring.feature_levels import SURVEYS_LEVEL
 from ...ring.topology import partition_of_group
 from ..context import NodeContext
 from ..gateway.routing.failures import PEER_ERRORS
@@ -28,7 +29,6 @@ from ..statemachine.encoding import (
     encode_derived,
     with_derived,
 )
-from ..statemachine.levels import SURVEYS_LEVEL
 from ..statemachine.records import RecordStateMachine
 from ..statemachine.stored_names import stored_name
 from ..storage import keyspace

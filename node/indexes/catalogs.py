@@ -8,6 +8,7 @@ from ...api._internal.indexes.index_definitions import FIRST_DEFINITIONS_MAX
 from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
+from ...ring.feature_levels import INDEXES_LEVEL
 from ..context import NodeContext
 from ..gateway.records import unreadable
 from ..gateway.routing.router import Router
@@ -19,7 +20,7 @@ from ..runtime.slices import Slice
 from ..statemachine.catalog import CatalogCopy, decode_copy, encode_index_command, load_catalog, parse_catalog
 from ..statemachine.cost import SLICE_WORK_MAX
 from ..statemachine.declared_indexes import key_of_entry
-from ..statemachine.levels import INDEXES_LEVEL, not_enabled
+from ..statemachine.levels import not_enabled
 from ..statemachine.records import RecordStateMachine
 from ..storage.checksums import Damaged
 from ..storage.keyspace import Bounds, index_range

@@ -9,11 +9,11 @@ from collections.abc import Collection, Container, Iterable, Sequence
 
 from ...api.errors import RingholdError
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
+from ...ring.feature_levels import FAILED_INDEXES_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..replication.groups import Groups
 from ..statemachine.catalog import BUILDING, DROPPED, DROPPING, FAILED, MAINTAINED, NAME_TAKEN, CatalogCopy, Outline
-from ..statemachine.levels import FAILED_INDEXES_LEVEL
 from .catalogs import Catalogs
 from .successors import complete_successors, switch_to
 

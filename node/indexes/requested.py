@@ -5,7 +5,6 @@ from dataclasses import replace
 from ...api._internal.indexes.index_definitions import (
     FIRST_RULES,
     LATEST_RULES,
-    LATEST_RULES_LEVEL,
     POSITION_RULES,
     IndexDefinition,
     level_of_rules,
@@ -14,8 +13,8 @@ from ...api._internal.indexes.index_derivation import check_defaults
 from ...api._internal.indexes.index_fields import invalid_definition
 from ...api._internal.indexes.selections import requested_definition
 from ...api._internal.indexes.time_zones import by_name, have_other_transitions
-from ...api._internal.values.paths import VALUES_LEVEL
 from ...api.proto.ringhold.v1 import indexes_pb2
+from ...ring.feature_levels import LATEST_RULES_LEVEL, VALUES_LEVEL
 from ..statemachine.levels import check_notation_enabled, not_enabled
 
 

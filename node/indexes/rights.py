@@ -11,13 +11,13 @@ from ...api._internal.indexes.index_definitions import (
     DEFINITIONS_MAX,
     DEFINITIONS_PER_KEY_MAX,
     FIRST_DEFINITIONS_MAX,
-    LATEST_RULES_LEVEL,
     IndexDefinition,
     crowded_prefix,
 )
 from ...api.errors import Reason, error_for, format_key
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...ring.access import Permissions, Right
+from ...ring.feature_levels import LATEST_RULES_LEVEL
 from ..statemachine.catalog import REBUILDS_MAX, definition_of
 from ..statemachine.dedupe import SHARE_FACTOR
 from .successors import current_entry, entries_by_name

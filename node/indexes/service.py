@@ -8,6 +8,7 @@ from ...api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, CatalogEntry
 from ...api.proto.ringhold.v1 import indexes_pb2 as pb2
 from ...ring.access import Permissions, Right
+from ...ring.feature_levels import BUILD_USERS_LEVEL, LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.routing.router import Router
@@ -25,7 +26,6 @@ from ..statemachine.catalog import (
     entry_of,
     rules_of,
 )
-from ..statemachine.levels import BUILD_USERS_LEVEL, LOOKUPS_LEVEL, REBUILDS_LEVEL
 from ..statemachine.stored_names import public_name, stored_name
 from .build_quotas import BuildQuotas, user_named
 from .builder import IndexBuilder

@@ -10,8 +10,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from ...gossip.core.member import Member
 from ...gossip.core.wire import WireError, decode
 from ...gossip.ports import GossipRequestFailed, GossipTransport, OtherCluster
+from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.placement import initial_topology
-from ...ring.topology import HEALING_LEVEL, TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Topology
+from ...ring.topology import TOPOLOGY_BYTES_MAX, InvalidTopology, NodeState, Topology
 from ..context import NodeSettings
 from ..own_records.topology_store import TopologyStore
 from ..runtime.clock import Clock

@@ -11,11 +11,9 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
+from ...ring.feature_levels import PROCESSES_LEVEL
 from ...ring.node import NodeDescriptor, process_name
 from ...ring.topology import FEATURE_LEVEL_MAX
-
-PROCESSES_LEVEL = 3
-"""The feature level of the first release whose nodes accept one certificate for all processes of a machine."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,13 +14,13 @@ from dataclasses import dataclass
 
 import msgspec
 
+from ...ring.feature_levels import PROCESSES_LEVEL
 from ...ring.node import process_name
 from ..config import NodeConfig
 from ..datadir.disk_space import FolderDevice
 from ..datadir.folder import DataFolder, Identity, format_of_level, read_identity
 from ..datadir.process_folders import process_folder
 from ..logs import get_logger
-from ..membership.formation import PROCESSES_LEVEL
 from ..runtime.signals import exit_text
 from ..server.listeners import bind
 from ..shutdown.shutdown import StopSignals

@@ -7,11 +7,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import GroupMode, GroupState
+from ...ring.feature_levels import SLOTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
 from ..replication.raft_storage import scan_entries
 from ..statemachine.backup_commands import BACKUP_COMMAND, REQUEST_BYTES, parse_backup_command
 from ..statemachine.contract import UnknownCommand
-from ..statemachine.levels import SLOTS_LEVEL
 from ..statemachine.modes import READ_ONLY_MODES, adopt_mode, commit_mode, set_cluster_mode
 from ..storage.engine import Engine
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan

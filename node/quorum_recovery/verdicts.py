@@ -3,8 +3,8 @@
 from collections import Counter
 from collections.abc import Iterator
 
+from ...ring.feature_levels import TRANSACTIONS_LEVEL
 from ...ring.topology import SYSTEM_GROUP
-from ..statemachine.levels import TRANSACTIONS_LEVEL
 from .modes import explain_mode
 from .plans import GroupPlan, GroupVerdict, RecoveryPlan
 from .reports import ReplicaHealth

@@ -23,8 +23,9 @@ from ...api.proto.ringhold.v1 import cluster_pb2
 from ...gossip.core.member import Member, MemberState
 from ...ring import changes
 from ...ring.access import Right
+from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.plans import TopologyPlan, plan_change, with_added_nodes
-from ...ring.topology import HEALING_LEVEL, SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
+from ...ring.topology import SYSTEM_GROUP, NodeRecord, NodeState, Topology, partition_of_group
 from ..gateway.routing.router import Router
 from ..statemachine.levels import not_enabled
 from .authors import check_author

@@ -13,8 +13,9 @@ from typing import NamedTuple
 
 from ...api.proto.ringhold.internal.v1.peer_pb2 import WitnessReply
 from ...ring.changes import TopologyChangeRefused, forget_vacating, reinstate, vacate
+from ...ring.feature_levels import HEALING_LEVEL
 from ...ring.placement import ELIGIBLE_STATES
-from ...ring.topology import HEALING_LEVEL, NodeRecord, NodeState, Topology
+from ...ring.topology import NodeRecord, NodeState, Topology
 from .moves import blocked_moves, overfilled_by, voters_of_moving_groups
 from .rebalancer import CollectedPlacements
 

@@ -13,6 +13,7 @@ from math import inf
 from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import MIB
 from ...gossip.alignment import aligned_pause_s
+from ...ring.feature_levels import DIVIDED_RANGES_LEVEL, POSTPONED_ROWS_LEVEL
 from ..context import NodeSettings
 from ..datadir.disk_space import Reserve
 from ..raft.log import BYTES_IN_MEMORY_MAX
@@ -24,7 +25,6 @@ from ..runtime.event_loop import next_iteration
 from ..runtime.histogram import Histogram
 from ..runtime.slices import Slice
 from ..statemachine.cost import SLICE_WORK_MAX
-from ..statemachine.levels import DIVIDED_RANGES_LEVEL, POSTPONED_ROWS_LEVEL
 from ..storage.engine import Engine
 from .applier import Applier, ApplierConfig
 from .command_latency import CommandLatency

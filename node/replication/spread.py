@@ -8,10 +8,9 @@ from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from itertools import combinations
 
+from ...ring.feature_levels import JOINT_CONFIGURATIONS_LEVEL
 from ...ring.topology import Topology
 from ..raft.configuration import VoterChange, is_quorum
-
-JOINT_CONFIGURATIONS_LEVEL = 4
 
 TOLERANT_VOTERS_MIN = 3
 """A smaller group needs all its voters, wherever they are."""

@@ -11,64 +11,17 @@ from ...api._internal.aggregates.aggregations import Aggregation
 from ...api._internal.documents.edits import ZONED_KINDS
 from ...api._internal.filters.parsing import Filter
 from ...api._internal.indexes.index_definitions import IndexDefinition
-from ...api._internal.indexes.time_zones import NAMED_ZONES_LEVEL
-from ...api._internal.values.paths import VALUES_LEVEL
 from ...api.errors import Reason, RingholdError, error_for
 from ...ring.access import Permissions
+from ...ring.feature_levels import (
+    NAMED_ZONES_LEVEL,
+    OWNER_LEVEL,
+    UNIONS_LEVEL,
+    VALUES_LEVEL,
+)
 from ...ring.topology import FEATURE_LEVEL
 from .operations import COMPARE_FIELD, CONDITIONAL, EDIT, OPCODES, parse_operations, split_operation
 from .patches import decode_edited, decode_relation
-
-OWNER_LEVEL = 2
-"""From this level on, the commands of clients have an owner."""
-
-INDEXES_LEVEL = 2
-"""Declared indexes, and the right to create them."""
-
-TRANSACTIONS_LEVEL = 2
-"""Transactions over partitions."""
-
-CHECKED_GRANTS_LEVEL = 3
-"""A decision lists the unique entries that its parts gain, and the home rejects it unless each has a grant."""
-
-UNSTORED_REPORTS_LEVEL = 3
-"""A part is stored without its report, so followers do not try its branches."""
-
-BACKUPS_LEVEL = 2
-"""Instants, restoring, and the right to make backups."""
-
-CONTINUOUS_BACKUPS_LEVEL = 3
-"""Journals, points, and the modes of a frozen cluster and a standby."""
-
-WITNESSES_LEVEL = 4
-"""Journals note the instants between their points, which proves that both are of one history."""
-
-SLOTS_LEVEL = 4
-"""Named slots, a standby whose records expire only with those of its source, and modes that a recovery has set."""
-
-FAILED_INDEXES_LEVEL = 3
-"""The catalog tells all partitions that an index has failed in one of them."""
-
-REBUILDS_LEVEL = 3
-"""The catalog may have the successor of an index beside it."""
-
-LOOKUPS_LEVEL = 3
-"""The catalog says which unique indexes have all their claims, and leaders answer lookups through them."""
-
-DIVIDED_RANGES_LEVEL = 3
-"""A range delete may pause between its records."""
-
-POSTPONED_ROWS_LEVEL = 3
-"""A replica may write index rows after their records. Earlier releases could not continue from its snapshot."""
-
-SURVEYS_LEVEL = 4
-"""Partitions note the fields of indexes in which a record has several values."""
-
-BUILD_USERS_LEVEL = 4
-"""The catalog says who has started a build."""
-
-UNIONS_LEVEL = 4
-"""Leaders read the indexes of the branches of an `$or` together, more ranges than RANGES_MAX, and long filters."""
 
 _LATER_ZONE = re.compile(rb'"\$zone"\s*+:\s*+"(?!UTC")[A-Z<][^",]*+"')
 """A name, or a rule without changes."""

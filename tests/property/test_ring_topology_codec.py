@@ -6,9 +6,9 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ringhold.ring.feature_levels import HEALING_LEVEL
 from ringhold.ring.topology import (
     HEAL_AFTER_S_MAX,
-    HEALING_LEVEL,
     HealingRules,
     InvalidTopology,
     NodeRecord,

@@ -17,7 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.command_line import runner_for
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes
 from support.ports import free_ports
-from support.releases import FORMAT_1, FORMAT_2, FORMAT_3
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4
 
 import ringhold
 from ringhold import AsyncClient, Change, Client, ClientConfig, InDoubt, Match, MutationResult, RequestOutcome
@@ -28,6 +28,7 @@ from ringhold.node.cli.settings import given_settings, make_config
 from ringhold.node.server import deprecated as server_aliases
 from ringhold.node.server.metrics.metric_families import gauge, texts_of
 
+PICKLED = ("Index", "RecordProblem", "Role", "Grant", "Right")
 OLD_PROGRAM = Path(__file__).with_name("deprecated_program.py")
 MODELS_PROGRAM = Path(__file__).with_name("deprecated_models_program.py")
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "deprecated.md"
@@ -175,6 +176,13 @@ def test_pickles_of_a_release_load(release, own, present):
     assert [each.details for each in loaded if isinstance(each, Exception)] == [{"key": "6b"}, {"anchor": "5"}]
     assert dataclasses.replace(loaded_config, keepalive_s=3) == loaded_config
     assert (loaded_config.coalesce, loaded_config.coalesced_wait_s_max, loaded_config.use_proxy) == (False, 4, False)
+
+
+def test_pickles_of_models_and_roles_load():
+    """Their modules have moved since version 0.3.0."""
+    values = "[Index('by_n', 'n'), RecordProblem(b'k', 'n', 'why'), Role('r', (Grant(Right.READ, b'a'),))]"
+    done = FORMAT_4.python("-c", f"import pickle\nfrom ringhold import *\nprint(pickle.dumps({values}).hex())")
+    assert pickle.loads(bytes.fromhex(done.stdout)) == eval(values, {name: getattr(ringhold, name) for name in PICKLED})
 
 
 def test_methods_look_as_they_are_written():

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 from msgspec import Raw
 
+from ....ring.feature_levels import VALUES_LEVEL
 from ...errors import InvalidRequest, Reason, format_key
 from ...limits import KIB
 from ...proto.ringhold.v1 import kv_pb2
@@ -24,7 +25,6 @@ from ..indexes.index_fields import parse_zone
 from ..indexes.time_zones import TimeZone
 from ..slicing import NEEDS_MEMORY, Sliced
 from ..values.comparisons import converted
-from ..values.paths import VALUES_LEVEL
 from .json_texts import DEPTH_MAX, has_many_values, is_strict, is_too_deep, masked, unmasked
 from .lists import OPERAND_BYTES_MAX, Lists, as_meant_for, joined, text_in, type_of
 from .merge_patch import (

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from math import ceil
 from typing import TYPE_CHECKING, Self
 
+from ....ring.feature_levels import LATEST_RULES_LEVEL, VALUES_LEVEL
 from ...errors import InvalidRequest, Reason, format_key
-from ..values.paths import VALUES_LEVEL
 from .index_fields import IndexField, invalid_definition
 
 if TYPE_CHECKING:
@@ -30,8 +30,6 @@ FILTER_BYTES_MAX = 1_024
 FIRST_RULES = 1
 LATEST_RULES = 2
 """The versions of the rules of derivation. A definition keeps its version, or its stored entries would be wrong."""
-LATEST_RULES_LEVEL = 3
-"""The feature level from which all nodes know the latest rules."""
 POSITION_RULES = 3
 """As the latest rules, but a number in a path is also a position in an array. They need VALUES_LEVEL.
 

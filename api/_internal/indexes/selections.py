@@ -6,12 +6,6 @@ from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import indexes_pb2, kv_pb2, queries_pb2
 from .index_values import TYPED_START
 
-WALKS_LEVEL = 4
-"""From this feature level on every gateway can continue a walk that a client has begun, and a count."""
-
-SELECTION_LEVEL = 2
-"""The feature level of `select`, and of declared indexes."""
-
 
 def requested_definition(request: indexes_pb2.CreateIndexRequest) -> indexes_pb2.IndexDefinition:
     return request.partial_definition if request.HasField("partial_definition") else request.definition

@@ -17,8 +17,6 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from .zone_histories import ZoneHistory
 
-NAMED_ZONES_LEVEL = 4
-"""The feature level from which all nodes read transitions."""
 
 TRANSITIONS_BYTES_MAX = 3_584
 """They do not count for the size of a field, or of an index's filter. Those of Gaza, the longest, take about 2,500."""

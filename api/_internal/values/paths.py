@@ -14,8 +14,6 @@ Path: TypeAlias = tuple[str, ...]
 PATH_BYTES_MAX = 256
 PATH_NAMES_MAX = 16
 
-VALUES_LEVEL = 4
-"""The feature level from which the patches and indexes of all nodes read paths and operands as filters do."""
 
 _ESCAPED = r"[.:\[$*]"
 _ESCAPE = re.compile(rf"\\({_ESCAPED})")

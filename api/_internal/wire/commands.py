@@ -9,8 +9,6 @@ REQUEST_ID_BYTES = 16
 ANCHOR_WANTED = 2**62
 """In place of an anchor, it asks for that of the request id's first attempt. No leader would apply such a request."""
 
-ANCHOR_WANTED_LEVEL = 4
-"""The feature level from which every gateway answers that."""
 
 MUTATIONS_PER_COMMAND_MAX = 96
 """A command is applied without a pause, so its size bounds the time for which it blocks the event loop."""

@@ -11,9 +11,6 @@ from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1 import kv_pb2
 from ..indexes.selections import require_select
 
-FILTERS_LEVEL = 3
-"""From this feature level on, every leader evaluates filters."""
-
 Filterable: TypeAlias = kv_pb2.GetByIndexRequest | kv_pb2.ScanRequest | kv_pb2.DeleteRangeRequest
 Request = TypeVar("Request", kv_pb2.GetByIndexRequest, kv_pb2.ScanRequest, kv_pb2.DeleteRangeRequest)
 

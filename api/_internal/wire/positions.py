@@ -18,8 +18,6 @@ Natural: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
 Choice: TypeAlias = Natural | Annotated[tuple[Natural, ...], msgspec.Meta(min_length=1, max_length=128)]
 """Identifies the index of a Query, or that of each branch of an `$or`. It is 0 for a scan."""
 
-SORT_LEVEL = 4
-"""From this feature level on every leader can sort, and every gateway heeds an offset."""
 
 OFFSET_MAX = 10_000
 """The matches before an offset are read each time. Page tokens go further, at no cost."""

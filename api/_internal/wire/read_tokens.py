@@ -17,8 +17,6 @@ from ...proto.ringhold.v1.kv_pb2 import Comparison, ReadRanges
 from ...proto.ringhold.v1.queries_pb2 import Criteria
 from .hash_tags import has_hash_tag, tag_of
 
-READ_TOKENS_LEVEL = 4
-
 EXAMINED_MAX = 5_000
 EXAMINED_BYTES_MAX = 8 * MIB
 """The records or index entries that the queries of one transaction examine together, and the size of the records.

@@ -4,6 +4,7 @@ import time
 from math import inf
 from threading import Event
 
+from ....ring.feature_levels import SLOTS_LEVEL
 from ...client import Client
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1.backups_pb2 import ClusterMode
@@ -29,7 +30,6 @@ POLL_S = 1.0
 """Each poll costs one listing of the destination."""
 
 MODE_POLL_S = 0.1
-STOPPED_EXPIRY_LEVEL = 4
 
 TAKEN_OVER = (Reason.MODE_CHANGED, Reason.READ_ONLY)
 NOT_EMPTY = "the cluster is not empty. To replace all its records, add --overwrite"
@@ -163,8 +163,8 @@ def note_if_ttls_run(client: Client, position: StandbyPosition, events: BackupEv
     effect = "a record can expire in the standby before its renewal arrives"
     if position.ttl == "elapsed":
         events.note(f"warning: with --ttl elapsed, {effect}")
-    elif client.admin.status().feature_level < STOPPED_EXPIRY_LEVEL:
-        events.note(f"warning: below feature level {STOPPED_EXPIRY_LEVEL}, {effect}")
+    elif client.admin.status().feature_level < SLOTS_LEVEL:
+        events.note(f"warning: below feature level {SLOTS_LEVEL}, {effect}")
 
 
 def move_to_reverse(cluster_id: str, mode: ClusterMode, point: BackupPoint) -> PlannedMove | None:

@@ -4,6 +4,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
+from ....ring.feature_levels import SLOTS_LEVEL
 from ..._internal.wire.slots import SLOT_CHARACTERS_MAX, SLOT_RULE, UNNAMED_SLOT, is_slot_name
 from ...client import Client
 from ..destination import BackupDestination
@@ -13,7 +14,6 @@ from ..stores import FolderStore
 from ..workers import BackupEvents
 from .series import series_ids, series_named
 
-NAMED_SLOTS_LEVEL = 4
 ENDED_JOURNALS_MAX = 4
 """A cluster keeps no more."""
 
@@ -36,7 +36,7 @@ def lacks_slot(client: Client, journal: bytes) -> bool:
     """False if that is not known: the unnamed slot has no journal, and a node of version 0.3.0 lists none."""
     slots = client.admin.backups.state().journals_by_slot
     if not slots:
-        return client.admin.status().feature_level >= NAMED_SLOTS_LEVEL
+        return client.admin.status().feature_level >= SLOTS_LEVEL
     return UNNAMED_SLOT not in slots and journal not in slots.values()
 
 

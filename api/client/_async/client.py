@@ -10,6 +10,7 @@ from math import inf
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar, Unpack, cast, overload
 
+from ....ring.feature_levels import WALKS_LEVEL
 from ..._internal.arguments import (
     Duration,
     NoDefault,
@@ -23,7 +24,7 @@ from ..._internal.arguments import (
     wrong_type,
 )
 from ..._internal.indexes.index_values import CompoundValue, IndexValue, decode_index_value
-from ..._internal.indexes.selections import WALKS_LEVEL, requested_definition
+from ..._internal.indexes.selections import requested_definition
 from ...errors import (
     TRANSIENT_ERRORS,
     Incomplete,

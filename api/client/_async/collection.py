@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Unpack, cast, overload
 
 from typing_extensions import TypeVar
 
+from ....ring.feature_levels import EDITS_LEVEL, VALUES_LEVEL
 from ..._internal.arguments import (
     Duration,
     NoDefault,
@@ -26,7 +27,6 @@ from ..._internal.documents.edit_arguments import fill_new_ttl
 from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.indexes.selections import check_whole_index
-from ..._internal.values.paths import VALUES_LEVEL
 from ...errors import (
     ConditionNotMet,
     InvalidRequest,
@@ -39,7 +39,6 @@ from ...proto.ringhold.v1.kv_pb2 import CONSISTENCY_STALE, DeleteMatchesRequest
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest
 from .._core import wire
 from .._core.declared_indexes import DeclaredIndex
-from .._core.earlier_nodes import EDITS_LEVEL
 from .._core.hints import values_in, warn_program
 from .._core.match_patches import PatchRun, check_filter, request_without_edits
 from .._core.query_pages import criteria_of, query_request

@@ -5,10 +5,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
+from ....ring.feature_levels import VALUES_LEVEL
 from ..._internal.arguments import Duration
 from ..._internal.filters.parsing import parse_filter
 from ..._internal.indexes.index_values import COMPOUND, decode_index_value, split_fields
-from ..._internal.values.paths import VALUES_LEVEL
 from ...errors import AccessDenied, Conflict, InvalidRequest, Reason, Unsupported
 from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, GetByIndexRequest, GetByIndexResponse

@@ -17,8 +17,8 @@ from typing import Any, Generic, Self, TypeAlias, TypeVar
 from google.protobuf.message import Message
 from msgspec import Struct
 
+from ....ring.feature_levels import VALUES_LEVEL
 from ..._internal.backoff import longest_pause_s
-from ..._internal.values.paths import VALUES_LEVEL
 from ..._internal.wire.commands import ANCHOR_WANTED
 from ...errors import ClusterMismatch, KeyNotFound, Reason, RingholdError, error_for, number_in
 from ...proto.ringhold.v1.backups_pb2 import ReadInstantRequest, ReadJournalRequest, RestoreRecordsRequest

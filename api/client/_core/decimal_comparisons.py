@@ -7,7 +7,7 @@ releases must keep working, so it is sent as the plain number that it was for th
 import json
 from typing import Any
 
-from ..._internal.wire.filtered import FILTERS_LEVEL
+from ....ring.feature_levels import FILTERS_LEVEL
 from ...errors import Reason, RingholdError
 from ...proto.ringhold.v1 import kv_pb2
 from .calls import Effect, MutationCall, Result

@@ -7,22 +7,23 @@ release 21e0793 would drop a condition or a TTL, so the client refuses for them.
 from google.protobuf.message import Message
 
 from ....ring.access import Right
-from ....ring.topology import HEALING_LEVEL
-from ..._internal.indexes.index_definitions import FIRST_RULES, LATEST_RULES_LEVEL, IndexDefinition
-from ..._internal.indexes.selections import SELECTION_LEVEL, selects_whole_index
-from ..._internal.values.paths import VALUES_LEVEL, has_escaped_dot
+from ....ring.feature_levels import (
+    EDITS_LEVEL,
+    FILTERS_LEVEL,
+    HEALING_LEVEL,
+    LATEST_RULES_LEVEL,
+    QUERY_ACTIONS_LEVEL,
+    SELECTION_LEVEL,
+    VALUES_LEVEL,
+)
+from ..._internal.indexes.index_definitions import FIRST_RULES, IndexDefinition
+from ..._internal.indexes.selections import selects_whole_index
+from ..._internal.values.paths import has_escaped_dot
 from ..._internal.wire.access import RIGHT_NUMBERS
 from ..._internal.wire.changes import HEALING_OPERATIONS
-from ..._internal.wire.filtered import FILTERS_LEVEL
 from ...errors import InvalidRequest, Reason, RingholdError, error_for
 from ...proto.ringhold.v1 import auth_pb2, cluster_pb2, indexes_pb2, kv_pb2
 from ...proto.ringhold.v1.queries_pb2 import DeleteByCriteriaRequest, PatchFirstRequest, PatchMatchesRequest
-
-EDITS_LEVEL = 3
-"""The feature level from which a patch may have edits."""
-
-QUERY_ACTIONS_LEVEL = 4
-"""That of `patch_first`, and of the delete of a query."""
 
 _WITH_PATHS = (kv_pb2.PatchRequest, kv_pb2.TransactRequest, kv_pb2.BatchRequest, PatchMatchesRequest)
 

@@ -3,7 +3,8 @@
 from copy import copy
 from typing import Any
 
-from ..._internal.wire.read_tokens import READ_TOKENS_LEVEL, key_of_shard, tag_of_shard
+from ....ring.feature_levels import READ_TOKENS_LEVEL
+from ..._internal.wire.read_tokens import key_of_shard, tag_of_shard
 from ...errors import Reason, error_for
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .calls import CallContext, Effect, Fail, Finish, ReadCall

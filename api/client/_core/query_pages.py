@@ -6,9 +6,10 @@ from typing import Any, cast
 
 from xxhash import xxh32_digest
 
+from ....ring.feature_levels import SORT_LEVEL
 from ..._internal.arguments import Text, check_bool, check_int, check_str, to_bytes, wrong_type
 from ..._internal.filters.parsing import filter_text, parse_filter
-from ..._internal.wire.positions import OFFSET_MAX, SORT_LEVEL, is_descending
+from ..._internal.wire.positions import OFFSET_MAX, is_descending
 from ..._internal.wire.stored_rows import STORED_FORMAT
 from ...errors import InvalidRequest, Reason, error_for
 from ...proto.ringhold.v1 import kv_pb2, queries_pb2

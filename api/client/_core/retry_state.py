@@ -7,7 +7,8 @@ do not prove that the first attempt was not applied. See docs/reference/grpc.md.
 from random import Random
 from typing import Protocol
 
-from ..._internal.wire.commands import ANCHOR_WANTED_LEVEL, REQUEST_ID_BYTES
+from ....ring.feature_levels import ANCHOR_WANTED_LEVEL
+from ..._internal.wire.commands import REQUEST_ID_BYTES
 from ...errors import (
     TRANSIENT_ERRORS,
     InDoubt,

@@ -11,11 +11,11 @@ import msgspec
 from msgspec.structs import replace
 
 from ....api._internal.filters.parsing import Filter, invalid_filter, parse_filter
-from ....api._internal.indexes.selections import WALKS_LEVEL
 from ....api._internal.wire.page_token import query_checksum
 from ....api._internal.wire.positions import Cursor, edge_after, position_in, token_of
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions
+from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import PageLimits

@@ -13,11 +13,12 @@ from itertools import chain, repeat
 
 from msgspec.structs import replace
 
-from ....api._internal.indexes.selections import SELECTION_LEVEL, check_whole_index
+from ....api._internal.indexes.selections import check_whole_index
 from ....api._internal.keys import common_prefixes
 from ....api._internal.wire import page_token
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
+from ....ring.feature_levels import SELECTION_LEVEL
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...statemachine.levels import not_enabled

@@ -13,7 +13,6 @@ from xxhash import xxh3_128_digest
 from ....api._internal.documents.edits import fit_to_level
 from ....api._internal.documents.json_texts import members_of
 from ....api._internal.filters.parsing import parse_filter
-from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire import page_token
 from ....api._internal.wire.commands import REQUEST_ID_BYTES
 from ....api._internal.wire.positions import position_in, token_of
@@ -21,6 +20,7 @@ from ....api._internal.wire.status import to_operation_error
 from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.access import Permissions
+from ....ring.feature_levels import VALUES_LEVEL
 from ....ring.topology import Topology
 from ...runtime.slices import with_pauses
 from ...statemachine.encoding import CONDITION_NOT_MET, NOT_FOUND, NUMBER_BYTES, Verdict

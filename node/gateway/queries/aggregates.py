@@ -13,13 +13,13 @@ from google.protobuf.message import DecodeError
 
 from ....api._internal.aggregates.aggregations import check_sizes, decode_aggregation
 from ....api._internal.filters.parsing import parse_filter
-from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire import page_token
 from ....api._internal.wire.positions import position_in, token_of
 from ....api.errors import Reason
 from ....api.limits import KIB, Limits, too_large
 from ....api.proto.ringhold.v1 import queries_pb2
 from ....ring.access import Permissions
+from ....ring.feature_levels import VALUES_LEVEL
 from ....ring.topology import Topology, partition_of_group
 from ...reading.queries import GroupCount
 from ...statemachine.levels import check_notation_enabled, not_enabled

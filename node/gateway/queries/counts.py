@@ -15,12 +15,12 @@ from typing import Annotated, TypeAlias
 import msgspec
 from msgspec.structs import replace
 
-from ....api._internal.indexes.selections import WALKS_LEVEL
 from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import MATCH_OVERHEAD_BYTES
 from ....api._internal.wire.page_token import GROUP_BYTES
 from ....api._internal.wire.positions import Natural, position_in, token_of
 from ....api.limits import KIB
+from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
 from ...reading.continued_counts import BY_INDEX, BY_SORTING, have_same_records
 from ...reading.queries import INDEX_NAMES_PER_PAGE_MAX, GroupCount, IndexCount, sum_indexes

@@ -15,21 +15,20 @@ from ....api._internal.indexes.index_definitions import FIRST_RULES
 from ....api._internal.indexes.index_values import join_fields
 from ....api._internal.slicing import Sliced
 from ....api._internal.wire import positions
-from ....api._internal.wire.filtered import FILTERS_LEVEL
 from ....api._internal.wire.hash_tags import tag_of, tagged_key
 from ....api._internal.wire.page_token import invalid_token
-from ....api._internal.wire.positions import SORT_LEVEL
 from ....api.errors import Reason, RingholdError, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.storage.v1.records_pb2 import LocalIndex
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions, Right
+from ....ring.feature_levels import FILTERS_LEVEL, SORT_LEVEL, UNIONS_LEVEL
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...reading.queries import RANGES_MAX
 from ...runtime.slices import with_pauses
 from ...statemachine.catalog import READY
-from ...statemachine.levels import UNIONS_LEVEL, check_length_enabled, check_notation_enabled, not_enabled
+from ...statemachine.levels import check_length_enabled, check_notation_enabled, not_enabled
 from ...statemachine.query_spec import (
     NO_INDEX,
     Branch,

@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 
 from ....api._internal.filters.parsing import Filter, parse_filter
-from ....api._internal.wire.filtered import FILTERS_LEVEL, Filterable
+from ....api._internal.wire.filtered import Filterable
+from ....ring.feature_levels import FILTERS_LEVEL
 from ....ring.topology import Topology
 from ...runtime.slices import with_pauses
 from ...statemachine.encoding import value_in_row

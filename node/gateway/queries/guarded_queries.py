@@ -19,7 +19,6 @@ from ....api._internal.wire.positions import Cursor
 from ....api._internal.wire.read_tokens import (
     EXAMINED_BYTES_MAX,
     EXAMINED_MAX,
-    READ_TOKENS_LEVEL,
     TOKEN_BYTES_MAX,
     encode_read_token,
     examines_too_much,
@@ -31,6 +30,7 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions
+from ....ring.feature_levels import READ_TOKENS_LEVEL
 from ....ring.topology import Topology
 from ...reading.queries import RANGES_MAX, projected
 from ...runtime.event_loop import next_idle_slice

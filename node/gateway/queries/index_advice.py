@@ -16,7 +16,7 @@ from ....api._internal.indexes.time_zones import abbreviated
 from ....api._internal.slicing import Sliced
 from ....api._internal.values.paths import Path, escaped_name, path_text
 from ....api.errors import InvalidRequest, Reason, format_key
-from ...statemachine.levels import UNIONS_LEVEL
+from ....ring.feature_levels import UNIONS_LEVEL
 from .field_bounds import ANY_VALUE, Scope, Values, values_of
 from .index_choice import CONDITION_WORK_BYTES, Access, Order, has_own_filter, own_path
 from .index_obstacles import gap_before_order, named, obstacle_of

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 from ....api._internal.indexes.index_definitions import FIRST_RULES, POSITION_RULES, IndexDefinition
 from ....api._internal.slicing import Sliced
-from ....api._internal.values.paths import VALUES_LEVEL, Path, path_text
+from ....api._internal.values.paths import Path, path_text
 from ....api.errors import format_key
+from ....ring.feature_levels import UNIONS_LEVEL, VALUES_LEVEL
 from ...reading.queries import LISTED_RANGES_MAX
-from ...statemachine.levels import UNIONS_LEVEL
 from .field_bounds import Scope
 from .index_choice import Order, access_to, has_own_filter, own_path, shared_path
 

@@ -6,7 +6,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from ....api._internal.indexes.index_values import split_fields
-from ....api._internal.indexes.selections import WALKS_LEVEL
 from ....api._internal.keys import common_prefixes
 from ....api._internal.wire import page_token
 from ....api._internal.wire.claims import whole_values
@@ -15,6 +14,7 @@ from ....api._internal.wire.positions import position_in, token_of
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
+from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
 from ...statemachine.encoding import decode_row
 from ...statemachine.levels import not_enabled

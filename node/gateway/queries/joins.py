@@ -7,7 +7,6 @@ import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Any, TypeAlias
 
-from ....api._internal.indexes.selections import SELECTION_LEVEL
 from ....api._internal.wire.joined_pages import Member, joined_request, member_of
 from ....api._internal.wire.joining import Party, Shape, observe
 from ....api._internal.wire.merge import matches_in
@@ -15,6 +14,7 @@ from ....api._internal.wire.stored_rows import STORED_FORMAT
 from ....api.errors import TRANSIENT_ERRORS, RingholdError
 from ....api.limits import Limits
 from ....ring.access import Permissions, Right
+from ....ring.feature_levels import SELECTION_LEVEL
 from ...runtime.clock import Clock
 from ...runtime.event_loop import next_iteration
 from .selected import Asking, Selection

@@ -9,12 +9,12 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ....api._internal.indexes.selections import WALKS_LEVEL
 from ....api._internal.keys import common_prefixes
 from ....api._internal.wire import page_token
 from ....api._internal.wire.hash_tags import has_hash_tag
 from ....api._internal.wire.merge import Page, truncate_to_bytes
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
+from ....ring.feature_levels import WALKS_LEVEL
 from ....ring.topology import Topology
 from ...reading.queries import FILTERS_MAX
 from ...statemachine.query_spec import NO_INDEX, Edges, PageLimits, QuerySpec, RecordTest, Source, selected_entries

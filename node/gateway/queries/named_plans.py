@@ -3,13 +3,12 @@
 from collections.abc import Mapping, Sequence
 from itertools import chain
 
-from ....api._internal.indexes.index_definitions import LATEST_RULES_LEVEL
-from ....api._internal.indexes.selections import SELECTION_LEVEL
 from ....api._internal.wire.page_token import check_intact
 from ....api.errors import Reason, RingholdError, error_for
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions
+from ....ring.feature_levels import LATEST_RULES_LEVEL, SELECTION_LEVEL
 from ....ring.hashing import partition_of
 from ....ring.topology import Topology, group_of_partition
 from ...statemachine.catalog import READY

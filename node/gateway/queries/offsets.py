@@ -4,8 +4,9 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from ....api._internal.wire.merge import Page
-from ....api._internal.wire.positions import OFFSET_MAX, SORT_LEVEL, edge_after
+from ....api._internal.wire.positions import OFFSET_MAX, edge_after
 from ....api.limits import Limits
+from ....ring.feature_levels import SORT_LEVEL
 from ...statemachine.levels import not_enabled
 from ...statemachine.query_spec import Output, QuerySpec
 from ...storage.keyspace import bounds_after

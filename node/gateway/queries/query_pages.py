@@ -16,7 +16,6 @@ from ....api._internal.values.paths import path_text
 from ....api._internal.wire import page_token
 from ....api._internal.wire.merge import Match
 from ....api._internal.wire.positions import (
-    SORT_LEVEL,
     Choice,
     Cursor,
     criteria_checksum,
@@ -29,6 +28,7 @@ from ....api.errors import InvalidRequest, Reason
 from ....api.limits import Limits
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions
+from ....ring.feature_levels import SORT_LEVEL
 from ....ring.topology import Topology
 from ...reading.projection import PATHS_MAX
 from ...statemachine.encoding import decode_row

@@ -11,6 +11,7 @@ from ....api._internal.wire.merge import Page
 from ....api.errors import InvalidRequest, Reason, error_for
 from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions, Right
+from ....ring.feature_levels import SHARES_LEVEL
 from ....ring.topology import Topology, partition_of_group
 from ...statemachine.query_spec import QuerySpec
 from ..leader.local_query import without
@@ -18,12 +19,6 @@ from ..records import is_stale
 from .counts import must_be_continued
 from .coverage import SHORT_PAGES_MAX, Coverage, PageRequest, node_spec
 from .selected import Asking, Found
-
-SHARES_LEVEL = 2
-"""Then all nodes answer with shares, and accept the page tokens that clients make."""
-
-QUERY_SHARES_LEVEL = 4
-"""The same for `Queries/Query`."""
 
 NO_SHARE = kv_pb2.PageShare()
 """It has no partition, so the client asks a gateway."""

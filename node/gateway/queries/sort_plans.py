@@ -5,9 +5,9 @@ from typing import NamedTuple
 
 from ....api._internal.indexes.index_fields import IndexField
 from ....api._internal.wire.page_token import invalid_token
-from ....api._internal.wire.positions import SORT_LEVEL
 from ....api.errors import Reason, RingholdError, error_for
 from ....api.limits import Limits
+from ....ring.feature_levels import SORT_LEVEL
 from ...statemachine.query_spec import Sorting
 from .index_choice import Order, is_sorted_by
 from .plans import KnownIndex

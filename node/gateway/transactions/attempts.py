@@ -9,8 +9,8 @@ from collections.abc import Mapping
 import msgspec
 
 from ....api.proto.ringhold.storage.v1.records_pb2 import Report, TransactionStep
+from ....ring.feature_levels import CHECKED_GRANTS_LEVEL
 from ....ring.topology import Topology
-from ...statemachine.levels import CHECKED_GRANTS_LEVEL
 from ...statemachine.operations import Command
 from .claims import Claiming
 from .parts import AttemptParts, Preparation

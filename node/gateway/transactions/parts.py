@@ -17,9 +17,9 @@ from ....api.proto.ringhold.storage.v1.records_pb2 import (
     Report,
     TransactionStep,
 )
+from ....ring.feature_levels import UNSTORED_REPORTS_LEVEL
 from ...replication.pending import Applied, KeysLocked
 from ...statemachine.encoding import OTHERWISE, THEN, Verdict, effects_in
-from ...statemachine.levels import UNSTORED_REPORTS_LEVEL
 from ...statemachine.operations import Command
 from ...statemachine.steps import ATTEMPT_BYTES, is_valid_report, part_id
 from ..outcomes import read_outcome

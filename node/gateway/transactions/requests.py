@@ -8,15 +8,14 @@ from ....api._internal.documents.edits import (
     zoned_operands,
 )
 from ....api._internal.documents.relations import check_relation, is_converting
-from ....api._internal.values.paths import VALUES_LEVEL
 from ....api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
-from ....api._internal.wire.filtered import FILTERS_LEVEL
 from ....api._internal.wire.read_tokens import check_reads_together, decode_read_token, key_of_shard, reads_in
 from ....api._internal.wire.status import to_operation_error
 from ....api.errors import InvalidRequest, Reason, error_for, format_key
 from ....api.limits import Limits, too_large
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions
+from ....ring.feature_levels import FILTERS_LEVEL, VALUES_LEVEL
 from ....ring.hashing import partition_of
 from ...statemachine.encoding import Outcome
 from ...statemachine.levels import not_enabled

@@ -11,12 +11,12 @@ from ....api.errors import AccessDenied, Reason, RingholdError, Unavailable, err
 from ....api.proto.ringhold.internal.v1.peer_pb2 import Author
 from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import AccessRules
+from ....ring.feature_levels import OWNER_LEVEL
 from ....ring.topology import FEATURE_LEVEL
 from ...peers.unauthenticated_callers import host_of
 from ...runtime.clock import Clock
 from ...runtime.events import EventLog
 from ...runtime.log_limit import LogRateLimit
-from ...statemachine.levels import OWNER_LEVEL
 from .audited_text import audited_text
 from .authentication import Authentication, token_id
 from .caller import Caller

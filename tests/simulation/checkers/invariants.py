@@ -25,12 +25,12 @@ from ringhold.node.raft.states import Ready, StalenessBound, Writes
 from ringhold.node.raft.support import DRIFT_MAX
 from ringhold.node.replication.replicas import ReplicaSet
 from ringhold.node.replication.replication import Replication
-from ringhold.node.replication.spread import JOINT_CONFIGURATIONS_LEVEL
 from ringhold.node.replication.write_loop import WriteLoop
 from ringhold.node.statemachine.encoding import Verdict
 from ringhold.node.statemachine.operations import ParsedCommand
 from ringhold.node.statemachine.records import RecordStateMachine
 from ringhold.node.statemachine.transactions import Transactions
+from ringhold.ring.feature_levels import JOINT_CONFIGURATIONS_LEVEL
 from ringhold.ring.topology import Topology
 
 from ..world import seams

@@ -10,7 +10,8 @@ from support.ring_nodes import node_record
 
 from ringhold.node.raft.configuration import VoterChange
 from ringhold.node.rebalance.steps import COPIES_PER_TARGET_MAX, AddLearner, Placement, RunningCopies, next_steps
-from ringhold.node.replication.spread import JOINT_CONFIGURATIONS_LEVEL, Spread
+from ringhold.node.replication.spread import Spread
+from ringhold.ring.feature_levels import JOINT_CONFIGURATIONS_LEVEL
 from ringhold.ring.placement import initial_topology
 from ringhold.ring.topology import Topology
 

@@ -8,12 +8,12 @@ from typing import Literal, NamedTuple
 
 from .....api._internal.indexes.index_definitions import FIELDS_MAX
 from .....api._internal.indexes.index_values import COMPOUND, FIELD_END
-from .....api._internal.indexes.selections import SELECTION_LEVEL
 from .....api._internal.wire.page_token import query_checksum
 from .....api._internal.wire.watch_token import decode_watch_token, token_bytes
 from .....api.errors import InvalidRequest, Reason
 from .....api.limits import Limits
 from .....api.proto.ringhold.v1 import kv_pb2
+from .....ring.feature_levels import SELECTION_LEVEL
 from .....ring.hashing import partition_of
 from .....ring.topology import Topology, group_of_partition, partition_of_group
 from ....statemachine.history import StoredChange

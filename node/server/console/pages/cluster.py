@@ -16,7 +16,7 @@ from .....api.client._core.wire import result_of
 from .....api.client.results import ClusterStatus, Move, PlannedMove
 from .....api.errors import Reason, error_for
 from .....api.proto.ringhold.v1 import cluster_pb2
-from ....statemachine.levels import TRANSACTIONS_LEVEL
+from .....ring.feature_levels import TRANSACTIONS_LEVEL
 from ...rest.problems import malformed
 from ..ring_picture import SEGMENTS_MAX, Placements, arcs_of, labels
 from ..visit import PageRoute, RenderedPage, Visit, link, page

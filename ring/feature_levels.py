@@ -1,0 +1,85 @@
+"""The feature level that each feature needs. `FEATURE_LEVEL` in topology.py is the highest one of this release.
+
+See "Feature levels" in docs/internals/cluster.md.
+"""
+
+# Level 2
+
+SELECTION_LEVEL = 2
+"""Queries select by the fields of a declared index."""
+SHARES_LEVEL = 2
+"""All nodes answer with shares, and accept the page tokens that clients make."""
+OWNER_LEVEL = 2
+"""The commands of clients have an owner."""
+INDEXES_LEVEL = 2
+"""Declared indexes, and the right to create them."""
+TRANSACTIONS_LEVEL = 2
+"""Transactions over partitions."""
+BACKUPS_LEVEL = 2
+"""Instants, restoring, and the right to make backups."""
+ROLE_LIMITS_LEVEL = 2
+"""Roles limit the requests and the written bytes of their users."""
+
+# Level 3
+
+LATEST_RULES_LEVEL = 3
+"""All nodes know the rules 2 of indexes."""
+FILTERS_LEVEL = 3
+"""Every leader evaluates filters."""
+EDITS_LEVEL = 3
+"""A patch may have edits."""
+PROCESSES_LEVEL = 3
+"""Nodes accept one certificate for all processes of a machine."""
+CHECKED_GRANTS_LEVEL = 3
+"""A decision lists the unique entries that its parts gain, and the home rejects it unless each has a grant."""
+UNSTORED_REPORTS_LEVEL = 3
+"""A part is stored without its report, so followers do not try its branches."""
+CONTINUOUS_BACKUPS_LEVEL = 3
+"""Journals, points, and the modes of a frozen cluster and a standby."""
+FAILED_INDEXES_LEVEL = 3
+"""The catalog tells all partitions that an index has failed in one of them, so it refuses no record."""
+REBUILDS_LEVEL = 3
+"""The catalog may have the successor of an index beside it."""
+LOOKUPS_LEVEL = 3
+"""The catalog says which unique indexes have all their claims, and leaders answer lookups through them."""
+DIVIDED_RANGES_LEVEL = 3
+"""A range delete may pause between its records."""
+POSTPONED_ROWS_LEVEL = 3
+"""A replica may write index rows after their records. Earlier releases could not continue from its snapshot."""
+ENDED_SESSIONS_LEVEL = 3
+"""The access rules list the sessions of the console that have ended."""
+QUOTAS_LEVEL = 3
+"""The topology has the quotas of prefixes."""
+HEALING_LEVEL = 3
+"""The cluster replaces the replicas of a dead node by itself."""
+
+# Level 4
+
+WALKS_LEVEL = 4
+"""Every gateway can continue a walk that a client has begun, and a count."""
+NAMED_ZONES_LEVEL = 4
+"""All nodes read the transitions of a named time zone."""
+VALUES_LEVEL = 4
+"""The patches and indexes of all nodes read paths and operands as filters do."""
+ANCHOR_WANTED_LEVEL = 4
+"""Every gateway answers a request that asks for an anchor."""
+SORT_LEVEL = 4
+"""Every leader can sort, and every gateway heeds an offset."""
+READ_TOKENS_LEVEL = 4
+"""A query returns a read token, which a transaction compares."""
+QUERY_ACTIONS_LEVEL = 4
+"""`patch_first`, and the delete of a query."""
+QUERY_SHARES_LEVEL = 4
+"""All nodes answer `Queries/Query` with shares."""
+JOINT_CONFIGURATIONS_LEVEL = 4
+"""A group changes several voters at once."""
+WITNESSES_LEVEL = 4
+"""Journals note the instants between their points, which proves that both are of one history."""
+SLOTS_LEVEL = 4
+"""Named slots, a standby whose records expire only with those of its source, and modes that a recovery has set."""
+SURVEYS_LEVEL = 4
+"""Partitions note the fields of indexes in which a record has several values."""
+BUILD_USERS_LEVEL = 4
+"""The catalog says who has started a build."""
+UNIONS_LEVEL = 4
+"""Leaders read the indexes of the branches of an `$or` together, more ranges than RANGES_MAX, and long filters."""
