@@ -72,15 +72,27 @@ class Right(StrEnum):
         """A number that this release knows gives its member, so it reads the backups of a release that did not."""
         if not isinstance(value, str) or (numbered := NUMBERED_RIGHT.fullmatch(value)) is None:
             return None
-        from ..api.proto.ringhold.v1 import auth_pb2  # the ring needs no protobuf otherwise
-
-        if known := auth_pb2.Right.DESCRIPTOR.values_by_number.get(int(numbered[1])):
-            return cls[known.name.removeprefix("RIGHT_")]
+        if known := RIGHT_NAMES.get(int(numbered[1])):
+            return known
         right = str.__new__(cls, value)
         right._name_, right._value_ = f"UNKNOWN_{numbered[1]}", value
         return right
 
 
+RIGHT_NAMES = {
+    1: Right.READ,
+    2: Right.WRITE,
+    3: Right.QUERY,
+    4: Right.CLUSTER_VIEW,
+    5: Right.CLUSTER_CHANGE,
+    6: Right.METRICS,
+    7: Right.ADMIN,
+    8: Right.WATCH,
+    9: Right.INDEX,
+    10: Right.BACKUP,
+    11: Right.QUOTA,
+}
+"""By their numbers in auth.proto."""
 KNOWN_RIGHTS = frozenset(Right)
 SCOPED_RIGHTS = frozenset({Right.READ, Right.WRITE, Right.QUERY, Right.WATCH, Right.INDEX, Right.QUOTA})
 

@@ -108,7 +108,8 @@ def test_a_node_refuses_a_right_that_it_does_not_know():
 
 def test_the_number_of_a_known_right_gives_that_right():
     """So a release reads the backups that an earlier one has made of its nodes."""
-    assert Right("unknown-11") is Right.QUOTA
+    for right in Right:
+        assert Right(f"unknown-{auth_pb2.Right.Value(f'RIGHT_{right.name}')}") is right
     for text in ("unknown-0", "unknown-012", "unknown-9999999999", "unknown-", "12"):
         with pytest.raises(ValueError, match="Right"):
             Right(text)

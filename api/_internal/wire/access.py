@@ -5,6 +5,7 @@ from typing import Any
 
 from ....ring.access import (
     KNOWN_RIGHTS,
+    RIGHT_NAMES,
     UNKNOWN_RIGHT_PREFIX,
     AccessOperation,
     AccessRules,
@@ -23,7 +24,6 @@ from ....ring.access import (
 from ...proto.ringhold.v1 import auth_pb2
 from .changes import OPERATIONS_MAX, change_invalid
 
-RIGHT_NAMES = {auth_pb2.Right.Value(f"RIGHT_{right.name}"): right for right in Right}
 RIGHT_NUMBERS: Mapping[Right, Any] = {right: number for number, right in RIGHT_NAMES.items()}
 
 
