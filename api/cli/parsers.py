@@ -142,8 +142,12 @@ class CsvCommand(RecordCommand):
     """A command that also has `-o csv`."""
 
 
+def has_output(command: object, form: str) -> bool:
+    return form != "csv" or isinstance(command, CsvCommand)
+
+
 def checked_output(ctx: typer.Context, form: str) -> str:
     """Other commands refuse CSV before they change anything."""
-    if form == "csv" and not isinstance(ctx.command, CsvCommand):
+    if not has_output(ctx.command, form):
         raise typer.BadParameter("csv is for `query` and `aggregate`; use table, json or plain")
     return form

@@ -111,6 +111,7 @@ def test_ctrl_c_and_a_transaction(shared_one: NodeProcess, client: Client, tmp_p
         ("scan --k", ["--keys-only"]),
         ("scan --end", []),
         ("scan -o ", ["table", "json", "plain"]),
+        ("query -o c", ["csv"]),
         ("-o json GET", []),
         ("-o json get user:ada user:b", ["user:bob"]),
         ("set user:ada user:", []),

@@ -53,7 +53,7 @@ class Shape:
         return min(PATIENCE_S_MAX, PATIENCE_SHARE * timeout_s)
 
     def new_party(self, first: Member, timeout_s: float) -> "Party":
-        self.collecting = party = Party(self, first, timeout_s)
+        self.collecting = party = Party(shape=self, first=first, timeout_s=timeout_s)
         return party
 
     def try_join(self, member: Member, timeout_s: float) -> bool:
@@ -73,7 +73,7 @@ class Party:
 
     is_closed = False
 
-    def __init__(self, shape: Shape, first: Member, timeout_s: float) -> None:
+    def __init__(self, *, shape: Shape, first: Member, timeout_s: float) -> None:
         self.members = [first]
         self._timeout_s = timeout_s
         self._shape = shape

@@ -14,7 +14,7 @@ from ...errors import RingholdError
 from ..commands.transactions import verbs
 from ..errors import CommandFailed
 from ..options import CONNECTION_OPTIONS
-from ..parsers import split_arguments
+from ..parsers import has_output, split_arguments
 from ..transaction_format import SECTIONS
 from ..words import quoted_word, split_last_word
 from .entries import command_words, named_command, open_section, shell_commands
@@ -113,6 +113,8 @@ class ShellCompleter(Completer):
             parameter, position = next(iter(arguments[len(split.positional) :] or repeated), None), 0
         if parameter is None or position:
             return {}
+        if parameter.name == "output":
+            return {form: "" for form in self._values(parameter, typed) if has_output(command, form)}
         if names[:1] == ["index"] and parameter.metavar == "INDEX":
             return dict.fromkeys(self._names.declared_indexes(), "")
         selects_keys = names not in (["find"], ["delete-matches"]) and not any(

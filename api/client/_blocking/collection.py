@@ -1133,7 +1133,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
         self, name: str, options: ModelMatchOptions, query: Mapping[str, Any], wanted: ModelFilter
     ) -> None:
         """An index has a computed field as it was stored, which only the object can confirm (P21)."""
-        if not indexes_with_computed(self.model).isdisjoint((name, *(options.get("where") or ()))):
+        model: type = self.model
+        if not indexes_with_computed(model).isdisjoint((name, *(options.get("where") or ()))):
             wanted.require_of_outdated(self._selected_entries(name, options, query).stand_for)
 
     def _checked_query(

@@ -45,6 +45,7 @@ async def test_each_route_needs_a_token_and_a_right() -> None:
     bodies = {"Batch": {"operations": operation}, "Transact": {"then": operation}, "CreateIndex": {"fields": ["a"]}}
     bodies |= {"Patch": {"merge": {}}, "PatchMatches": {"filter": {}}, "DeleteByCriteria": {"filter": {}}}
     bodies |= {"PatchFirst": {"filter": {}}, "Aggregate": {"allow_scan": True}, "ChangeQuota": {"bytes_max": 1}}
+    bodies |= {"Query": {"filter": {}}}
     needed = {"Touch": ["Ringhold-TTL: 1s"], "Resolve": ["Ringhold-Request-Id: 01", "Ringhold-Anchor: 1"]}
     async with rest_node(rules=RULES) as node:
         for route in ROUTES:
