@@ -277,6 +277,26 @@ async def test_a_job_that_moves_behind_the_pages_of_the_query_is_found():
         assert not await take(node, adding())
 
 
+@pytest.mark.parametrize("rank", [40, 45, 25, 0])
+@virtual_time
+async def test_only_a_job_that_moves_behind_the_pages_of_the_query_may_wait_for_the_next_call(rank):
+    async with cluster(1) as made:
+        node = await with_jobs(made, {})
+        coverage, pages = node.gateway._coverage, []
+        coverage.limits = replace(coverage.limits, page_examined_max=2)
+        await store(node, {b"{one}%d" % each: each for each in range(1, 30)}, n=1)
+        await store(node, {b"{one}early": 40, b"{one}late": 50})
+
+        async def write():
+            pages.append(1)
+            if len(pages) == 2:
+                await store(node, {b"{one}early": rank})
+
+        before(node, "_query", write)
+        taken = [await take(node, adding()) for _ in range(2)]
+        assert (taken if rank else sorted(taken)) == [b"{one}early", b"{one}late"]
+
+
 @virtual_time
 async def test_a_job_that_moves_within_a_page_that_skips_hidden_keys_is_found():
     ann = Permissions("ann", dict.fromkeys(Right, (b"",)) | {Right.READ: (b"m",)})
