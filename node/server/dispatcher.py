@@ -179,7 +179,8 @@ class Dispatcher:
         """Only gRPC and direct connections pass bytes. REST and the console share no code with earlier clients."""
         assert method.for_unnamed is not None
         handler = self.handlers[method]
-        return partial(method.for_unnamed, handler) if isinstance(request, bytes) and not caller.release else handler
+        is_earlier = isinstance(request, bytes) and caller.is_earlier_client
+        return partial(method.for_unnamed, handler) if is_earlier else handler
 
     async def stream(
         self, method: Method, request: bytes | Message, caller: Caller, write: Callable[[Message], Awaitable[None]]

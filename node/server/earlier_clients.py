@@ -1,4 +1,4 @@
-"""Serves a client that names no release in the terms of 0.3.0, the last one that did not.
+"""Serves Ringhold's own clients that name no release in the terms of 0.3.0, the last one that did not.
 
 Such a client fails at what it does not know, or misreads it. See docs/reference/grpc.md, "Releases of clients".
 """
@@ -22,7 +22,7 @@ async def query(handler: Handler, request: queries_pb2.QueryRequest, *arguments:
 
     Only Ringhold's own clients send a `stored_format`. They get INDEX_NEEDED, as from their own nodes.
     """
-    if request.stored_format:
+    if request.stored_format and request.order_by:
         request.never_sort = True
     return await handler(request, *arguments)
 

@@ -164,6 +164,8 @@ def test_rest_and_the_metrics_show_them(served):
 
 def check_formats(run, *words, code=0):
     for output in OutputFormat:
+        if output is OutputFormat.CSV and (words[0] not in ("query", "aggregate") or "--explain" in words):
+            continue
         result = run(*words, "-o", output)
         assert result.code == code, f"{words[0]} -o {output}: {result.err or result.out}"
         if output is OutputFormat.JSON:

@@ -260,7 +260,8 @@ class Trial:
             for _ in range(rounds):
                 for call in (self.query, self.order, self.aggregate, self.find, self.delete_matches, *edits):
                     await self._judge(call)
-        await self._judge(self.patch_first)
+            # Only now: by a declared index, a query may miss the records that `check` lists (P21's exception).
+            await self._judge(self.patch_first)
         for each in await self.client.list_indexes():
             await self.client.drop_index(each.name)
 

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from ....api.errors import CLIENT_RELEASE_KEY
+from ....api.errors import CLIENT_RELEASE_KEY, CLUSTER_ID_KEY
 from ....ring.access import AccessRules, Permissions
 from ...tls.subject import Subject
 
@@ -34,9 +34,14 @@ class Caller(msgspec.Struct):
         return self.address().rpartition(":")[0] if self.permissions is None else self.permissions.user
 
     @property
-    def release(self) -> str:
-        """The release that the client names, unchecked. Empty for one of 0.3.0 or earlier, and for most other ones."""
-        return next((str(value) for name, value in self.headers if name == CLIENT_RELEASE_KEY), "")
+    def is_earlier_client(self) -> bool:
+        """Whether it looks like Ringhold's own client up to 0.3.0, which named its cluster but not its release.
+
+        Other callers share no code with that client, and must get the correct rules of indexes.
+        """
+        headers = dict(self.headers)
+        is_python = str(headers.get("user-agent", "grpc-python")).startswith("grpc-python")
+        return is_python and CLUSTER_ID_KEY in headers and CLIENT_RELEASE_KEY not in headers
 
 
 def peer_address(host: str, port: int) -> str:
