@@ -688,7 +688,11 @@ class DocumentClient(WorkloadClient):
     async def _use_union(self) -> None:
         query = PlannedQuery.draw_union(self._rng, TEXTS)
         uses = [self._read_explained, self._read_explained, partial(self._read_by_shares, page_size=4), self._count]
-        await self._rng.choice([*uses, *[self._delete_matches_of] * self._draw.has("deletes_by_query")])(query)
+        # A delete logs its filter. The real budget has room for the longest one, but not the shrunken budget.
+        fits = not self.has_small_patch_budget or len(json.dumps(query.filter)) < 512
+        if fits and self._draw.has("deletes_by_query"):
+            uses.append(self._delete_matches_of)
+        await self._rng.choice(uses)(query)
 
     async def _read_explained(self, query: PlannedQuery) -> None:
         pages, began, records = query.pages(self._rng.choice([4, 12, 200])), self._now, []
