@@ -125,12 +125,12 @@ async def test_orders_and_extremes_warn_while_a_skipped_time_can_change_them():
         calls = (
             lambda: shifts.find("end").exists(),
             lambda: shifts.find("end", descending=True, limit=1).exists(),
-            lambda: shifts.query(order_by="-end", limit=1).exists(),
+            lambda: shifts.query(order_by="-end").first(),
             lambda: shifts.aggregate({"it": {"$min": "end"}}, allow_scan=True),
             lambda: shifts.aggregate({"it": {"$max": "end"}}, allow_scan=True),
             lambda: shifts.aggregate({}, group_by="end", allow_scan=True),
         )
-        for call in (*calls, shifts.find("end", limit=1).exists, shifts.query(order_by="end", limit=1).exists):
+        for call in (*calls, shifts.find("end", limit=1).exists, shifts.query(order_by="end").first):
             with warning():
                 await call()
         await shifts.delete("0")
