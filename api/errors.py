@@ -18,8 +18,8 @@ NUMBER_MAX = 2**64 - 1
 NUMBER_DIGITS_MAX = len(str(NUMBER_MAX))
 
 CLUSTER_ID_KEY = "ringhold-cluster-id"
-CLIENT_RELEASE_KEY = "ringhold-client-release"
 """The metadata in which a client names its cluster. A node of another one refuses the call with CLUSTER_MISMATCH."""
+CLIENT_RELEASE_KEY = "ringhold-client-release"
 
 
 class Code(IntEnum):

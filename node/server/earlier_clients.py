@@ -60,7 +60,11 @@ async def take_point(handler: Handler, *arguments: object) -> Any:
 
 
 def _refusal_of(instant: backups_pb2.BeginInstantResponse) -> RingholdError | None:
-    """A backup without an index, or with other rules, would succeed, and lose a constraint when it is restored."""
+    """A backup without an index, or with other rules, would succeed, and lose a constraint when it is restored.
+
+    No encoding helps. Version 0.3.0 stores only definitions that it can parse, and its restore declares each of them
+    as it stands, also in nodes of 0.3.0, which would take the encoding for the index.
+    """
     for index in instant.definitions:
         if _is_later(index):
             message = f"index {index.name!r} has a definition that version 0.3.0 can't back up: upgrade this client"

@@ -1,11 +1,15 @@
 """The client and the commands of 0.3.0 with nodes at feature level 4, which answer in its terms."""
 
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
+
 import pytest
 from releases import level_4_program
-from support.nodes import node_processes, running_nodes
+from support.nodes import node_processes, running_nodes, wait_until
 from support.releases import FORMAT_4
 
 from ringhold import Client
+from ringhold.api import backup
 from ringhold.api.backup import BackupDestination, create_backup
 
 LATER_INDEXES = {
@@ -50,3 +54,48 @@ def test_what_level_4_adds_breaks_no_program_of_0_3(tmp_path):
                 run(level_4_program.__file__, "begin_instants", node.grpc)
                 create_backup(client, BackupDestination(place))
             client.drop_index(name)
+
+
+@pytest.mark.long
+def test_the_commands_of_this_release_go_on_where_those_of_0_3_are_refused(tmp_path):
+    """The points have no gap, and only a command that understands the index restores them."""
+    (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
+    place = tmp_path / "backups"
+    destination = BackupDestination(place)
+
+    def old_command(name, *flags):
+        return FORMAT_4.python("-P", "-m", "ringhold", "backup", name, str(place), *flags, "--endpoints", node.grpc)
+
+    def points():
+        return len(list(place.glob("points-*/*.point")))
+
+    with running_nodes(nodes), Client(node.grpc, timeout=60) as client, ThreadPoolExecutor(1) as pool:
+        client.set("runner/early", '{"laps": [1]}')
+        old_archiver = pool.submit(old_command, "follow", "--every", "200ms")
+        wait_until(points, "version 0.3.0 has stored a point")
+        client.create_index("position", prefix="runner/", fields=["laps.0"], unique=True)
+        refused = old_archiver.result()
+        assert refused.returncode != 0
+        assert "index 'position' has a definition that version 0.3.0" in " ".join(refused.stderr.split())
+
+        client.set("runner/late", '{"laps": [2]}')
+        stop, earlier_points = Event(), points()
+        archiver = pool.submit(backup.follow_cluster, client, destination, stop=stop)
+        try:
+            wait_until(lambda: points() > earlier_points, "this release has stored a point")
+        finally:
+            stop.set()
+        archiver.result()
+        assert len(backup.list_backups(destination)) == 1
+
+        client.drop_index("position")
+        client.set("after", "the last point")
+        refused = old_command("restore", "--at", "latest", "--overwrite", "--yes")
+        assert refused.returncode != 0
+        assert "is damaged: this release knows the rules 1 to 2" in " ".join(refused.stderr.split())
+        assert client.exists("after")
+
+        options = backup.RestoreOptions(at="latest", overwrite=True)
+        backup.run_restore(client, backup.plan_restore(client, destination, options))
+        assert [each.key for each in client.scan()] == [b"runner/early", b"runner/late"]
+        assert [(each.fields, each.unique, each.rules) for each in client.list_indexes()] == [(("laps.0",), True, 3)]
