@@ -25,6 +25,7 @@ from .queries import (
     ROWS_PER_READ,
     SEEK_WORK,
     TESTED_BYTES_PER_PAGE_MAX,
+    FoundPairs,
     GroupPair,
     NodeCounts,
     ReadTimes,
@@ -239,7 +240,7 @@ def _index_matches(
     The keys that the query skips are never tested, so nothing in the answer depends on their values.
     """
     entries = spec.with_test(filter=None, where=(), once=False)
-    next_pairs: Callable[[QuerySpec], Sliced[tuple[list[GroupPair], int, bytes]]] = partial(first_pairs, view, groups)
+    next_pairs: Callable[[QuerySpec], Sliced[FoundPairs]] = partial(first_pairs, view, groups)
     if spec.source.is_merged:
         next_pairs = MergedRanges(view=view, groups=groups, spec=spec).next_pairs
     found: list[Match] = []
@@ -249,11 +250,12 @@ def _index_matches(
         entries = entries.with_limits(
             matches_max=limit, examined_max=spec.limits.examined_max - examination.examined - skipped
         )
-        pairs, keys_read, until = yield from next_pairs(entries)
-        is_last = not until and len(pairs) <= limit
-        examination.work += keys_read * KEY_WORK
+        read = yield from next_pairs(entries)
+        pairs = read.pairs
+        is_last = not read.read_until and len(pairs) <= limit
+        examination.work += read.examined * KEY_WORK
         if spec.test.key_prefixes or spec.test.hash_tag:
-            skipped += keys_read - len(pairs)
+            skipped += read.examined - len(pairs)
         promising = yield from examination.promising(pairs)
         start = 0
         while start < len(promising):
@@ -268,8 +270,8 @@ def _index_matches(
                 return NodeMatches(page, has_more=has_untested or len(page) < len(found))
             if has_untested and not examination.has_work_left():
                 return NodeMatches(found, has_more=False, read_until=promising[start - 1][0])
-        if is_last or until:
-            return NodeMatches(found, has_more=False, read_until=until)
+        if is_last or read.read_until:
+            return NodeMatches(found, has_more=False, read_until=read.read_until)
         if examination.examined + skipped >= spec.limits.examined_max or not examination.has_work_left():
             return NodeMatches(found, has_more=False, read_until=pairs[-1][0])
         entries = entries.with_source(

@@ -13,7 +13,7 @@ from ...api._internal.slicing import Sliced, per_slice
 from ..statemachine.query_spec import QuerySpec
 from ..storage.engine import EngineView
 from ..storage.keyspace import PREFIX_BYTES, Bounds, Kind, bounds_after, escape, leading_fields, prefix
-from .queries import PAIR_WORK, SEEK_WORK, GroupPair, selected_by_key
+from .queries import PAIR_WORK, SEEK_WORK, FoundPairs, GroupPair, selected_by_key
 from .sparse_ranges import SparseRanges
 from .united_indexes import BranchOrder
 
@@ -62,7 +62,7 @@ class MergedRanges:
         self._has_begun = False
         self._last = b""
 
-    def next_pairs(self, spec: QuerySpec) -> Sliced[tuple[list[GroupPair], int, bytes]]:
+    def next_pairs(self, spec: QuerySpec) -> Sliced[FoundPairs]:
         """As `first_pairs`, by the test and the limits of `spec`. Each call goes on behind the pairs of the last."""
         if not self._has_begun:
             self._has_begun = True
@@ -73,7 +73,7 @@ class MergedRanges:
         while len(found) <= spec.limits.matches_max and (self._heads or self._horizon):
             if not self._heads:
                 if self._reader.seeks >= SEEKS_PER_PAGE_MAX:
-                    return found, len(found) + skipped, self._horizon
+                    return FoundPairs(found, len(found) + skipped, self._horizon)
                 self._wanted = bounds_after(self._source.bounds, self._horizon, descending=descending)
                 self._horizon = b""
                 yield from self._seek_all()
@@ -88,8 +88,8 @@ class MergedRanges:
             if selected_by_key([pair], 0, spec):
                 found.append((pair, group))
             elif (skipped := skipped + 1) >= spec.limits.examined_max:
-                return found, len(found) + skipped, pair
-        return found, len(found) + skipped, b""
+                return FoundPairs(found, len(found) + skipped, pair)
+        return FoundPairs(found, len(found) + skipped)
 
     def _seek_all(self) -> Sliced[None]:
         ranges = [each for each in self._source.ranges if each.start < each.end]

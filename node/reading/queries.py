@@ -15,6 +15,7 @@ from operator import itemgetter
 from types import MappingProxyType
 from typing import NamedTuple, TypeAlias
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from ...api._internal.indexes.index_values import COMPOUND, FIELD_END, NULL_FIELD, field_end
@@ -122,6 +123,14 @@ class RowsDamaged(Exception):
         self.reason = reason
 
 
+class FoundPairs(Struct, frozen=True):
+    """The first pairs of some groups, in order. `examined` and `read_until` are those of NodeMatches."""
+
+    pairs: list[GroupPair]
+    examined: int
+    read_until: bytes = b""
+
+
 class IndexCount(NamedTuple):
     """The number and the size of entries of an index."""
 
@@ -179,12 +188,12 @@ def query_in_slices(
         and not _has_expired_rows(groups[0], times)
     ):
         return (yield from _first_records(view, groups[0], spec, times))
-    found, examined, read_until = yield from (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(
+    found = yield from (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(
         view, groups, spec, times, Spent()
     )
-    if not found:
-        return NodeMatches([], False, examined, read_until)
-    wanted = found[: spec.limits.matches_max]
+    if not found.pairs:
+        return NodeMatches([], False, found.examined, found.read_until)
+    wanted = found.pairs[: spec.limits.matches_max]
     matches: list[Match] = []
     size = 0
     is_dense = spec.result.with_records and not spec.source.index and len(wanted) >= ROWS_PER_SEEK_MIN * len(groups)
@@ -208,8 +217,8 @@ def query_in_slices(
             break
     if spec.result.fields and spec.result.with_records:
         matches = yield from projected(matches, spec.result.fields)
-    has_more = len(matches) < len(found)
-    return NodeMatches(matches, has_more, examined, b"" if has_more else read_until)
+    has_more = len(matches) < len(found.pairs)
+    return NodeMatches(matches, has_more, found.examined, b"" if has_more else found.read_until)
 
 
 def projected(matches: Sequence[Match], fields: Sequence[str]) -> Sliced[list[Match]]:
@@ -380,15 +389,15 @@ def sum_indexes(counts: Iterable[IndexCount]) -> list[IndexCount]:
     return [IndexCount(name, *sums[name]) for name in sorted(sums)]
 
 
-def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[tuple[list[GroupPair], int, bytes]]:
+def first_pairs(view: EngineView, groups: Sequence[int], spec: QuerySpec) -> Sliced[FoundPairs]:
     """`_first_pairs` in all ranges of a query, with those of expired records, for a caller that reads the rows."""
     return (_first_pairs_of_ranges if spec.source.ranges else _first_pairs)(view, groups, spec, NO_TTL, Spent())
 
 
-def _first_pairs(  # noqa: C901 - a further generator would cost each query
+def _first_pairs(  # noqa: C901, PLR0912 - a further generator would cost each query
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
-) -> Sliced[tuple[list[GroupPair], int, bytes]]:
-    """Return the first `matches_max` + 1 pairs of all groups together, in order, and two fields of NodeMatches.
+) -> Sliced[FoundPairs]:
+    """Return the first `matches_max` + 1 pairs of all groups together, in order.
 
     A group is read further only while its next pair may be among them.
     """
@@ -403,7 +412,7 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
         if max(map(len, first_scans), default=0) < chunk:  # few matches: each group was read to its end
             pairs = [(key[skip:], group) for group, keys in zip(groups, first_scans, strict=True) for key in keys]
             pairs.sort(key=_pair_of, reverse=spec.source.descending)
-            return pairs[: spec.limits.matches_max + 1], len(pairs), b""
+            return FoundPairs(pairs[: spec.limits.matches_max + 1], len(pairs))
     left = dict(zip(groups, ranges, strict=True))
     found: list[GroupPair] = []
     examined = hidden = 0
@@ -443,28 +452,26 @@ def _first_pairs(  # noqa: C901 - a further generator would cost each query
             or ((prefixes or spec.test.where or spec.test.hash_tag) and examined >= spec.limits.examined_max)
         ):
             until = (max if spec.source.descending else min)(last_keys[group][skip:] for group in left)
-            return [each for each in found if not _precedes(until, each[0], spec)], examined, until
-        # After a large first round the page is nearly full.
-        is_first_large = (
-            is_first_round and chunk >= LARGE_SHARE and not spec.test.where and not spent.expired and not hidden
-        )
-        chunk_max = (
-            2 * per_slice(LOOKUP_WORK) if spec.test.where or spent.expired or hidden else spec.limits.matches_max + 1
-        )
-        chunk = chunk // 3 if is_first_large else min(chunk * 2, chunk_max)
+            return FoundPairs([each for each in found if not _precedes(until, each[0], spec)], examined, until)
+        if spec.test.where or spent.expired or hidden:
+            chunk = min(2 * chunk, 2 * per_slice(LOOKUP_WORK))
+        elif is_first_round and chunk >= LARGE_SHARE:  # the first round has nearly filled the page
+            chunk //= 3
+        else:
+            chunk = min(2 * chunk, spec.limits.matches_max + 1)
         is_first_round = False
-    return found, examined, b""
+    return FoundPairs(found, examined)
 
 
 def _first_pairs_of_ranges(
     view: EngineView, groups: Sequence[int], spec: QuerySpec, times: ReadTimes, spent: Spent
-) -> Sliced[tuple[list[GroupPair], int, bytes]]:
+) -> Sliced[FoundPairs]:
     """`_first_pairs` for one range after the other. They share all limits of the page."""
     found: list[GroupPair] = []
     if len(groups) < per_slice(SEEK_WORK) and _takes_each_pair(spec, times):
         found, unread = yield from _pairs_of_sparse_ranges(view, groups, spec)
         if not unread or len(found) > spec.limits.matches_max:
-            return found[: spec.limits.matches_max + 1], len(found), b""
+            return FoundPairs(found[: spec.limits.matches_max + 1], len(found))
         spec = spec.with_source(ranges=sorted(unread))
     examined = len(found)
     skips_pairs = spec.test.where or spec.test.key_prefixes or spec.test.hash_tag
@@ -473,16 +480,21 @@ def _first_pairs_of_ranges(
         rest = part.with_limits(
             matches_max=max(1, spec.limits.matches_max - len(found)), examined_max=spec.limits.examined_max - examined
         )
-        some, read, until = yield from _first_pairs(view, groups, rest, times, spent)
-        found, examined = found + some, examined + read
-        if until or len(found) > spec.limits.matches_max:
-            return found, examined, until
-        if following and read and (spent.is_enough() or (skips_pairs and examined >= spec.limits.examined_max)):
+        some = yield from _first_pairs(view, groups, rest, times, spent)
+        found += some.pairs
+        examined += some.examined
+        if some.read_until or len(found) > spec.limits.matches_max:
+            return FoundPairs(found, examined, some.read_until)
+        if (
+            following
+            and some.examined
+            and (spent.is_enough() or (skips_pairs and examined >= spec.limits.examined_max))
+        ):
             # No key is empty, so this pair is between the matches of the two ranges.
             between = (part if spec.source.descending else following).source.bounds.start
-            return found, examined, between if END in between else between + END
-        yield range_work(groups, read)
-    return found, examined, b""
+            return FoundPairs(found, examined, between if END in between else between + END)
+        yield range_work(groups, some.examined)
+    return FoundPairs(found, examined)
 
 
 def _takes_each_pair(spec: QuerySpec, times: ReadTimes) -> bool:
