@@ -5,9 +5,10 @@ The restore continues from it, nodes report it in their health, and a backup fin
 
 import re
 from hashlib import sha256
-from typing import Annotated, Literal, TypeAlias
+from typing import Annotated, Literal, Self, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from ..errors import format_key
 
@@ -18,7 +19,7 @@ TtlMode: TypeAlias = Literal["remaining", "elapsed"]
 Count = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
-class RestorePosition(msgspec.Struct):
+class RestorePosition(msgspec.Struct, frozen=True):
     """What a restore was asked to do, and how far it has come.
 
     The segments below `next_segment` are written, except that those in `last_keys` are only up to that key.
@@ -46,6 +47,30 @@ class RestorePosition(msgspec.Struct):
 
     def has_passed(self, segment: int, key: bytes) -> bool:
         return segment < self.next_segment and key <= self.last_keys.get(segment, key)
+
+    def creating(self, indexes: list[str]) -> Self:
+        return replace(self, new_indexes=indexes)
+
+    def deleting(self) -> Self:
+        """The present records are being deleted, and a resumed restore begins with that again."""
+        return replace(self, is_deleting=True)
+
+    def after_deletion(self) -> Self:
+        return replace(self, is_deleting=False)
+
+    def beginning(self, segment: int) -> Self:
+        return replace(self, next_segment=segment + 1, last_keys={**self.last_keys, segment: b""})
+
+    def passing(self, segment: int, last_key: bytes, records: int) -> Self:
+        """So many further records of a segment are written, up to `last_key`."""
+        return replace(self, last_keys={**self.last_keys, segment: last_key}, records=self.records + records)
+
+    def finishing(self, segment: int) -> Self:
+        return replace(self, last_keys={each: key for each, key in self.last_keys.items() if each != segment})
+
+    def renumbering(self, records: int) -> Self:
+        """So many further records have got a new version."""
+        return replace(self, renumbered=self.renumbered + records)
 
     def encode(self) -> bytes:
         return msgspec.msgpack.encode(self)  # not JSON, from which an index might derive entries

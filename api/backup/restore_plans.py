@@ -121,7 +121,7 @@ class RestorePlanner:
         # An index that an earlier attempt has created is still new: it may give way to the records.
         own = [each for each in declared if each.name not in position.new_indexes]
         new = [each for each in indexes if all(each.name != other.name for other in own)]
-        position.new_indexes = [each.name for each in new]
+        position = position.creating([each.name for each in new])
         access: list[AccessOperation] = []
         if position.with_users and not self._target:
             access = call(missing_access, client, chain.inventory.access, caller)
@@ -211,7 +211,7 @@ class RestorePlanner:
         if saved is None:
             raise RestoreRefused(f"the record {key.decode()} is not the position of a restore: delete it")
         if not saved.to_prefix:
-            saved.prefix = self._target  # 0.2.0 has not saved it
+            saved = replace(saved, prefix=self._target)  # 0.2.0 has not saved it
         is_same_restore = (
             options.backup_id in (None, saved.backup_id)
             and self._at_ms in (None, saved.at_ms)

@@ -6,7 +6,6 @@ Every step can be repeated, so a resumed restore runs all of them. It reports on
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from copy import deepcopy
 from hashlib import sha256
 from threading import Lock
 
@@ -62,7 +61,7 @@ def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None =
 
 
 class BackupRestorer:
-    """`plan.position` stays where this attempt has begun, while a copy of it advances."""
+    """`plan.position` stays where this attempt has begun, while `_position` advances."""
 
     def __init__(self, *, client: Client, plan: RestorePlan, events: BackupEvents) -> None:
         self._client = client
@@ -71,9 +70,9 @@ class BackupRestorer:
         self._patience = Patience(plan.options.retry_for_s, events.note)
         self._writer = BatchWriter(client=client, plan=plan, patience=self._patience)
         self._record = PositionRecord(client, plan.selection.target)
-        self._position = deepcopy(plan.position)
+        self._position = plan.position
         self._lock = Lock()
-        """Guards the position."""
+        """For the threads that advance the position."""
         # Every attempt has the same owner, so that the last one releases the pins of all.
         cluster_id = self._patience.call(client.admin.topology).cluster_id
         owner = sha256(cluster_id.encode() + self._record.key).hexdigest()[:16]
@@ -159,10 +158,10 @@ class BackupRestorer:
         # In an unused cluster, an early position would take the version 1 from a record of the backup.
         if self._plan.deleted or call(self._client.exists, self._record.key):
             self._end_skipped_versions()  # of an unfinished restore
-            self._position.is_deleting = True
+            self._position = self._position.deleting()
             call(self._save_position)
         call(delete_records, self._client, self._plan.selection.target)
-        self._position.is_deleting = False
+        self._position = self._position.after_deletion()
 
     def _end_skipped_versions(self) -> None:
         """A later restore of this backup has the same id, and must not give a deleted key its version again."""
@@ -271,8 +270,7 @@ class BackupRestorer:
         yield from [segment for segment in position.last_keys if segment < min(count, position.next_segment)]
         for segment in range(position.next_segment, count):
             with self._lock:
-                position.last_keys[segment] = b""
-                position.next_segment = segment + 1
+                self._position = self._position.beginning(segment)
             yield segment
 
     def _tick(self) -> None:
@@ -283,10 +281,7 @@ class BackupRestorer:
             self._patience.call(self._save_position)
 
     def _save_position(self) -> None:
-        with self._lock:
-            position = deepcopy(self._position)
-        position.renumbered += self._writer.tally.renumbered
-        self._record.save(position)
+        self._record.save(self._position.renumbering(self._writer.tally.renumbered))
         self._save_at = time.monotonic() + SAVE_POSITION_S
 
     def _write_rest(self, segment: int, workers: SegmentWorkers) -> None:
@@ -296,10 +291,9 @@ class BackupRestorer:
         for batch in plan.selection.batches(rest):
             self._write_batch(segment, workers, batch)
             with self._lock:
-                self._position.last_keys[segment] = batch[-1].key
-                self._position.records += len(batch)
+                self._position = self._position.passing(segment, batch[-1].key, len(batch))
         with self._lock:
-            del self._position.last_keys[segment]
+            self._position = self._position.finishing(segment)
 
     def _write_again(self, segment: int, workers: SegmentWorkers) -> None:
         """The other records of a segment. The nodes store only those that are missing."""
