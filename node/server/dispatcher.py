@@ -63,7 +63,7 @@ class Dispatcher:
         self.admission = Admission(bytes_max=limits.request_bytes_in_flight_max, clock=clock, idle_s=idle_s)
         self._share = FairShare(limits.requests_in_flight_max)
         self._access = access
-        self._reserved_names = ReservedNames(find=self._find, clock=clock)
+        self._reserved_names = ReservedNames(find=self._may_have_entries, clock=clock)
         self._check_ready = check_ready
         self._cluster_id = cluster_id
         self._accepted_cluster_id = ""
@@ -275,9 +275,12 @@ class Dispatcher:
         await self._access.check_names(method, request, caller, deadline, self._reserved_names)
         return await handler(request, deadline, user)
 
-    async def _find(self, query: kv_pb2.GetByIndexRequest, deadline: float, user: Permissions) -> Any:
-        """An index query that the node makes itself, which no limit of a client applies to."""
-        return await self.handlers[METHODS[f"{KV}/GetByIndex"]](query, deadline, user)
+    async def _may_have_entries(self, name: str, deadline: float, user: Permissions) -> bool:
+        """Asks the handler of GetByIndex directly, so that no limit of a client applies."""
+        query = kv_pb2.GetByIndexRequest(index=name, range={}, limit=1, allow_partial=True)
+        page = await self.handlers[METHODS[f"{KV}/GetByIndex"]](query, deadline, user)
+        # A partition without a leader must not fail the writes to the others.
+        return bool(page.matches or page.next_page_token or page.missing_partitions)
 
     def _time_allowed_s(self, timeout_s: float | None) -> float:
         """The time until the response must be ready. It is less than the client's timeout, so that errors arrive."""

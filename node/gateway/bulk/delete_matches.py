@@ -71,10 +71,7 @@ class MatchDeletes:
         check_whole_index(request.query, request.whole_index)
         if request.key_prefix:
             self._coverage.limits.check_key(request.key_prefix)
-        query = kv_pb2.GetByIndexRequest()
-        query.CopyFrom(request.query)
-        for option in ("page_token", "allow_partial", "consistency", "explain"):  # the planner would heed them
-            query.ClearField(option)
+        query = request.query
         prefixes = affected_prefixes(user, request.key_prefix)
         asking = Asking(topology, deadline, user, Reading())
 
@@ -86,9 +83,11 @@ class MatchDeletes:
             selection = Selection(plan._replace(spec=spec), bool(query.hash_tag), hides_keys=b"" not in prefixes)
             if not request.dry_run:
                 return await self._page(request, selection, asking)
-            return await (self._walked if is_walk(request, topology) else self._counted)(request, selection, asking)
+            if is_walk(request, topology):
+                return await self._walked(request, selection, asking)
+            return await self._counted(request, selection, asking)
 
-        return await self._planner.run(query, topology, deadline, answer, user)
+        return await self._planner.run_selection(query, topology, deadline, answer, user)
 
     async def _check_indexes(self, plan: Plan, groups: Sequence[int], deadline: float) -> None:
         """Raises CatalogDiffers unless these groups have the indexes of the plan."""

@@ -23,7 +23,7 @@ from ...statemachine.query_spec import (
 )
 from ...storage.keyspace import NOTHING, Bounds, entry_range
 from ..records import is_stale
-from .coverage import reading_of
+from .coverage import Reading, reading_of
 from .filters import filter_of
 from .plans import (
     EDGE_BYTES_MAX,
@@ -48,40 +48,17 @@ SHAPE_BYTES_MAX = 512
 """A program has few shapes of queries. With more, the oldest is forgotten. Larger ones are planned each time."""
 
 
+NEEDS_SELECT = "hash_tag, count_by_value, fields and explain need `select`"
+
+
 class NamedPlanning:
-    """The `Planning` of one such call."""
+    """How a `Planning` that is given the names of its indexes follows the catalogs of the partitions."""
 
-    def __init__(
-        self, *, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits, user: Permissions | None
-    ) -> None:
-        self._request = request
-        self._topology = topology
-        self._limits = limits
-        self._user = user
-        self._shape: Shape | None = None
-        self._disagreements = 0
-        self._newest_version = 0
-
-    async def plan(self, catalog: KnownCatalog) -> Plan:
-        request, topology = self._request, self._topology
-        shapes = catalog.request_shapes
-        key = shape_key(request, topology)
-        if key is None or (shape := shapes.get(key)) is None:
-            self._check(request, topology)
-            shape = self._shape_of(request, topology, catalog.by_name)
-            if key is not None:
-                if len(shapes) >= SHAPES_MAX:
-                    del shapes[next(iter(shapes))]
-                shapes[key] = shape
-        self._shape = shape
-        return self._with_values(request, topology, shape)
-
-    def probe_for(self, error: RingholdError) -> Probe | None:
-        is_by_definition = error.reason in (Reason.QUERY_INVALID, Reason.BAD_PAGE_TOKEN)
-        if self._shape is None or not is_by_definition or self._topology.feature_level < SELECTION_LEVEL:
-            return None
-        spec = probe_of(self._shape.names, self._shape.declared)
-        return Probe(asked_groups(self._request, self._topology)[:1], spec, reading_of(self._request))
+    _user: Permissions | None
+    _shape: Shape | None = None
+    """That of the last plan."""
+    _disagreements = 0
+    _newest_version = 0
 
     def learn(self, sent: KnownCatalog, _newest: KnownCatalog) -> KnownCatalog:
         """It follows the partition even to an older catalog: the index of that may still serve in all of them."""
@@ -96,13 +73,66 @@ class NamedPlanning:
         if is_rebuilt and sent.version > self._newest_version:  # a switch is no disagreement
             self._newest_version = sent.version
             self._disagreements = 0
-        elif is_rebuilt and is_stale(self._request.consistency):
+        elif is_rebuilt and self._turn_to_leaders():
             # One replica has dropped the old index, and another lacks the new one. All leaders have that.
-            self._request.ClearField("consistency")
             self._disagreements = 0
         if self._disagreements >= DISAGREEMENTS_MAX:
             raise error_for(Reason.INDEX_NOT_READY, "an index of the query is being created or dropped")
         return sent
+
+    def _turn_to_leaders(self) -> bool:
+        """Lets only leaders answer from now on. Returns whether other replicas could until now."""
+        return False
+
+
+class DeclarationPlanning(NamedPlanning):
+    """Plans a query that finds nothing, and makes all partitions confirm what is assumed of one index."""
+
+    def __init__(self, *, name: str, topology: Topology, limits: Limits, user: Permissions) -> None:
+        self._name = name
+        self._topology = topology
+        self._limits = limits
+        self._user = user
+
+    async def plan(self, catalog: KnownCatalog) -> Plan:
+        name = self._name
+        self._limits.check_index_name(name)
+        declared = {name: catalog.by_name[name]} if name in catalog.by_name else {}
+        spec = probe_of([name], declared).with_limits(bytes_max=self._limits.page_bytes_max)
+        self._shape = Shape([name], declared, spec)
+        groups = range(group_of_partition(0), group_of_partition(self._topology.partitions))
+        return Plan(spec, groups, definition_in(declared, name), declared)
+
+    def probe_for(self, _error: RingholdError, /) -> None:
+        """It has no value that an outdated definition could refuse."""
+
+
+class SelectionPlanning(NamedPlanning):
+    """Plans what a query selects. It heeds none of the options of a page."""
+
+    def __init__(
+        self, *, request: kv_pb2.GetByIndexRequest, topology: Topology, limits: Limits, user: Permissions | None
+    ) -> None:
+        self._request = request
+        self._topology = topology
+        self._limits = limits
+        self._user = user
+
+    async def plan(self, catalog: KnownCatalog) -> Plan:
+        request, topology = self._request, self._topology
+        self._check(request, topology)
+        self._shape = self._shape_of(request, topology, catalog.by_name)
+        return self._with_values(request, topology, self._shape)
+
+    def probe_for(self, error: RingholdError) -> Probe | None:
+        is_by_definition = error.reason in (Reason.QUERY_INVALID, Reason.BAD_PAGE_TOKEN)
+        if self._shape is None or not is_by_definition or self._topology.feature_level < SELECTION_LEVEL:
+            return None
+        spec = probe_of(self._shape.names, self._shape.declared)
+        return Probe(asked_groups(self._request, self._topology)[:1], spec, self._reading())
+
+    def _reading(self) -> Reading:
+        return Reading()
 
     def _check(self, request: kv_pb2.GetByIndexRequest, topology: Topology) -> None:
         limits = self._limits
@@ -114,9 +144,9 @@ class NamedPlanning:
             each.HasField("select") for each in (request, *request.where)
         ):
             raise not_enabled(SELECTION_LEVEL, topology.feature_level)
-        needs_select = request.hash_tag or request.count_by_value or request.fields or request.explain
+        needs_select = request.hash_tag or request.count_by_value or request.fields
         if needs_select and not request.HasField("select"):
-            raise invalid("hash_tag, count_by_value, fields and explain need `select`")
+            raise invalid(NEEDS_SELECT)
         check_paths(request.fields)
         for path in request.fields:
             if (
@@ -125,8 +155,6 @@ class NamedPlanning:
                 raise not_enabled(LATEST_RULES_LEVEL, topology.feature_level)
         if request.range.HasField("end") and is_reversed(request.range.start, request.range.end):
             raise invalid("the range ends before it starts")
-        if request.page_token:
-            check_intact(request.page_token)
         if b"}" in request.hash_tag or len(request.hash_tag) > limits.key_bytes_max:
             raise invalid("a hash tag is the part of a key between its braces, without them")
 
@@ -169,10 +197,41 @@ class NamedPlanning:
         return Plan(spec, asked_groups(request, topology), definition, declared)
 
 
+class PagePlanning(SelectionPlanning):
+    """Plans a page of GetByIndex, with its options. Programs repeat such queries, so their shapes are kept."""
+
+    async def plan(self, catalog: KnownCatalog) -> Plan:
+        request, topology = self._request, self._topology
+        shapes = catalog.request_shapes
+        key = shape_key(request, topology)
+        if key is None or (shape := shapes.get(key)) is None:
+            self._check(request, topology)
+            if request.explain and not request.HasField("select"):
+                raise invalid(NEEDS_SELECT)
+            if request.page_token:
+                check_intact(request.page_token)
+            shape = self._shape_of(request, topology, catalog.by_name)
+            if key is not None:
+                if len(shapes) >= SHAPES_MAX:
+                    del shapes[next(iter(shapes))]
+                shapes[key] = shape
+        self._shape = shape
+        return self._with_values(request, topology, shape)
+
+    def _reading(self) -> Reading:
+        return reading_of(self._request)
+
+    def _turn_to_leaders(self) -> bool:
+        was_stale = is_stale(self._request.consistency)
+        if was_stale:
+            self._request.ClearField("consistency")
+        return was_stale
+
+
 def shape_key(request: kv_pb2.GetByIndexRequest, topology: Topology) -> tuple[bytes, int] | None:
     """What first pages of equalities have in common if they differ only in the value. None for other queries.
 
-    It has all other fields, so whatever `NamedPlanning._check` has accepted for one of them holds for all.
+    It has all other fields, so whatever `PagePlanning` has accepted for one of them holds for all.
     """
     if not request.HasField("equals") or request.page_token or request.filter or request.start_at:
         return None

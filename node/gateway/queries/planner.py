@@ -14,10 +14,9 @@ from ....api.proto.ringhold.v1 import kv_pb2, queries_pb2
 from ....ring.access import Permissions, Right
 from ....ring.topology import Topology
 from ...reading.assumed_indexes import CatalogDiffers
-from ...storage.keyspace import NOTHING
 from .coverage import Coverage, Reading
 from .criteria_plans import NO_PREFERENCES, CriteriaPlanning, Preferences, QueryPlan
-from .named_plans import NamedPlanning
+from .named_plans import DeclarationPlanning, PagePlanning, SelectionPlanning
 from .plans import KnownCatalog, Plan, Probe
 
 Answer = TypeVar("Answer")
@@ -62,8 +61,20 @@ class Planner:
         answer: Callable[[Plan], Awaitable[Answer]],
         user: Permissions | None = None,
     ) -> Awaitable[Answer]:
-        """For a query that names its indexes."""
-        planning = NamedPlanning(request=request, topology=topology, limits=self._coverage.limits, user=user)
+        """For a page of a query that names its indexes."""
+        planning = PagePlanning(request=request, topology=topology, limits=self._coverage.limits, user=user)
+        return self._until_agreed(planning, answer, deadline)
+
+    def run_selection(
+        self,
+        request: kv_pb2.GetByIndexRequest,
+        topology: Topology,
+        deadline: float,
+        answer: Callable[[Plan], Awaitable[Answer]],
+        user: Permissions | None,
+    ) -> Awaitable[Answer]:
+        """For what such a query selects, whatever its `page_token`, `explain`, `consistency` and `allow_partial`."""
+        planning = SelectionPlanning(request=request, topology=topology, limits=self._coverage.limits, user=user)
         return self._until_agreed(planning, answer, deadline)
 
     def run_criteria(
@@ -86,11 +97,11 @@ class Planner:
         """The id and the definition of an index in all partitions; None if it is not declared."""
 
         async def confirm(plan: Plan) -> tuple[int, IndexDefinition] | None:
-            probe = plan.spec.with_source(bounds=NOTHING).with_limits(matches_max=1)
-            await self._coverage.gather(plan.groups, probe, Reading(), deadline)
+            await self._coverage.gather(plan.groups, plan.spec, Reading(), deadline)
             return None if plan.definition is None else (plan.declared[name].id, plan.definition)
 
-        return await self.run(kv_pb2.GetByIndexRequest(index=name, range={}), topology, deadline, confirm, NO_RIGHTS)
+        planning = DeclarationPlanning(name=name, topology=topology, limits=self._coverage.limits, user=NO_RIGHTS)
+        return await self._until_agreed(planning, confirm, deadline)
 
     async def _until_agreed(
         self, planning: Planning[Planned], answer: Callable[[Planned], Awaitable[Answer]], deadline: float

@@ -120,7 +120,9 @@ def selected_ranges(request: Selecting, definition: IndexDefinition | None, limi
         meanings = _meanings(only, definition.fields[0], request.infer_types, limits)
         return sorted([keyspace.equals_bounds(value or b"") for value in meanings])
     given = fields_of(request, definition)
-    choices, ranges = _choices(request, given, definition, limits)
+    choices, ranges = _choices(
+        request.index, given, definition, limits, infers=request.infer_types, floats=request.floats
+    )
     if definition and len(definition.fields) > 1:
         return sorted(compound_bounds(leading, *each) for leading in product(*choices) for each in ranges)
     if choices:
@@ -144,24 +146,37 @@ def _only_value(request: Selecting, definition: IndexDefinition) -> bytes | None
     return None if value.startswith(COMPOUND) else value
 
 
-def equal_values(request: Selecting, definition: IndexDefinition, limits: Limits) -> list[bytes]:
-    """The stored values that `equals` stands for, in ascending order. For a compound index, their beginnings."""
-    choices, _ = _choices(request, fields_of(request, definition), definition, limits)
+def equal_values(
+    value: bytes, definition: IndexDefinition, limits: Limits, *, infers: bool, floats: Sequence[float]
+) -> list[bytes]:
+    """The stored values that a given one stands for, in ascending order. For a compound index, their beginnings.
+
+    `infers` and `floats` are `infer_types` and `floats` of IndexFilter.
+    """
+    choices, _ = _choices(
+        definition.name, _equal_fields(value, definition), definition, limits, infers=infers, floats=floats
+    )
     is_compound = len(definition.fields) > 1
     return sorted(join_fields(leading) if is_compound else leading[0] or b"" for leading in product(*choices))
 
 
 def _choices(
-    request: Selecting, given: Sequence[kv_pb2.FieldSelection], definition: IndexDefinition | None, limits: Limits
+    name: str,
+    given: Sequence[kv_pb2.FieldSelection],
+    definition: IndexDefinition | None,
+    limits: Limits,
+    *,
+    infers: bool,
+    floats: Sequence[float],
 ) -> tuple[list[list[bytes | None]], list[ValueRange]]:
     """The stored values that each leading field may have, and the ranges of the next one."""
     fields: Sequence[IndexField | None] = definition.fields if definition else (None,)
     if len(given) > len(fields):
         has = f"the fields {', '.join(map(str, fields))}" if definition else "one field, because it is not declared"
-        raise invalid(f"the query has {len(given)} fields, and index {format_key(request.index.encode())} has {has}")
+        raise invalid(f"the query has {len(given)} fields, and index {format_key(name.encode())} has {has}")
     # Explicit entries have the exact value of a float. Derived ones have the digits of the JSON text.
-    floats = large_floats(request.floats) if definition else ()
-    in_json = {encode_index_value(each): encode_index_value(printed(each)) for each in floats}
+    large = large_floats(floats) if definition else ()
+    in_json = {encode_index_value(each): encode_index_value(printed(each)) for each in large}
     choices: list[list[bytes | None]] = []
     ranges: list[ValueRange] = [(None, None)]
     for place, (selection, field) in enumerate(zip(given, fields, strict=False)):
@@ -171,13 +186,9 @@ def _choices(
                 raise invalid("the first field of an index is never null: such records have no entry")
             _check_can_match(values, field)
             values += [in_json[each] for each in values if each in in_json]
-            choices.append(
-                [*{each for value in values for each in _meanings(value, field, request.infer_types, limits)}]
-            )
+            choices.append([*{each for value in values for each in _meanings(value, field, infers, limits)}])
         elif place == len(given) - 1 and selection.WhichOneof("kind"):
-            ranges = [
-                _with_floats(*each, in_json) for each in _value_ranges(selection, field, request.infer_types, limits)
-            ]
+            ranges = [_with_floats(*each, in_json) for each in _value_ranges(selection, field, infers, limits)]
         else:
             raise invalid("each field needs a selection, and only the last one can have a prefix or a range")
     check_combinations(prod(map(len, choices)) * len(ranges))

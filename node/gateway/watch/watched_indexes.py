@@ -10,7 +10,6 @@ from contextlib import suppress
 from ....api._internal.indexes.index_definitions import IndexDefinition
 from ....api.errors import TRANSIENT_ERRORS, Conflict, InvalidRequest, Reason, RingholdError, error_for, format_key
 from ....api.limits import Limits
-from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.topology import Topology
 from ..queries.planner import Planner
 from ..queries.selections import equal_values
@@ -89,13 +88,10 @@ class WatchedIndexes:
         assert watcher.unresolved is not None, "a watcher is bound once"
         if declared is not None:
             (index_id, definition), selection = declared, watcher.selection
-            query = kv_pb2.GetByIndexRequest(
-                index=selection.index_name,
-                equals=selection.value,
-                infer_types=watcher.unresolved.infer_types,
-                floats=watcher.unresolved.floats,
+            given = watcher.unresolved
+            stored = tuple(
+                equal_values(selection.value, definition, self._limits, infers=given.infer_types, floats=given.floats)
             )
-            stored = tuple(equal_values(query, definition, self._limits))
             watcher.selection = selection._replace(index_id=index_id, stored=stored, stored_name=definition.stored_name)
         if not self._fits_token(watcher):
             raise foreign_token()

@@ -13,7 +13,8 @@ from ....api.proto.ringhold.v1 import kv_pb2
 from ....ring.access import Permissions, Right
 from ...runtime.clock import Clock
 
-Find: TypeAlias = Callable[[kv_pb2.GetByIndexRequest, float, Permissions], Awaitable[kv_pb2.GetByIndexResponse]]
+Find: TypeAlias = Callable[[str, float, Permissions], Awaitable[bool]]
+"""Whether a record that the user may read has an entry in an index, or may have one. Raises RingholdError."""
 
 KEPT_S = 10.0
 KEPT_MAX = 4_096
@@ -42,7 +43,7 @@ def _entries_of(operations: Iterable[kv_pb2.Operation]) -> Iterator[tuple[int, s
 
 
 class ReservedNames:
-    """Knows which reserved names the records of users have entries under. `find` answers an index query."""
+    """Knows which reserved names the records of users have entries under."""
 
     def __init__(self, *, find: Find, clock: Clock) -> None:
         self._find = find
@@ -78,10 +79,7 @@ class ReservedNames:
     async def _is_used(self, user: Permissions, name: str, deadline: float) -> bool:
         """Whether a record that the user may write has an entry, or may have one. Raises RingholdError."""
         writer = Permissions(user.user, {Right.READ: user.prefixes[Right.WRITE]})
-        query = kv_pb2.GetByIndexRequest(index=name, range={}, limit=1, allow_partial=True)
-        page = await self._find(query, (self._clock.now() + deadline) / 2, writer)
-        # A partition without a leader must not fail the writes to the others.
-        return bool(page.matches or page.next_page_token or page.missing_partitions)
+        return await self._find(name, (self._clock.now() + deadline) / 2, writer)
 
     def _remembered(self, user: Permissions, name: str) -> bool | None:
         is_used, until = self._known.get((user.user, name), (False, 0.0))

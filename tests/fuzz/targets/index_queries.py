@@ -72,7 +72,8 @@ def check_selection(choices: Choices) -> None:
         closed = edges if edges[-1:] != [b""] else edges[:-1]
         assert closed == sorted(closed)
         if query.HasField("equals"):
-            assert len(equal_values(query, definition, Limits())) == len(edges) // 2
+            stored = equal_values(query.equals, definition, Limits(), infers=query.infer_types, floats=query.floats)
+            assert len(stored) == len(edges) // 2
 
 
 def check_projection(choices: Choices) -> None:
