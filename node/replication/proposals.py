@@ -188,19 +188,22 @@ class Proposals:
             # A waiting command would meet the locks of a part that overtakes it, and begin anew.
             keeps_order = command.step_kind == "prepare" and self.preparations.names_any(group, wanted_locks(command))
         is_limited = self.full_quotas is not None and self.full_quotas.concern(command)
-        if keeps_order or is_limited or (machine.state.catalog_stamp and command.operations):
+        stamp = machine.state.catalog_stamp
+        needs_entries = stamp and command.operations  # those of the declared indexes
+        if keeps_order or is_limited or needs_entries:
             parsed = command if isinstance(command, ParsedCommand) else parse_command(encoded)
             steps = self._prepare(group, machine, parsed, encoded, after, is_predicted=is_predicted)
             attempt = b"" if parsed.step is None else parsed.step.attempt
             preparation = Preparation((group, xxh3_64_digest(encoded)), len(encoded), parsed.operations, steps, attempt)
             return self.preparations.start(preparation, keeps_order=keeps_order)
-        logged = wrap_command(encoded, stamp, ()) if (stamp := machine.state.catalog_stamp) else encoded
+        logged = wrap_command(encoded, stamp, ()) if stamp else encoded
         if isinstance(command, ParsedCommand):
             if command.step is not None:
                 machine.expect(replace(command, catalog_stamp=stamp, logged=logged) if stamp else command)
             return self._propose_logged(group, command, logged, command.operations)
-        is_small = len(encoded) <= SMALL_COMMAND_BYTES_MAX
-        return self._propose_logged(group, command, logged, () if is_small else parse_operations(command.operations))
+        if len(encoded) <= SMALL_COMMAND_BYTES_MAX:
+            return self._propose_logged(group, command, logged, ())
+        return self._propose_logged(group, command, logged, parse_operations(command.operations))
 
     def _propose_logged(
         self,
