@@ -17,7 +17,7 @@ from ...runtime.slices import with_pauses
 from ..methods import QUERIES
 from . import models
 from .call import RestCall, Route
-from .criteria import criteria_of_body
+from .criteria import CriteriaJson, criteria_of_body
 from .parameters import Parameters
 from .values import decode_json
 
@@ -26,7 +26,7 @@ BODY_BYTES_MAX = 2 * FILTER_BYTES_MAX
 MeasureJson = dict[str, str | int | Annotated[float, Meta(multiple_of=1)] | dict[str, Any]]
 
 
-class AggregationJson(models.RequestModel, kw_only=True):
+class AggregationJson(CriteriaJson, kw_only=True):
     """Computes `measures` of the records under `prefix` that match `filter`, in total and by the fields of `group_by`.
 
     A measure is `{"$sum": FIELD}`, the same with `$avg`, `$min`, `$max` or `$count`, or `{"$count": {}}` for the
@@ -37,9 +37,6 @@ class AggregationJson(models.RequestModel, kw_only=True):
     measures: Annotated[dict[str, MeasureJson], Meta(max_length=MEASURES_MAX)] = field(default_factory=dict)
     group_by: Annotated[list[str], Meta(max_length=GROUP_FIELDS_MAX)] = field(default_factory=list)
     filter: Annotated[Raw, Meta(extra_json_schema={"type": "object"})] = field(default_factory=lambda: Raw(b"{}"))
-    prefix: models.Bytes = ""
-    hash_tag: models.Bytes | None = None
-    allow_scan: bool = False
     skip_invalid: bool = False
     subtotals: bool = False
 

@@ -1,8 +1,8 @@
 """The criteria by which routes select records, in a body or as parameters."""
 
-from typing import Annotated, Protocol
+from typing import TYPE_CHECKING, Annotated
 
-from msgspec import Meta, Raw
+from msgspec import Meta, defstruct
 
 from ....api._internal.documents.json_forms import parse_bytes
 from ....api._internal.filters.parsing import invalid_filter
@@ -12,6 +12,7 @@ from . import models
 from .parameters import Stale
 from .problems import malformed
 from .queries import PageParameters
+from .records import ChangesJson, JsonObject
 from .values import raw_bytes
 
 
@@ -25,17 +26,23 @@ class CriteriaParameters(PageParameters, kw_only=True):
     stale: Stale = False
 
 
-class CriteriaBody(Protocol):
-    """A struct can have the fields of only one base, so each body lists these itself."""
+class CriteriaJson(models.RequestModel, kw_only=True):
+    """The base of the bodies that select records."""
 
-    @property
-    def filter(self) -> Raw: ...
-    @property
-    def prefix(self) -> models.Bytes: ...
-    @property
-    def hash_tag(self) -> models.Bytes | None: ...
-    @property
-    def allow_scan(self) -> bool: ...
+    filter: JsonObject
+    prefix: models.Bytes = ""
+    hash_tag: models.Bytes | None = None
+    allow_scan: bool = False
+
+
+if TYPE_CHECKING:
+
+    class ChangesWithCriteria(ChangesJson, CriteriaJson): ...
+
+else:  # a struct can inherit fields from only one base
+    ChangesWithCriteria = defstruct(
+        "ChangesWithCriteria", models.field_definitions(CriteriaJson), bases=(ChangesJson,), kw_only=True
+    )
 
 
 def criteria_of_parameters(given: CriteriaParameters) -> Criteria:
@@ -44,7 +51,7 @@ def criteria_of_parameters(given: CriteriaParameters) -> Criteria:
     return _criteria(raw_bytes(given.filter), raw_bytes(given.prefix), tag, allow_scan=given.allow_scan)
 
 
-def criteria_of_body(body: CriteriaBody) -> Criteria:
+def criteria_of_body(body: CriteriaJson) -> Criteria:
     """Raises InvalidRequest."""
     tag = None if body.hash_tag is None else parse_bytes(body.hash_tag)
     return _criteria(bytes(body.filter), parse_bytes(body.prefix), tag, allow_scan=body.allow_scan)

@@ -10,18 +10,14 @@ from ..methods import QUERIES
 from . import models
 from .batches import json_body
 from .call import RestCall, Route
-from .criteria import criteria_of_body
+from .criteria import ChangesWithCriteria, criteria_of_body
 from .parameters import ANCHOR
-from .records import ChangesJson, JsonObject, TransactionParameters, edits_of
+from .records import TransactionParameters, edits_of
 
 
-class PatchFirstJson(ChangesJson, kw_only=True):
+class PatchFirstJson(ChangesWithCriteria, kw_only=True):
     """The records under `prefix` that match `filter`, their order, and the changes of the first."""
 
-    filter: JsonObject
-    prefix: models.Bytes = ""
-    hash_tag: models.Bytes | None = None
-    allow_scan: bool = False
     order_by: list[str] = field(default_factory=list)
 
 

@@ -11,18 +11,14 @@ from ..methods import QUERIES
 from . import models
 from .batches import json_body
 from .call import RestCall, Route
-from .criteria import criteria_of_body
+from .criteria import ChangesWithCriteria, criteria_of_body
 from .parameters import Parameters
-from .records import ChangesJson, JsonObject, edits_of
+from .records import edits_of
 
 
-class PatchMatchesJson(ChangesJson, kw_only=True):
+class PatchMatchesJson(ChangesWithCriteria, kw_only=True):
     """The records under `prefix` that match `filter`, and their changes. `ttl_s` needs `"keep_ttl": false`."""
 
-    filter: JsonObject
-    prefix: models.Bytes = ""
-    hash_tag: models.Bytes | None = None
-    allow_scan: bool = False
     dry_run: bool = False
     page_token: str | None = None
 

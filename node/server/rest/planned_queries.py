@@ -15,7 +15,7 @@ from ..methods import QUERIES
 from . import models
 from .batches import json_body
 from .call import RestCall, Route
-from .criteria import CriteriaParameters, criteria_of_body, criteria_of_parameters
+from .criteria import CriteriaJson, CriteriaParameters, criteria_of_body, criteria_of_parameters
 from .parameters import Parameters
 from .problems import malformed
 from .queries import CountJson, ExplanationJson, Limit, count_pages, explanation_json
@@ -67,13 +67,9 @@ class QueryPageJson(models.ReadModel, kw_only=True):
     read_token: str | UnsetType = UNSET
 
 
-class DeleteByCriteriaJson(models.RequestModel, kw_only=True):
+class DeleteByCriteriaJson(CriteriaJson, kw_only=True):
     """The records under `prefix` that match `filter`."""
 
-    filter: JsonObject
-    prefix: models.Bytes = ""
-    hash_tag: models.Bytes | None = None
-    allow_scan: bool = False
     page_token: str | None = None
 
 
