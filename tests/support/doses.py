@@ -11,10 +11,14 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.hookimpl(trylast=True)  # after markers have chosen their tests
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    every, seen = config.getoption("--every"), Counter()
+    every, seen, totals = config.getoption("--every"), Counter(), Counter(item.path for item in items)
     chosen, others = [], []
     for item in items:
-        (others if seen[item.path] % every else chosen).append(item)
+        if item.get_closest_marker("in_order"):  # as many of them, but without gaps
+            is_chosen = seen[item.path] * every < totals[item.path]
+        else:
+            is_chosen = seen[item.path] % every == 0
+        (chosen if is_chosen else others).append(item)
         seen[item.path] += 1
     config.hook.pytest_deselected(items=others)
     items[:] = chosen

@@ -11,6 +11,8 @@ from external.kubernetes.places import LOGS, REPOSITORY
 from ringhold import Client, Reason, RingholdError
 from ringhold.api.backup.contents import CHUNK_SUFFIX
 
+pytestmark = pytest.mark.in_order
+
 UPGRADE = "helm upgrade ringhold manifests/chart --reset-then-reuse-values"
 BACKUPS = "s3://backups/shop"
 TO_THE_VOLUME = "backup.enabled=true,backup.s3.url=,backup.keySecret=backup-key,backup.incremental=false"

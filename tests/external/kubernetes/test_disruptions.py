@@ -13,6 +13,8 @@ from support.releases import FORMAT_2
 
 from ringhold.ring.topology import FEATURE_LEVEL
 
+pytestmark = pytest.mark.in_order
+
 SLOW_SNAPSHOTS = "RINGHOLD_SNAPSHOT_BYTES_PER_S_MAX=100000"
 BALLAST_BYTES = 2_000_000
 """With slow snapshots, a new replica takes as long to fill as one of some GiB does by default."""

@@ -10,6 +10,8 @@ from external.kubernetes.places import LOGS
 
 from ringhold.api.backup.continuous.moments import time_text
 
+pytestmark = pytest.mark.in_order
+
 INSTALL = 'helm install ringhold manifests/chart --values - <<<"$VALUES"'
 UPGRADE = "helm upgrade ringhold manifests/chart --reuse-values"
 FOLLOWER = "-l ringhold/task=follow"

@@ -1,4 +1,4 @@
-"""One cluster from the Helm chart, which begins as version 0.2.0, under the runbooks that change it while it serves."""
+"""One cluster from the Helm chart, which begins as version 0.3.0, under the runbooks that change it while it serves."""
 
 import json
 
@@ -6,25 +6,30 @@ import pytest
 from external.kubernetes.images import build_image, check_out
 from external.kubernetes.manual import RUNBOOKS, commands, upgrade_runbook
 from external.kubernetes.places import REPOSITORY
-from support.releases import FORMAT_3
+from support.releases import FORMAT_3, FORMAT_4
 
 from ringhold.node.datadir.folder import IDENTITY_FILE, parse_identity
 from ringhold.ring.topology import FEATURE_LEVEL
 
+pytestmark = pytest.mark.in_order
+
 CURL_UNTRUSTED = "60"
 
 
-@pytest.fixture(scope="module")
-def store(new_namespace):
-    store = new_namespace("maintenance")
-    release = check_out(FORMAT_3.commit)
-    build_image(release)
-    store.use_manifests_of(release)
+def install(store, release):
+    checkout = check_out(release.commit)
+    build_image(checkout)
+    store.use_manifests_of(checkout)
     store.shell("helm install ringhold manifests/chart --set minReadySeconds=0")  # spares some minutes
     store.log_in()
     store.wait_for_nodes(3)
     store.use_manifests_of(REPOSITORY)
     return store
+
+
+@pytest.fixture(scope="module")
+def store(new_namespace):
+    return install(new_namespace("maintenance"), FORMAT_4)
 
 
 def volume_gib(store):
@@ -38,13 +43,17 @@ def engines(store):
     return [identity.engine for identity in identities]
 
 
-def test_upgrade_from_the_last_release(store, image):
-    """The runbook takes the chart and the image of 0.2.0 to ours. The CA and the tokens stay valid."""
-    assert store.versions_and_level() == ({"0.2.0"}, 2)
+def check_upgrade(store, image):
+    """The runbook takes the chart and the image to ours. The CA and the tokens stay valid."""
     with store.writing():
         store.shell(upgrade_runbook("Helm"))
         store.wait_for_nodes(3)
     assert store.versions_and_level() == ({image.partition(":")[2]}, FEATURE_LEVEL)
+
+
+def test_upgrade_from_the_last_release(store, image):
+    assert store.versions_and_level() == ({"0.3.0"}, 3)
+    check_upgrade(store, image)
 
 
 def test_larger_volumes(store):
@@ -93,3 +102,9 @@ def test_the_same_engine_again(store):
     store.shell(commands(RUNBOOKS, "Change the engine"), ENGINE="sqlite")
     assert store.uids() == before
     assert store.shell("kubectl get pvc -o jsonpath='{..deletionTimestamp}'") == ""
+
+
+def test_upgrade_that_skips_a_release(new_namespace, image):
+    store = install(new_namespace("skipping"), FORMAT_3)
+    assert store.versions_and_level() == ({"0.2.0"}, 2)
+    check_upgrade(store, image)

@@ -4,6 +4,8 @@ import time
 
 import pytest
 
+pytestmark = pytest.mark.in_order
+
 API_AWAY_S = 120
 LEAVING = ("ringhold-3", "ringhold-4")
 

@@ -2,6 +2,8 @@
 
 import pytest
 
+pytestmark = pytest.mark.in_order
+
 SEEDS = ("ringhold-0", "ringhold-1", "ringhold-2")
 
 

@@ -54,6 +54,14 @@ def test_a_dose_has_each_file_and_respects_markers(pytester) -> None:
     assert [each.nodeid.partition("::")[2] for each in ran.listoutcomes()[0]] == ["test_n[1]", "test_n[3]", "test_one"]
 
 
+def test_a_dose_of_tests_in_order_has_no_gaps(pytester) -> None:
+    pytester.makeini("[pytest]\nmarkers = in_order")
+    marks = "@pytest.mark.in_order\n@pytest.mark.parametrize('n', range(5))"
+    pytester.makepyfile(f"import pytest\n{marks}\ndef test_n(n): pass\n")
+    ran = pytester.inline_run("--every=2", "--disable-plugin-autoload", plugins=[doses])
+    assert [each.nodeid.partition("::")[2] for each in ran.listoutcomes()[0]] == [f"test_n[{n}]" for n in range(3)]
+
+
 def test_external_tests_are_in_a_stage() -> None:
     """Only the tests of a release's files are not, because `make release` builds these after all stages."""
     makefile = (ROOT / "Makefile").read_text().replace("\\\n", " ")
