@@ -15,9 +15,12 @@ from pydantic import BaseModel, Field, field_validator
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import Conflict, Index, InvalidRequest, ModelMismatch
+from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupCatalog
 from ringhold.api.proto.ringhold.v1.queries_pb2 import Criteria, QueryRequest
 from ringhold.node.gateway.leader import sorting
 from ringhold.node.gateway.queries import query_pages
+from ringhold.node.gateway.queries.planner import Planner
+from ringhold.node.gateway.queries.plans import KnownCatalog
 
 VALUES = (None, "", "a", "a\x00", "ab", False, True, -1, 0, 2.5, 10, [], [1, 7], ["a", None], [[3], 11])
 SMALL_PAGES = {"page_examined_max": 2, "page_bytes_max": 300, "page_items_max": 200}
@@ -101,6 +104,28 @@ async def test_a_field_is_read_as_an_index_reads_it():
         await client.create_index("by_p", prefix="r/", fields=["g", "p:number"])
         assert await keys_of(query()) == await keys_of(query({"g": 1})) == [b"r/2", b"r/1", b"r/3"]
         assert await keys_of(query(page_token=begun.next_page_token)) == [b"r/3", b"r/2"]
+
+
+@virtual_time
+async def test_a_gateway_learns_the_index_by_which_a_token_sorts(monkeypatch):
+    """The token is refused only if that index is gone."""
+    async with client_of() as client:
+        await store(client, {"r/1": {"g": 1, "p": "10"}, "r/2": {"g": 1, "p": "9"}, "r/3": {"g": 1, "p": "11"}})
+        await client.create_index("by_p", prefix="r/", fields=["g", "p:number"])
+        query = partial(client.query, prefix="r/", order_by="p")
+        begun = query(limit=1)
+        assert await keys_of(begun) == [b"r/2"]
+        run_criteria = Planner.run_criteria
+
+        def without_catalog(planner, *arguments, **options):
+            planner._catalog = KnownCatalog(GroupCatalog())
+            return run_criteria(planner, *arguments, **options)
+
+        monkeypatch.setattr(Planner, "run_criteria", without_catalog)
+        assert await keys_of(query(page_token=begun.next_page_token)) == [b"r/1", b"r/3"]
+        await client.drop_index("by_p")
+        with pytest.raises(InvalidRequest, match="dropped or changed"):
+            await keys_of(query(page_token=begun.next_page_token))
 
 
 @pytest.mark.parametrize("nodes", [1, 3])

@@ -200,7 +200,11 @@ class CriteriaPlanning:
         if isinstance(source, RingholdError) and not wanted.order.inverted:
             self._chosen = without_source(refusal, source)
         covering = list(filter(wanted._replace(choice=None).may_use, catalog.by_prefix.on_key(criteria.prefix)))
-        return unordered, planned_sort(wanted.order, options, covering, self._limits, refusal)
+        sort = planned_sort(wanted.order, options, covering, self._limits, refusal)
+        if isinstance(sort, RingholdError):  # `probe_for` asks whether the token's gateway knew more than this one
+            self._chosen = sort
+            return unordered, None
+        return unordered, sort
 
     def probe_for(self, error: RingholdError) -> Probe | None:
         if error is not self._chosen or self._is_catalog_current:

@@ -47,8 +47,11 @@ def is_for_lack_of_index(chosen: object) -> bool:
 
 def planned_sort(
     order: Order, options: SortOptions, indexes: Sequence[KnownIndex], limits: Limits, refusal: object
-) -> PlannedSort:
-    """`indexes` are those that cover the records. Raises InvalidRequest."""
+) -> PlannedSort | RingholdError:
+    """`indexes` are those that cover the records. Returns the error that a newer catalog might not give.
+
+    Raises InvalidRequest.
+    """
     if options.read_by and len(options.read_by) != len(order.fields):
         raise invalid_token("the page token is of another order")
     read_by = []
@@ -60,7 +63,7 @@ def planned_sort(
         else:
             chosen = min(known) if len(set(known.values())) == 1 else AS_WRITTEN
         if chosen != AS_WRITTEN and chosen not in known:
-            raise invalid_token("an index of the page token has been dropped or changed: begin the query again")
+            return invalid_token("an index of the page token has been dropped or changed: begin the query again")
         read_by.append(chosen)
         field = options.fields[place] if options.fields else known.get(chosen, written)
         fields.setdefault(field, place in order.inverted)

@@ -699,7 +699,10 @@ class DocumentClient(WorkloadClient):
         while (request := pages.next_request()) is not None:
             matches = await self._outcome(b"query", self._core.query(request, self._settings.timeout_s, pages.accept))
             if isinstance(matches, RingholdError):
-                if pages.explanation and pages.explanation.index:
+                if pages.explanation and pages.explanation.sorted_by and matches.reason == "BAD_PAGE_TOKEN":
+                    # Any index may have said how the sort reads a field, also beside a scan.
+                    self._check_query_failure(IndexQuery(tuple(map(Selection, NAMES))), matches, began)
+                elif pages.explanation and pages.explanation.index:
                     used = IndexQuery(tuple(map(Selection, pages.explanation.indexes)))
                     self._check_query_failure(used, matches, began)
                 elif not (query.order_by and matches.reason in ("INDEX_NEEDED", "INDEX_NOT_READY")):
