@@ -15,9 +15,12 @@ from .queries import PageParameters
 from .records import ChangesJson, JsonObject
 from .values import raw_bytes
 
+FilterText = Annotated[str, Meta(description='Select the records that match JSON such as {"city":"Paris"}.')]
+
 
 class CriteriaParameters(PageParameters, kw_only=True):
-    filter: Annotated[str, Meta(description='Select the records that match JSON such as {"city":"Paris"}.')] = "{}"
+    """All but the filter, which stands in the URL of a GET and in the body of a POST."""
+
     prefix: Annotated[str, Meta(description="Select only the keys that begin with this.")] = ""
     hash_tag: (
         Annotated[str, Meta(min_length=1, description="Select only keys with this hash tag, in one partition.")] | None
@@ -45,10 +48,10 @@ else:  # a struct can inherit fields from only one base
     )
 
 
-def criteria_of_parameters(given: CriteriaParameters) -> Criteria:
+def criteria_of_parameters(given: CriteriaParameters, wanted: bytes) -> Criteria:
     """Raises InvalidRequest."""
     tag = None if given.hash_tag is None else raw_bytes(given.hash_tag)
-    return _criteria(raw_bytes(given.filter), raw_bytes(given.prefix), tag, allow_scan=given.allow_scan)
+    return _criteria(wanted, raw_bytes(given.prefix), tag, allow_scan=given.allow_scan)
 
 
 def criteria_of_body(body: CriteriaJson) -> Criteria:

@@ -1,9 +1,8 @@
 """The routes that select records by a filter, for which the cluster chooses the index."""
 
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, UnsetType
-from msgspec.structs import replace
 
 from ....api._internal.documents.json_forms import parse_token, token_text
 from ....api._internal.indexes.index_definitions import FIELDS_MAX
@@ -15,14 +14,12 @@ from ..methods import QUERIES
 from . import models
 from .batches import json_body
 from .call import RestCall, Route
-from .criteria import CriteriaJson, CriteriaParameters, criteria_of_body, criteria_of_parameters
+from .criteria import CriteriaJson, CriteriaParameters, FilterText, criteria_of_body, criteria_of_parameters
 from .parameters import Parameters
 from .problems import malformed
 from .queries import CountJson, ExplanationJson, Limit, count_pages, explanation_json
 from .records import JsonObject
 from .values import consistency_of, raw_bytes
-
-Given = TypeVar("Given", bound=CriteriaParameters)
 
 
 class PlannedParameters(CriteriaParameters, kw_only=True):
@@ -41,6 +38,14 @@ class PlannedParameters(CriteriaParameters, kw_only=True):
     read_token: Annotated[
         bool, Meta(description="Include the token for a transaction. The query has one shard and one page then.")
     ] = False
+
+
+class QueryWithFilter(PlannedParameters, kw_only=True):
+    filter: FilterText = "{}"
+
+
+class CountWithFilter(CriteriaParameters, kw_only=True):
+    filter: FilterText = "{}"
 
 
 class PlanJson(ExplanationJson, kw_only=True):
@@ -93,18 +98,14 @@ def utf8(parameter: str, name: str) -> str:
         raise malformed(f"{name} is not UTF-8") from error
 
 
-def request_of(given: CriteriaParameters) -> queries_pb2.QueryRequest:
-    criteria = criteria_of_parameters(given)
+def request_of(given: CriteriaParameters, wanted: bytes) -> queries_pb2.QueryRequest:
+    criteria = criteria_of_parameters(given, wanted)
     token = parse_token(given.page_token, Reason.BAD_PAGE_TOKEN)
     return queries_pb2.QueryRequest(criteria=criteria, consistency=consistency_of(stale=given.stale), page_token=token)
 
 
-async def query(call: RestCall, given: PlannedParameters) -> QueryPageJson:
-    """Read a page of the records that match a filter.
-
-    The cluster chooses the index.
-    """
-    request = request_of(given)
+async def read_page(call: RestCall, given: PlannedParameters, wanted: bytes) -> QueryPageJson:
+    request = request_of(given, wanted)
     request.limit = given.limit
     request.offset = given.offset
     request.explain = given.explain
@@ -135,28 +136,35 @@ def plan_json(page: queries_pb2.QueryResponse) -> PlanJson:
     )
 
 
-async def count_records(call: RestCall, given: CriteriaParameters) -> CountJson:
-    """Count the records that match a filter."""
-    request = request_of(given)
+async def count_matches(call: RestCall, given: CriteriaParameters, wanted: bytes) -> CountJson:
+    request = request_of(given, wanted)
     request.count_only = True
     return await count_pages(call, request)
 
 
-async def with_posted_filter(call: RestCall, given: Given) -> Given:
-    if given.filter != "{}":
-        raise malformed("the filter stands in the body, so the URL must have none")
-    body = await json_body(call, LongFilterJson)
-    return replace(given, filter=bytes(body.filter).decode(errors="surrogateescape"))
+async def query(call: RestCall, given: QueryWithFilter) -> QueryPageJson:
+    """Read a page of the records that match a filter.
+
+    The cluster chooses the index.
+    """
+    return await read_page(call, given, raw_bytes(given.filter))
+
+
+async def count_records(call: RestCall, given: CountWithFilter) -> CountJson:
+    """Count the records that match a filter."""
+    return await count_matches(call, given, raw_bytes(given.filter))
 
 
 async def query_by_body(call: RestCall, given: PlannedParameters) -> QueryPageJson:
     """Read a page of the records that match a long filter."""
-    return await query(call, await with_posted_filter(call, given))
+    body = await json_body(call, LongFilterJson)
+    return await read_page(call, given, bytes(body.filter))
 
 
 async def count_by_body(call: RestCall, given: CriteriaParameters) -> CountJson:
     """Count the records that match a long filter."""
-    return await count_records(call, await with_posted_filter(call, given))
+    body = await json_body(call, LongFilterJson)
+    return await count_matches(call, given, bytes(body.filter))
 
 
 async def delete_by_criteria(call: RestCall, _given: Parameters) -> DeletedPageJson:
