@@ -12,7 +12,7 @@ import yaml
 from support.kustomize import MANIFESTS, ROOT, Resource, render
 from support.node_certificates import files_of
 from support.pods import expand, of_kind, pod_of
-from support.releases import FORMAT_3
+from support.releases import FORMAT_3, FORMAT_4
 from support.serve_settings import node_config
 
 from ringhold.api._internal.wire.addresses import parse_address
@@ -230,14 +230,15 @@ def test_following_needs_the_schedule() -> None:
 
 
 @pytest.mark.parametrize("values", ["backup.enabled=true", f"backup.enabled=true,{FOLLOW}"])
-def test_the_values_of_the_last_release_suffice(tmp_path: Path, values: str) -> None:
+@pytest.mark.parametrize(("release", "lacked"), [(FORMAT_3, ["backup.verifySchedule="]), (FORMAT_4, [])])
+def test_the_values_of_earlier_releases_suffice(tmp_path, values, release, lacked) -> None:
     """`helm upgrade --reuse-values` renders the templates with the defaults of the installed chart."""
     copy = shutil.copytree(CHART, tmp_path / "chart")
-    released = subprocess.check_output(["git", "-C", ROOT, "show", f"{FORMAT_3.commit}:manifests/chart/values.yaml"])
+    released = subprocess.check_output(["git", "-C", ROOT, "show", f"{release.commit}:manifests/chart/values.yaml"])
     (copy / "values.yaml").write_bytes(released)
     rendered = subprocess.check_output(["helm", "template", "ringhold", copy, f"--set={values}"])
     resources = [each for each in yaml.safe_load_all(rendered) if each]
-    assert pods(resources) == pods(chart(values, "backup.verifySchedule="))
+    assert pods(resources) == pods(chart(values, "terminationGracePeriodSeconds=3600", *lacked))
 
 
 def test_the_rules_are_those_of_the_manual() -> None:
