@@ -29,7 +29,7 @@ OUTAGE_S = 20.0
 AWAY_S = 25.0
 """How long a node is down in the rolling restart. Six restarts take longer than RingholdUnderReplicated waits."""
 ALERT_S_MAX = 420.0
-JOB_BY_PANEL = {"Lag of the continuous backup": "paused_follower", "Lag of the standby": "paused_standby"}
+JOB_BY_PANEL = {"Lag of the continuous backup": "paused_archiver", "Lag of the standby": "paused_standby"}
 """The panels that are empty for other clusters."""
 
 
@@ -58,17 +58,19 @@ class Scenario:
     def work_until(self, *alerts: str) -> None:
         self.work(ALERT_S_MAX, until=lambda: set(alerts) <= self.fired)
 
-    def has_recovered(self) -> bool:
-        self.work(ALERT_S_MAX, until=lambda: not self.is_firing)
-        return not self.is_firing
+    def work_until_recovered(self) -> None:
+        self.work(ALERT_S_MAX, until=lambda: not self.firing)
+        firing = self.firing
+        assert not firing, f"still firing: {sorted(firing)}"
 
     @property
     def fired(self) -> set[str]:
         return self.prometheus.alerts(self.job)
 
     @property
-    def is_firing(self) -> bool:
-        return bool(self.prometheus.values(f'ALERTS{{job="{self.job}", alertstate="firing"}}'))
+    def firing(self) -> set[str]:
+        found = self.prometheus.get("query", query=f'ALERTS{{job="{self.job}", alertstate="firing"}}')
+        return {each["metric"]["alertname"] for each in found["result"]}
 
 
 def outage(scenario: Scenario) -> None:
@@ -82,7 +84,7 @@ def outage(scenario: Scenario) -> None:
         for node in others:
             node.start()
         scenario.work_until("RingholdPartitionsUnavailable", "RingholdRequestsFailing")
-        assert scenario.has_recovered()
+        scenario.work_until_recovered()
 
 
 def lost_replica(scenario: Scenario) -> None:
@@ -92,7 +94,7 @@ def lost_replica(scenario: Scenario) -> None:
     shutil.rmtree(node.data_dir / "engine")
     scenario.work_until("RingholdUnderReplicated", "RingholdNodeDown")
     node.start()
-    assert scenario.has_recovered()
+    scenario.work_until_recovered()
 
 
 def full_disk(scenario: Scenario) -> None:
@@ -105,11 +107,14 @@ def full_disk(scenario: Scenario) -> None:
     node.arguments = arguments
     node.terminate()
     node.start()
-    assert scenario.has_recovered()
+    scenario.work_until_recovered()
 
 
 def stalled_copy(scenario: Scenario) -> None:
-    """A node rebuilds a large replica: slowly, then at a rate that is as good as none, and at last without a limit."""
+    """A node rebuilds a large replica: at a rate that is as good as none, then slowly enough for Prometheus to see it.
+
+    A third restart would fire RingholdNodeRestarting, which lasts for a quarter of an hour.
+    """
     node = scenario.nodes[-1]
     for number in range(200):
         scenario.client.set(f"{{large}}:{number}", bytes(100_000))
@@ -120,15 +125,16 @@ def stalled_copy(scenario: Scenario) -> None:
 
     node.kill()
     shutil.rmtree(node.data_dir / "engine")
-    start_with(300_000)
-    moving = f'ringhold_copy_remaining_seconds{{job="{scenario.job}"}}'
-    scenario.work(ALERT_S_MAX, until=lambda: scenario.prometheus.values(moving))
-    node.terminate()
     start_with(100)
     scenario.work_until("RingholdCopyStalled", "RingholdUnderReplicated")
     node.terminate()
-    start_with(0)
-    assert scenario.has_recovered()
+    start_with(300_000)
+    moving = f'ringhold_copy_remaining_seconds{{job="{scenario.job}"}}'
+    scenario.work(ALERT_S_MAX, until=lambda: scenario.prometheus.values(moving))
+    copying = f'ringhold_copy_remaining_bytes{{job="{scenario.job}"}}'
+    scenario.work(ALERT_S_MAX, until=lambda: not scenario.prometheus.values(copying))
+    assert scenario.prometheus.values(copying) == []
+    scenario.work_until_recovered()
 
 
 def rolling_restart(scenario: Scenario) -> None:
@@ -142,8 +148,8 @@ def rolling_restart(scenario: Scenario) -> None:
     scenario.work(OUTAGE_S)
 
 
-def paused_follower(scenario: Scenario) -> None:
-    """The follower ends after its first point, and is started again when the alert has fired."""
+def paused_archiver(scenario: Scenario) -> None:
+    """The archiver ends after its first point, and is started again when the alert has fired."""
 
     def follow_briefly() -> None:
         stop = Event()
@@ -153,11 +159,11 @@ def paused_follower(scenario: Scenario) -> None:
     follow_briefly()
     scenario.work_until("RingholdContinuousBackupLagging")
     follow_briefly()
-    assert scenario.has_recovered()
+    scenario.work_until_recovered()
 
 
 def paused_standby(scenario: Scenario) -> None:
-    """It gets the first point of `paused_follower`, and the second only when its own alert has fired."""
+    """It gets the first point of `paused_archiver`, and the second only when its own alert has fired."""
     stop = Event()
     stop.set()
 
@@ -171,7 +177,7 @@ def paused_standby(scenario: Scenario) -> None:
     apply_points(1)
     scenario.work_until("RingholdStandbyLagging")
     apply_points(2)
-    assert scenario.has_recovered()
+    scenario.work_until_recovered()
 
 
 def run(course, scenario: Scenario) -> Scenario:
@@ -189,7 +195,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
     folder: Path = tmp_path_factory.mktemp("monitoring")
     courses = {course.__name__: course for course in (outage, lost_replica, full_disk, stalled_copy, rolling_restart)}
     clusters = {job: node_processes(folder / job, 3, ["--partitions", "8"]) for job in courses}
-    for course in (paused_follower, paused_standby):
+    for course in (paused_archiver, paused_standby):
         job = course.__name__
         courses[job] = course
         clusters[job] = node_processes(folder / job, 1, ["--partitions", "2", "--replication-factor", "1"])
@@ -215,7 +221,7 @@ def scenarios(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Fu
         ("full_disk", {"RingholdDiskFull"}),
         ("lost_replica", {"RingholdUnderReplicated", "RingholdNodeDown"}),
         ("stalled_copy", {"RingholdCopyStalled", "RingholdUnderReplicated"}),
-        ("paused_follower", {"RingholdContinuousBackupLagging"}),
+        ("paused_archiver", {"RingholdContinuousBackupLagging"}),
         ("paused_standby", {"RingholdStandbyLagging"}),
     ],
 )
