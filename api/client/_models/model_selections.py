@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from datetime import date
 from functools import partial
 from itertools import starmap
-from typing import Any, NamedTuple
+from typing import Any
 
-from ..._internal.filters.parsing import COMPILED, ConditionParser, parse_filter
+from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.indexes.index_definitions import FIELDS_MAX
 from ..._internal.indexes.index_fields import IndexField
 from ..._internal.values.paths import names_of
@@ -37,6 +37,7 @@ from .model_conditions import (
 )
 from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
+from .model_indexed_parts import IndexedParts, IndexedPaths, conditions, narrowed_paths, operators_of
 from .model_indexes import CASELESS
 from .model_loading import load_model, warn_if_outdated, written_json
 from .model_operands import (
@@ -58,9 +59,6 @@ LOAD_ERRORS = (ModelMismatch, LookupError, TypeError, AttributeError)
 
 _COMMAND = re.compile(r"\. To create an index: .*", re.DOTALL)
 
-NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", "$regex", COMPILED, *ORDERS})
-"""The operators that an index can serve."""
-
 
 @dataclass(frozen=True, slots=True)
 class Part:
@@ -75,6 +73,8 @@ class Part:
     doubts: list[Written] | None
     as_shown: Test | None = None
     """The other reading, where `test` takes an unclear operand for a stored form."""
+    indexed: Written | None = None
+    """Of a single condition: what `sent` has without any widening."""
 
 
 def joined(doubts: Sequence[list[Written] | None]) -> list[Written] | None:
@@ -86,7 +86,7 @@ def joined(doubts: Sequence[list[Written] | None]) -> list[Written] | None:
 class ModelFilter:
     """A filter on the objects of a `model`. The nodes get `sent`, and unless it `is_plain` the client tests the rest.
 
-    A condition for which `is_indexed` holds is sent as the model writes its field, so that the index serves.
+    The `indexed_part` of a condition is sent as the model writes its field, so that the index serves.
     `sent` leaves room for the stored condition `further` within the limits of a filter.
     """
 
@@ -95,13 +95,13 @@ class ModelFilter:
         *,
         model: type,
         given: Filter | None,
-        is_indexed: Callable[[str, Any], bool] = lambda *_: False,
+        indexed_part: Callable[[str, Any], Written] = lambda *_: {},
         further: Written | None = None,
     ) -> None:
         self._model = model
         self._given = given
         self._further = further or {}
-        self._is_indexed = is_indexed
+        self._indexed_part = indexed_part
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
         self.unclear: list[ModelMismatch] = []
@@ -165,7 +165,8 @@ class ModelFilter:
         elif operands and all(starmap(is_form_unknown, operands)):
             test = partial(_holds_with_warning, operands[0][0], test, _test_as_written(written, operands))
         doubts = joined(tests.doubts())
-        if doubts == [] or (self._is_indexed(name, condition) and not tests.has_python_pattern):
+        served = {} if tests.has_python_pattern else self._indexed_part(name, condition)
+        if doubts == [] or served:
             is_equality = not has_operators(condition) or condition.keys() <= {"$eq", "$in"}
             for field, meant in operands:
                 if is_form_unknown(field, meant):
@@ -173,8 +174,11 @@ class ModelFilter:
                 is_day = type(on_the_clock(field, meant)[1]) is date
                 if (is_day or not is_equality) and misjudged_times(field, meant):
                     warn_of_bound(field.label)
-            return Part(test, written, written, doubts, as_shown)
-        return Part(test, {} if doubts is None else {"$or": [written, *doubts]}, written, doubts, as_shown)
+        if doubts == [] or served == operators_of(condition):
+            return Part(test, written, written, doubts, as_shown, written)
+        indexed = Translation(self._model).of_filter({name: served}) if served else {}
+        widened = {} if doubts is None else {"$or": [written, *doubts]}
+        return Part(test, all_of([indexed, widened]), written, doubts, as_shown, indexed)
 
     def _of_indexed(self, given: Mapping[str, Any]) -> Written:
         """Only the conditions that need no widening."""
@@ -182,8 +186,8 @@ class ModelFilter:
         for name, condition in given.items():
             if name in ("$and", "$or"):
                 parts.append({name: list(map(self._of_indexed, condition))})
-            elif (part := self._of_condition(name, condition)).sent is part.as_written:
-                parts.append(part.sent)
+            elif indexed := self._of_condition(name, condition).indexed:
+                parts.append(indexed)
         return all_of(parts)
 
     @property
@@ -346,13 +350,6 @@ def warn_of_case(model: type, path: str, condition: Any) -> None:
         )
 
 
-class IndexedPaths(NamedTuple):
-    """The fields of an index and those of its filter, with the names of a model."""
-
-    fields: Sequence[str]
-    filtered: Sequence[str]
-
-
 def indexed_fields(model: type, index: DeclaredIndex) -> list[FieldDescriptor | None]:
     paths = [[step.member_names[0] for step in IndexField.parse(each).steps] for each in index.fields]
     return [descriptor_of_stored(model, each) for each in paths]
@@ -360,11 +357,13 @@ def indexed_fields(model: type, index: DeclaredIndex) -> list[FieldDescriptor | 
 
 def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex]) -> Iterator[IndexedPaths]:
     for declared in getattr(model, "__indexes__", ()):
-        names = [name for name, _ in _conditions(checked_filter(declared.filter))]
-        yield IndexedPaths([each.removesuffix(CASELESS) for each in declared.fields], names)
+        filtered = list(conditions(checked_filter(declared.filter)))
+        yield IndexedPaths([each.removesuffix(CASELESS) for each in declared.fields], filtered)
     for index in undeclared:
-        names = [name for name, _ in _conditions(json.loads(index.filter or "{}"))]
-        filtered = [found.path if (found := descriptor_of_stored(model, names_of(it))) else it for it in names]
+        filtered = [
+            (found.path if (found := descriptor_of_stored(model, names_of(name))) else name, condition)
+            for name, condition in conditions(json.loads(index.filter or "{}"))
+        ]
         yield IndexedPaths([each.path if each else "" for each in indexed_fields(model, index)], filtered)
 
 
@@ -387,25 +386,18 @@ class PlannedSelection:
         self._order_by = order_by
         self._model = model = keys.model
         self._given = written = checked_filter(given)
-        narrowed = set(_narrowed_paths(written)) if order_by else ()
+        narrowed = set(narrowed_paths(written)) if order_by else ()
         self.order = ModelOrder(model=model, order_by=order_by, narrowed=narrowed)
         self.prefix = keys.indexed_prefix
         if isinstance(keys, ShardedKeys):
             ObjectTests(model).of_filter(written)  # the shard key takes only checked values
             if isinstance(tag := keys.hash_tag(None, selected_values(written)), bytes):
                 self.prefix = keys.root + tagged(tag, b"")
-        narrowed = {*_narrowed_paths(written), *self.order.paths[:1]}
+        narrowed = {*narrowed_paths(written), *self.order.paths[:1]}
         covering = [each for each in undeclared if self.prefix.startswith(each.prefix)]
-        indexes = [each for each in _indexed_paths(model, covering) if each.fields[0] in narrowed]
-        self._indexed = {path for each in indexes for path in each.fields}
-        self._of_partial_indexes = {path for each in indexes for path in each.filtered}
-        self.filter = ModelFilter(model=model, given=written, is_indexed=self._is_indexed, further=self.order.condition)
-
-    def _is_indexed(self, name: str, condition: Any) -> bool:
-        if name in self._of_partial_indexes:
-            return True
-        is_negative = has_operators(condition) and condition.keys() <= {"$ne", "$nin", "$not"}
-        return not is_negative and not self._indexed.isdisjoint({name, *_narrowed_paths({name: condition})})
+        parts = IndexedParts([each for each in _indexed_paths(model, covering) if each.fields[0] in narrowed])
+        self._indexed = parts.paths
+        self.filter = ModelFilter(model=model, given=written, indexed_part=parts.of, further=self.order.condition)
 
     def served_by(self, undeclared: Sequence[DeclaredIndex]) -> "PlannedSelection":
         if not undeclared:
@@ -459,25 +451,6 @@ class PlannedSelection:
         name = "_".join(["by", *(re.sub(r"\W+", "_", each) for each in fields)])
         declared = f"Index({', '.join(map(json.dumps, (name, *fields)))})"
         return f"For a collection, add {declared} to {model.__name__}.__indexes__, and call ensure_indexes()."
-
-
-def _conditions(given: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
-    for name, condition in given.items():
-        if name in ("$and", "$or"):
-            for part in condition:
-                yield from _conditions(part)
-        else:
-            yield name, condition
-
-
-def _narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
-    """The fields whose conditions the first field of an index may serve."""
-    for name, condition in _conditions(given):
-        operators = condition if has_operators(condition) else {"$eq": condition}
-        if any(operators.get(each) is not None for each in NARROWING) and None not in operators.get("$in", ()):
-            yield name
-        for inner in (operators, *filter(has_operators, operators.get("$all", ()))):
-            yield from (f"{name}.{each}" for each in _narrowed_paths(inner.get("$elemMatch", {})))
 
 
 def selected_values(given: Mapping[str, Any]) -> Iterator[tuple[str, object]]:

@@ -1,0 +1,112 @@
+"""The part of a condition that an index may serve. Only by that part may a query miss a record (P21).
+
+`check` compares an object with its entries. These say nothing of the length, the order or the type of a list, and
+an empty list has none. So no check would list a record that a query has missed by such a condition.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from ..._internal.filters.parsing import COMPILED
+from ..._internal.filters.parsing import CONVERSIONS as EXTENDED_JSON
+from .model_conditions import ARRAYS, ORDERS, has_operators, tests_the_element
+from .model_descriptors import Written
+
+NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", "$regex", COMPILED, *ORDERS})
+"""The operators that an index can serve."""
+
+
+class IndexedPaths(NamedTuple):
+    """The fields of an index and the conditions of its filter, with the names of a model."""
+
+    fields: Sequence[str]
+    filtered: Sequence[tuple[str, Any]]
+
+
+class IndexedParts:
+    """For the `indexes` that may serve a query. `paths` are their fields."""
+
+    def __init__(self, indexes: Sequence[IndexedPaths]) -> None:
+        self.paths = {path for each in indexes for path in each.fields}
+        self._with_nulls = {path for each in indexes for path in each.fields[1:]}
+        filtered = [condition for each in indexes for condition in each.filtered]
+        self._filtered = {path for path, _ in filtered}
+        self._filtered_by_shape = {
+            path for path, condition in filtered if any(_tests_shape(*each) for each in operators_of(condition).items())
+        }
+
+    def of(self, path: str, condition: Any) -> Written:
+        """Operators that follow from the condition. They equal its own if an index may serve all of it."""
+        operators = operators_of(condition)
+        if path in self._filtered_by_shape:  # `check` lists what the filter of an index leaves out
+            return operators
+        parts = (self._of_operator(path, *each) for each in operators.items())
+        return {name: argument for part in parts for name, argument in part.items()}
+
+    def _of_operator(self, path: str, name: str, argument: Any) -> Written:
+        if path in self._filtered and not _tests_shape(name, argument):
+            return {name: argument}
+        if name == "$elemMatch":
+            of_elements = self.of if tests_the_element(argument) else self._of_members
+            return {name: inner} if (inner := of_elements(path, argument)) else {}
+        if name == "$all":
+            parts = [(each, self.of(path, each)) for each in argument]
+            kept = [part if has_operators(each) else each for each, part in parts if part]
+            return {name: kept} if kept else {}
+        if path not in self.paths or _tests_shape(name, argument):
+            return {}
+        if name == "$exists":
+            return {name: argument} if not argument and path in self._with_nulls else {}
+        if path not in self._with_nulls and any(each is None for each in _operands(name, argument)):
+            return {}
+        return {name: argument} if name in NARROWING or name == "$options" else {}
+
+    def _of_members(self, array: str, given: Mapping[str, Any]) -> Written:
+        """Of a filter on the objects in an array."""
+        kept: Written = {}
+        for name, condition in given.items():
+            if name in ("$and", "$or"):
+                parts = [part for each in condition if (part := self._of_members(array, each))]
+                if parts and (name == "$and" or len(parts) == len(condition)):
+                    kept[name] = parts
+            elif part := self.of(f"{array}.{name}", condition):
+                kept[name] = condition if part == operators_of(condition) else part
+        return kept
+
+
+def operators_of(condition: Any) -> Written:
+    return dict(condition) if has_operators(condition) else {"$eq": condition}
+
+
+def _operands(name: str, argument: Any) -> Any:
+    return argument if name in ("$in", "$nin", "$all") else [argument]
+
+
+def _tests_shape(name: str, argument: Any) -> bool:
+    """Whether an operator speaks of a whole list or object, or of a type."""
+    return name in ("$size", "$type") or (name != COMPILED and any(map(_is_composite, _operands(name, argument))))
+
+
+def _is_composite(operand: Any) -> bool:
+    if has_operators(operand):
+        return any(_tests_shape(*each) for each in operand.items())
+    return isinstance(operand, ARRAYS) or (isinstance(operand, Mapping) and operand.keys().isdisjoint(EXTENDED_JSON))
+
+
+def conditions(given: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    for name, condition in given.items():
+        if name in ("$and", "$or"):
+            for part in condition:
+                yield from conditions(part)
+        else:
+            yield name, condition
+
+
+def narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
+    """The fields whose conditions the first field of an index may serve."""
+    for name, condition in conditions(given):
+        operators = operators_of(condition)
+        if any(operators.get(each) is not None for each in NARROWING) and None not in operators.get("$in", ()):
+            yield name
+        for inner in (operators, *filter(has_operators, operators.get("$all", ()))):
+            yield from (f"{name}.{each}" for each in narrowed_paths(inner.get("$elemMatch", {})))
