@@ -13,8 +13,11 @@ import ringhold.api.client
 HEAVY = ["aiohttp", "typer", "pydantic", "uhashring", "sqlitedict", "structlog", "rich"]
 
 
-MODULES_MAX = 348
+MODULES_MAX = 223
 """It stands for the time of the import, which depends on the machine."""
+
+STANDARD_MODULES_MAX = {(3, 11): 125, (3, 12): 126, (3, 13): 126, (3, 14): 129}
+"""Those of the standard library, which each version of Python divides differently."""
 
 
 def loaded_by(program: str) -> set[str]:
@@ -30,7 +33,9 @@ def test_importing_the_client_loads_little() -> None:
     """It loads no modules that only nodes and the command line need."""
     modules = loaded_by("import ringhold; ringhold.Client")
     assert not {*HEAVY, "cryptography", "ringhold.node", "ringhold.api._internal.filters"} & modules
-    assert len(modules) <= MODULES_MAX
+    standard = {name for name in modules if name.partition(".")[0] in sys.stdlib_module_names}
+    assert len(modules - standard) <= MODULES_MAX
+    assert len(standard) <= STANDARD_MODULES_MAX.get(sys.version_info[:2], len(standard))
 
 
 def test_the_thread_that_opens_a_direct_connection_imports_nothing() -> None:
