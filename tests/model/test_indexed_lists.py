@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 from decimal import Decimal
+from functools import partial
 from typing import Annotated, ClassVar
 
 import pytest
@@ -84,3 +85,57 @@ async def test_an_index_serves_its_part_of_a_condition_and_the_object_decides_th
         orders = client.collection(Order, prefix="o/")
         await orders.ensure_indexes()
         assert [(await orders.query(wanted).explain()).index for wanted, _ in cases[1:]] == ["tags", "sizes"]
+
+
+def offers_with(*indexes):
+    @dataclass
+    class Offer:
+        __indexes__: ClassVar = indexes
+
+        group: str
+        n: int = field(default_factory=partial(int, 5))
+        m: int = field(default_factory=partial(int, 1))
+        prices: list[int] = field(default_factory=partial(list))
+
+    return Offer
+
+
+BIG = {"n": {"$gt": 10}}
+
+
+@pytest.mark.parametrize(
+    ("index", "condition", "keys"),
+    [
+        (Index("some", "group", filter=BIG), {"n": {"$lt": 8}}, "12"),
+        (Index("some", "group", filter=BIG), {"$or": [BIG, {"n": 5}]}, "123"),
+        (Index("some", "group", filter={"prices": {"$size": 2}}), {"prices": []}, "123"),
+        (Index("some", "group", filter={"n": 5, "m": 2}), {"n": 5}, "12"),
+        (Index("some", "group", filter={"$or": [{"n": 5}, {"group": "g"}]}), {"n": 5}, "12"),
+        (Index("some", "n", filter=BIG), {"n": 5}, "12"),
+    ],
+    ids=["range", "branch", "size", "half", "either", "field"],
+)
+@virtual_time
+async def test_a_partial_index_hides_no_record_that_it_rightly_has_or_lacks(index, condition, keys):
+    model = offers_with(Index("group", "group"), index)
+    await check_calls(model, {"1": "", "2": ', "n": 5', "3": ', "n": 11'}, [(condition, keys)])
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        {"n": {"$gt": 3, "$lt": 9}, "m": 1},
+        {"$and": [{"m": 1}, {"n": {"$gt": 3}}]},
+        {"m": 1, "$or": [{"n": {"$gt": 3}, "group": "g"}, {"n": {"$gt": 3}, "group": "h"}]},
+    ],
+)
+@virtual_time
+async def test_a_partial_index_serves_a_query_with_its_filter_and_check_lists_what_it_misses(condition):
+    model = offers_with(Index("some", "group", filter={"n": {"$gt": 3}, "m": 1}))
+    async with client_of() as client:
+        offers = client.collection(model, prefix="r/")
+        await offers.ensure_indexes()
+        await client.batch([Set("r/1", '{"group": "g"}'), Set("r/2", '{"group": "g", "n": 5, "m": 1}')])
+        found = offers.query(condition if "$or" in condition else {"group": "g", **condition})
+        assert [each.key async for each in found] == [b"2"]
+        assert [(each.key, each.index) for each in await offers.check()] == [(b"1", "some")]

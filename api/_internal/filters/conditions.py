@@ -95,6 +95,18 @@ def all_of(parts: list[Condition]) -> Condition:
     return flat[0] if len(flat) == 1 else And(tuple(flat))
 
 
+def follows_from(given: set[Condition], condition: Condition) -> bool:
+    """The rule by which a partial index with this condition serves a query that requires all those `given`.
+
+    One branch of an `$or` is enough. A model's filter has one for each field with a default.
+    """
+    if condition in given:
+        return True
+    if isinstance(condition, And):
+        return all(follows_from(given, part) for part in condition.parts)
+    return isinstance(condition, Or) and any(follows_from(given, part) for part in condition.parts)
+
+
 def paths_of(condition: Condition) -> set[Path]:
     """The paths that a condition reads, without those within the elements of an `ElementMatch`."""
     if isinstance(condition, And | Or):

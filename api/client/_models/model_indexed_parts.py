@@ -17,10 +17,10 @@ NARROWING = frozenset({"$eq", "$in", "$all", "$prefix", "$elemMatch", "$regex", 
 
 
 class IndexedPaths(NamedTuple):
-    """The fields of an index and the conditions of its filter, with the names of a model."""
+    """The fields of an index with the names of a model, and the stored texts that its filter may have."""
 
     fields: Sequence[str]
-    filtered: Sequence[tuple[str, Any]]
+    filters: Sequence[str]
 
 
 class IndexedParts:
@@ -29,23 +29,13 @@ class IndexedParts:
     def __init__(self, indexes: Sequence[IndexedPaths]) -> None:
         self.paths = {path for each in indexes for path in each.fields}
         self._with_nulls = {path for each in indexes for path in each.fields[1:]}
-        filtered = [condition for each in indexes for condition in each.filtered]
-        self._filtered = {path for path, _ in filtered}
-        self._filtered_by_shape = {
-            path for path, condition in filtered if any(_tests_shape(*each) for each in operators_of(condition).items())
-        }
 
     def of(self, path: str, condition: Any) -> Written:
         """Operators that follow from the condition. They equal its own if an index may serve all of it."""
-        operators = operators_of(condition)
-        if path in self._filtered_by_shape:  # `check` lists what the filter of an index leaves out
-            return operators
-        parts = (self._of_operator(path, *each) for each in operators.items())
+        parts = (self._of_operator(path, *each) for each in operators_of(condition).items())
         return {name: argument for part in parts for name, argument in part.items()}
 
     def _of_operator(self, path: str, name: str, argument: Any) -> Written:
-        if path in self._filtered and not _tests_shape(name, argument):
-            return {name: argument}
         if name == "$elemMatch":
             of_elements = self.of if tests_the_element(argument) else self._of_members
             return {name: inner} if (inner := of_elements(path, argument)) else {}
@@ -93,18 +83,18 @@ def _is_composite(operand: Any) -> bool:
     return isinstance(operand, ARRAYS) or (isinstance(operand, Mapping) and operand.keys().isdisjoint(EXTENDED_JSON))
 
 
-def conditions(given: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+def _conditions(given: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
     for name, condition in given.items():
         if name in ("$and", "$or"):
             for part in condition:
-                yield from conditions(part)
+                yield from _conditions(part)
         else:
             yield name, condition
 
 
 def narrowed_paths(given: Mapping[str, Any]) -> Iterator[str]:
     """The fields whose conditions the first field of an index may serve."""
-    for name, condition in conditions(given):
+    for name, condition in _conditions(given):
         operators = operators_of(condition)
         if any(operators.get(each) is not None for each in NARROWING) and None not in operators.get("$in", ()):
             yield name

@@ -7,7 +7,7 @@ import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date
 from functools import partial
 from itertools import starmap
@@ -16,7 +16,6 @@ from typing import Any
 from ..._internal.filters.parsing import ConditionParser, parse_filter
 from ..._internal.indexes.index_definitions import FIELDS_MAX
 from ..._internal.indexes.index_fields import IndexField
-from ..._internal.values.paths import names_of
 from ...errors import InvalidRequest, format_key
 from .._core.declared_indexes import DeclaredIndex
 from .._core.hints import warn_program
@@ -37,7 +36,7 @@ from .model_conditions import (
 )
 from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
-from .model_indexed_parts import IndexedParts, IndexedPaths, conditions, narrowed_paths, operators_of
+from .model_indexed_parts import IndexedParts, IndexedPaths, narrowed_paths, operators_of
 from .model_indexes import CASELESS
 from .model_loading import load_model, warn_if_outdated, written_json
 from .model_operands import (
@@ -50,6 +49,7 @@ from .model_operands import (
     warn_of_stored_form,
 )
 from .model_orders import ModelOrder
+from .model_partial_indexes import PartialFilters, possible_texts, stored_conditions, with_filters
 from .model_shards import CollectionKeys, ShardedKeys, tagged
 from .model_stored_forms import Form
 from .models import ModelMismatch
@@ -87,7 +87,8 @@ class ModelFilter:
     """A filter on the objects of a `model`. The nodes get `sent`, and unless it `is_plain` the client tests the rest.
 
     The `indexed_part` of a condition is sent as the model writes its field, so that the index serves.
-    `sent` leaves room for the stored condition `further` within the limits of a filter.
+    For the same reason `sent` has those of the `partial_filters` that follow from it.
+    It leaves room for the stored condition `further` within the limits of a filter.
     """
 
     def __init__(
@@ -96,6 +97,7 @@ class ModelFilter:
         model: type,
         given: Filter | None,
         indexed_part: Callable[[str, Any], Written] = lambda *_: {},
+        partial_filters: PartialFilters | None = None,
         further: Written | None = None,
     ) -> None:
         self._model = model
@@ -106,7 +108,8 @@ class ModelFilter:
         """Why the nodes get nothing for some conditions."""
         self.unclear: list[ModelMismatch] = []
         self._outdated_test: Callable[[bytes, Any], bool] = lambda *_: True
-        whole = self._of_filter(checked_filter(given))
+        self._partial_filters = filters = partial_filters or PartialFilters(model)
+        whole = self._of_filter(checked_filter(given), filters)
         self._test = whole.test
         self._readings = whole.test, whole.as_shown or whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
@@ -114,26 +117,27 @@ class ModelFilter:
         self.written = whole.sent
         self.doubts = whole.doubts
         if not self._is_within_limits(whole.sent):
-            self.written = self._of_indexed(checked_filter(given))
+            self.written = self._of_indexed(checked_filter(given), filters)
             self.doubts = None
         self.is_widened = self.written != whole.as_written
         self.sent = None if given is None else text_of(self.written)
 
-    def _of_filter(self, given: Mapping[str, Any]) -> Part:
-        parts = [self._of_member(name, condition) for name, condition in given.items()]
+    def _of_filter(self, given: Mapping[str, Any], filters: PartialFilters) -> Part:
+        met, inner = filters.entered(given)
+        parts = [self._of_member(name, condition, inner) for name, condition in given.items()]
         tests = [each.test for each in parts]
         return Part(
             lambda value: all_hold(tests, value),
-            all_of([each.sent for each in parts]),
+            with_filters(all_of([each.sent for each in parts]), met),
             all_of([each.as_written for each in parts]),
             joined([each.doubts for each in parts]),
             partial(all_hold, [each.as_shown or each.test for each in parts]),
         )
 
-    def _of_member(self, name: str, condition: Any) -> Part:
+    def _of_member(self, name: str, condition: Any, filters: PartialFilters) -> Part:
         if name not in ("$and", "$or"):
             return self._of_condition(name, condition)
-        parts = list(map(self._of_filter, condition))
+        parts = [self._of_filter(each, filters) for each in condition]
         tests = [each.test for each in parts]
         combine = all_hold if name == "$and" else any_holds
         return Part(
@@ -166,7 +170,7 @@ class ModelFilter:
             test = partial(_holds_with_warning, operands[0][0], test, _test_as_written(written, operands))
         doubts = joined(tests.doubts())
         served = {} if tests.has_python_pattern else self._indexed_part(name, condition)
-        if doubts == [] or served:
+        if doubts == [] or served or self._partial_filters.share_a_field_with(written):
             is_equality = not has_operators(condition) or condition.keys() <= {"$eq", "$in"}
             for field, meant in operands:
                 if is_form_unknown(field, meant):
@@ -180,15 +184,16 @@ class ModelFilter:
         widened = {} if doubts is None else {"$or": [written, *doubts]}
         return Part(test, all_of([indexed, widened]), written, doubts, as_shown, indexed)
 
-    def _of_indexed(self, given: Mapping[str, Any]) -> Written:
+    def _of_indexed(self, given: Mapping[str, Any], filters: PartialFilters) -> Written:
         """Only the conditions that need no widening."""
+        met, inner = filters.entered(given)
         parts: list[Written] = []
         for name, condition in given.items():
             if name in ("$and", "$or"):
-                parts.append({name: list(map(self._of_indexed, condition))})
+                parts.append({name: [self._of_indexed(each, inner) for each in condition]})
             elif indexed := self._of_condition(name, condition).indexed:
                 parts.append(indexed)
-        return all_of(parts)
+        return with_filters(all_of(parts), met)
 
     @property
     def is_plain(self) -> bool:
@@ -355,16 +360,14 @@ def indexed_fields(model: type, index: DeclaredIndex) -> list[FieldDescriptor | 
     return [descriptor_of_stored(model, each) for each in paths]
 
 
-def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex]) -> Iterator[IndexedPaths]:
+def _indexed_paths(model: type, undeclared: Sequence[DeclaredIndex], narrowed: set[str]) -> Iterator[IndexedPaths]:
+    """Of the indexes whose first field is `narrowed`."""
     for declared in getattr(model, "__indexes__", ()):
-        filtered = list(conditions(checked_filter(declared.filter)))
-        yield IndexedPaths([each.removesuffix(CASELESS) for each in declared.fields], filtered)
+        if (fields := [each.removesuffix(CASELESS) for each in declared.fields])[0] in narrowed:
+            yield IndexedPaths(fields, possible_texts(model, declared.filter) if declared.filter else [])
     for index in undeclared:
-        filtered = [
-            (found.path if (found := descriptor_of_stored(model, names_of(name))) else name, condition)
-            for name, condition in conditions(json.loads(index.filter or "{}"))
-        ]
-        yield IndexedPaths([each.path if each else "" for each in indexed_fields(model, index)], filtered)
+        if (fields := [each.path if each else "" for each in indexed_fields(model, index)])[0] in narrowed:
+            yield IndexedPaths(fields, [index.filter] if index.filter else [])
 
 
 class PlannedSelection:
@@ -395,9 +398,17 @@ class PlannedSelection:
                 self.prefix = keys.root + tagged(tag, b"")
         narrowed = {*narrowed_paths(written), *self.order.paths[:1]}
         covering = [each for each in undeclared if self.prefix.startswith(each.prefix)]
-        parts = IndexedParts([each for each in _indexed_paths(model, covering) if each.fields[0] in narrowed])
-        self._indexed = parts.paths
-        self.filter = ModelFilter(model=model, given=written, indexed_part=parts.of, further=self.order.condition)
+        indexes = list(_indexed_paths(model, covering, narrowed))
+        self._indexed = {path for each in indexes for path in each.fields}
+        further = self.order.condition
+        texts = [text for each in indexes for text in each.filters]
+        filters = PartialFilters(model, texts, frozenset(stored_conditions(further) if texts else ()))
+        met = set(filters.met_by(written))
+        filters = replace(filters, texts=[each for each in texts if each in met])
+        parts = IndexedParts([each for each in indexes if not each.filters or met.intersection(each.filters)])
+        self.filter = ModelFilter(
+            model=model, given=written, indexed_part=parts.of, partial_filters=filters, further=further
+        )
 
     def served_by(self, undeclared: Sequence[DeclaredIndex]) -> "PlannedSelection":
         if not undeclared:

@@ -9,7 +9,7 @@ from itertools import islice, product, takewhile
 from math import prod
 from typing import NamedTuple, TypeAlias
 
-from ....api._internal.filters.conditions import And, Condition, ElementMatch, Or
+from ....api._internal.filters.conditions import ElementMatch, follows_from
 from ....api._internal.indexes.conversions import Conversion
 from ....api._internal.indexes.index_definitions import FIELDS_MAX, POSITION_RULES, IndexDefinition
 from ....api._internal.indexes.index_fields import IndexField
@@ -254,16 +254,7 @@ def best_first(found: Ranking, root: Scope) -> Sliced[Ranking]:
 
 def has_own_filter(definition: IndexDefinition, root: Scope) -> bool:
     """Whether the filter of a query has each condition of a partial index, so that it matches no record outside."""
-    return definition.filter is None or _follows_from(set(root.parts), definition.filter.root)
-
-
-def _follows_from(given: set[Condition], condition: Condition) -> bool:
-    """One branch of an `$or` is enough. A model's filter has one for each field with a default."""
-    if condition in given:
-        return True
-    if isinstance(condition, And):
-        return all(_follows_from(given, part) for part in condition.parts)
-    return isinstance(condition, Or) and any(_follows_from(given, part) for part in condition.parts)
+    return definition.filter is None or follows_from(set(root.parts), definition.filter.root)
 
 
 def _selected(definition: IndexDefinition, root: Scope, element: Scope, order: Order) -> Sliced[tuple[Values, ...]]:

@@ -1,0 +1,88 @@
+"""Which partial indexes may serve a query, and what the nodes must get for that.
+
+They get the filter of the index beside the widened conditions. So a query misses by it only the records that the index
+leaves out, and those are the ones that `check` lists (P21).
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any
+
+from ..._internal.filters.conditions import And, Condition, follows_from, paths_of
+from ..._internal.filters.parsing import parse_filter
+from ...errors import InvalidRequest
+from ..operations import Filter
+from .model_conditions import ObjectTests, decoded_filter
+from .model_descriptors import NotStored, Written
+from .model_filters import Translation, all_of, earlier_filter, stored_filter, text_of
+
+
+@dataclass(frozen=True, slots=True)
+class PartialFilters:
+    """The stored `texts` of the filters of indexes, at a place of a query where the `known` conditions hold."""
+
+    model: type
+    texts: Sequence[str] = ()
+    known: frozenset[Condition] = frozenset()
+
+    def entered(self, given: Mapping[str, Any]) -> tuple[list[str], "PartialFilters"]:
+        """The texts that follow once a filter holds too, and the others, for the parts of that filter."""
+        if not self.texts:
+            return [], self
+        known = set(self.known)
+        for name, condition in _required(given):
+            tests = ObjectTests(self.model)
+            tests.of_filter({name: condition})
+            if not tests.has_python_pattern:
+                with suppress(NotStored):  # only the client tests it
+                    known |= stored_conditions(Translation(self.model).of_filter({name: condition}))
+        met = [each for each in self.texts if follows_from(known, parse_filter(each).root)]
+        return met, replace(self, texts=[each for each in self.texts if each not in met], known=frozenset(known))
+
+    def met_by(self, given: Mapping[str, Any]) -> Iterator[str]:
+        """The texts that follow from a filter, or from one of its branches."""
+        met, inner = self.entered(given)
+        yield from met
+        for name, branches in _required(given):
+            if name == "$or" and inner.texts:
+                for branch in branches:
+                    yield from inner.met_by(branch)
+
+    def share_a_field_with(self, written: Written) -> bool:
+        paths = {path for each in self.texts for path in paths_of(parse_filter(each).root)}
+        return bool(paths) and any(paths & paths_of(each) for each in stored_conditions(written))
+
+
+def possible_texts(model: type, declared: Filter) -> list[str]:
+    """The filter of an index as this version declares it, and as 0.3.0 has."""
+    texts = [earlier_filter(model, declared)]
+    with suppress(NotStored):  # then the index has the earlier text
+        texts.append(stored_filter(model, declared))
+    return list(dict.fromkeys(filter(None, texts)))
+
+
+def with_filters(sent: Written, texts: Sequence[str]) -> Written:
+    """Adds the filters that `sent` does not have yet."""
+    for text in texts:
+        if not follows_from(stored_conditions(sent), parse_filter(text).root):
+            sent = all_of([sent, dict(decoded_filter(text))])
+    return sent
+
+
+def stored_conditions(written: Written) -> set[Condition]:
+    """Those that a stored filter requires. It has none if it is beyond the limits, since it is then not sent."""
+    try:
+        root = parse_filter(text_of(written)).root
+    except InvalidRequest:
+        return set()
+    return set(root.parts) if isinstance(root, And) else {root}
+
+
+def _required(given: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    for name, condition in given.items():
+        if name == "$and":
+            for part in condition:
+                yield from _required(part)
+        else:
+            yield name, condition
