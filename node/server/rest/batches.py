@@ -156,7 +156,7 @@ def comparison_of(comparison: ComparisonJson) -> kv_pb2.Comparison:
             raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison with a read_token has no other field")
         return kv_pb2.Comparison(read_token=parse_token(comparison.read_token, Reason.CONDITION_INVALID))
     if comparison.key is None:
-        raise malformed("a comparison needs a key or a read_token")
+        raise InvalidRequest(Reason.CONDITION_INVALID, "a comparison needs a key or a read_token")
     key, exists = parse_bytes(comparison.key), comparison.exists
     choices = {
         "absent": exists is False or None,

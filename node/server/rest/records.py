@@ -502,7 +502,7 @@ async def patch(call: RestCall, given: PatchParameters) -> ResultJson:
     """
     items = [item.rpartition("=") for item in given.add.split(",")] if given.add else []
     if len(add := {path: number for path, _, number in items}) < len(items):
-        raise malformed("the query parameter add names a path twice")
+        raise InvalidRequest(Reason.PATCH_INVALID, "the query parameter add names a path twice")
     own: Fields = {"upsert": given.upsert, "ttl_ms": ttl_ms(given.ttl), "return_record": given.return_record}
     try:
         request = kv_pb2.PatchRequest(merge=call.body, add=add, **own, **given.fields())

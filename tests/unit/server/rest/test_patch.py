@@ -19,7 +19,7 @@ async def test_a_record_is_patched() -> None:
         for query, body, status in (
             ("", b"[]", 422),
             ("add=n", b"", 400),
-            ("add=n=1,n=2", b"", 400),
+            ("add=n=1,n=2", b"", 422),
             ("add=%FF=1", b"", 400),
             ("add=n=x", b"", 422),
             ("add=n.x=1", b"", 409),
@@ -39,6 +39,12 @@ async def test_patches_in_batches_and_transactions_keep_their_digits() -> None:
         for wrong in (b'"add": {"n": "one"}', b'"add": {"n": "\xff"}', b'"merge": null'):
             answer = await node.ask("POST /v1/txn", b'{"then": [{"op": "patch", "key": "k", %b}]}' % wrong)
             assert answer.json["reason"] == "PATCH_INVALID"
+
+
+async def test_a_comparison_needs_a_key() -> None:
+    """The document allows a comparison without one, so that is no malformed request."""
+    async with rest_node() as node:
+        assert (await node.ask("POST /v1/txn", b'{"when": [{"exists": true}]}')).problem == (422, "CONDITION_INVALID")
 
 
 async def test_lists_money_and_the_ttl_are_edited() -> None:
