@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
+from ..._internal.filters.parsing import Filter, parse_filter
 from ..._internal.indexes.conversions import Conversion, convert_text
 from ..._internal.indexes.index_definitions import IndexDefinition
 from ..._internal.indexes.index_derivation import NotIndexable, deriver_of
@@ -24,6 +25,7 @@ from .model_descriptors import descriptor_at, is_naive
 from .model_indexes import REBUILD, ModelIndex, ModelIndexField
 from .model_loading import load_model, outdated_computed, written_json
 from .model_objects import values_at
+from .model_partial_indexes import possible_texts
 from .model_selections import LOAD_ERRORS, ModelFilter, indexed_fields, is_in_doubt
 from .model_shards import MOVE, CollectionKeys, ShardedKeys
 from .model_writes import has_json_form
@@ -61,7 +63,8 @@ class RecordChecker:
     """Checks records against the `keys` of a collection, its model and its `indexes`.
 
     An index has the definition that is `existing` in the cluster, or else that of the model. In an `undeclared`
-    index, only the fields that the nodes may misread are checked: otherwise it serves no query that it would falsify.
+    index, only the filter and the fields that the nodes may misread are checked: otherwise it serves no query that it
+    would falsify.
     """
 
     def __init__(
@@ -72,10 +75,7 @@ class RecordChecker:
         existing: Mapping[str, DeclaredIndex],
         undeclared: Sequence[DeclaredIndex] = (),
     ) -> None:
-        self._undeclared = [
-            (IndexDefinition.parse(it.name, it.prefix, it.fields, rules=it.rules), indexed_fields(keys.model, it))
-            for it in undeclared
-        ]
+        self._undeclared = [(definition_of(it), indexed_fields(keys.model, it)) for it in undeclared]
         self._keys = keys
         prefix = keys.indexed_prefix
         self._indexes = indexes
@@ -84,6 +84,12 @@ class RecordChecker:
             found = existing.get(index.definition.name)
             if found is not None and found.prefix == prefix and len(found.fields) == len(index.fields):
                 self._definitions[name] = definition_of(found)
+        # A query sends each text that the filter of an index may have, whichever it has in the cluster.
+        self._sent_filters = {
+            name: [parse_filter(each) for each in possible_texts(keys.model, index.filter)]
+            for name, index in indexes.items()
+            if index.filter
+        }
 
     def problems(self, record: Record) -> list[RecordProblem]:
         """At most one for each index."""
@@ -105,10 +111,10 @@ class RecordChecker:
         found = []
         for name, index in self._indexes.items():
             matching = self._definitions[name].filter
-            if matching is not None and not matching.matches(record.value):
-                if has_json_form(value) and matching.matches(written_json(value)):
-                    message = f"the filter of index {name!r} leaves out {format_key(record.key)}: {OUTDATED}"
-                    found.append(RecordProblem(key, "", message, name))
+            if any(is_left_out(each, record.value, value) for each in (matching, *self._sent_filters.get(name, ()))):
+                found.append(left_out(name, key, record))
+            elif matching is not None and not matching.matches(record.value):
+                continue
             elif (field := missed_field(index, self._definitions[name], value, record.value)) is not None:
                 cause = cause_of_miss(index, self._definitions[name], field, value, record.value)
                 message = f"index {name!r} does not find {format_key(record.key)} by {field.path!r}: {cause}"
@@ -125,6 +131,9 @@ class RecordChecker:
         if not covering or not has_json_form(value) or (written := written_json(value)) == record.value:
             return
         for definition, fields in covering:
+            if is_left_out(definition.filter, record.value, value):
+                yield left_out(definition.name, key, record)
+                continue
             for place, field in enumerate(fields):
                 stored, shown = (stored_values(definition, place, each) for each in (record.value, written))
                 if field is not None and not shown <= stored and is_in_doubt(field.doubts(), record.value):
@@ -201,6 +210,18 @@ class SelectedEntries:
             if not stored <= shown or (shown and not stored):
                 return False
         return all(test(value) for test in self._tests)
+
+
+def is_left_out(matching: Filter | None, text: bytes, value: Any) -> bool:
+    """Whether the filter of an index matches what the model would write, but not the stored `text`."""
+    if matching is None or matching.matches(text):
+        return False
+    return has_json_form(value) and matching.matches(written_json(value))
+
+
+def left_out(index: str, key: bytes, record: Record) -> RecordProblem:
+    message = f"the filter of index {index!r} leaves out {format_key(record.key)}: {OUTDATED}"
+    return RecordProblem(key, "", message, index)
 
 
 def misplacement(keys: ShardedKeys, record: Record) -> str | None:

@@ -16,6 +16,7 @@ from ..operations import Filter
 from .model_conditions import ObjectTests, decoded_filter
 from .model_descriptors import NotStored, Written
 from .model_filters import Translation, all_of, earlier_filter, stored_filter, text_of
+from .model_indexed_parts import IndexedParts, IndexedPaths
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,9 +50,52 @@ class PartialFilters:
                 for branch in branches:
                     yield from inner.met_by(branch)
 
+    def required_by(self, given: Mapping[str, Any]) -> set[str]:
+        """The texts that follow from a filter, or from each branch of one `$or`."""
+        met, inner = self.entered(given)
+        found = set(met)
+        for name, branches in _required(given):
+            if name == "$or" and inner.texts and branches:
+                found |= set.intersection(*map(inner.required_by, branches))
+        return found
+
     def share_a_field_with(self, written: Written) -> bool:
         paths = {path for each in self.texts for path in paths_of(parse_filter(each).root)}
         return bool(paths) and any(paths & paths_of(each) for each in stored_conditions(written))
+
+
+@dataclass(frozen=True, slots=True)
+class IndexScope:
+    """The `indexes` at a place of a query, where each match has values at the paths `selected` and the filters `met`.
+
+    Elsewhere an index may rightly lack a match, so `check` would not list a record that is missed by its fields.
+    """
+
+    filters: PartialFilters
+    indexes: Sequence[IndexedPaths] = ()
+    selected: frozenset[str] = frozenset()
+    met: frozenset[str] = frozenset()
+
+    def entered(self, given: Mapping[str, Any]) -> tuple[list[str], "IndexScope"]:
+        """See `PartialFilters.entered`."""
+        texts, inner = self.filters.entered(given)
+        firsts = {each.fields[0] for each in self.indexes} - self.selected
+        selected = self.selected.union(each for each in firsts if _selects_by(each, given))
+        return texts, IndexScope(inner, self.indexes, selected, self.met | self.filters.required_by(given))
+
+    def indexed_part(self, path: str, condition: Any) -> Written:
+        """See `IndexedParts.of`."""
+        covering = [each for each in self.indexes if not each.filters or self.met.intersection(each.filters)]
+        return IndexedParts([each for each in covering if each.fields[0] in self.selected]).of(path, condition)
+
+
+def _selects_by(path: str, given: Mapping[str, Any]) -> bool:
+    """Whether each match has an entry in an index that begins with the field."""
+    first = IndexedParts([IndexedPaths([path], ())])
+    return any(
+        all(_selects_by(path, each) for each in condition) if name == "$or" else first.of(name, condition)
+        for name, condition in _required(given)
+    )
 
 
 def possible_texts(model: type, declared: Filter) -> list[str]:

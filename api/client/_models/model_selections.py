@@ -34,9 +34,9 @@ from .model_conditions import (
     has_operators,
     limited_depth,
 )
-from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of_stored
+from .model_descriptors import FieldDescriptor, NotStored, Written, descriptor_of, descriptor_of_stored
 from .model_filters import Translation, all_of, earlier_filter, text_of
-from .model_indexed_parts import IndexedParts, IndexedPaths, narrowed_paths, operators_of
+from .model_indexed_parts import IndexedPaths, narrowed_paths, operators_of
 from .model_indexes import CASELESS
 from .model_loading import load_model, warn_if_outdated, written_json
 from .model_operands import (
@@ -49,7 +49,7 @@ from .model_operands import (
     warn_of_stored_form,
 )
 from .model_orders import ModelOrder
-from .model_partial_indexes import PartialFilters, possible_texts, stored_conditions, with_filters
+from .model_partial_indexes import IndexScope, PartialFilters, possible_texts, stored_conditions, with_filters
 from .model_shards import CollectionKeys, ShardedKeys, tagged
 from .model_stored_forms import Form
 from .models import ModelMismatch
@@ -86,8 +86,8 @@ def joined(doubts: Sequence[list[Written] | None]) -> list[Written] | None:
 class ModelFilter:
     """A filter on the objects of a `model`. The nodes get `sent`, and unless it `is_plain` the client tests the rest.
 
-    The `indexed_part` of a condition is sent as the model writes its field, so that the index serves.
-    For the same reason `sent` has those of the `partial_filters` that follow from it.
+    The part of a condition that an index in the `scope` may serve is sent as the model writes its field.
+    For the same reason `sent` has the filters of partial indexes that follow from it.
     It leaves room for the stored condition `further` within the limits of a filter.
     """
 
@@ -96,20 +96,19 @@ class ModelFilter:
         *,
         model: type,
         given: Filter | None,
-        indexed_part: Callable[[str, Any], Written] = lambda *_: {},
-        partial_filters: PartialFilters | None = None,
+        scope: IndexScope | None = None,
         further: Written | None = None,
     ) -> None:
         self._model = model
         self._given = given
         self._further = further or {}
-        self._indexed_part = indexed_part
         self.unsent: list[NotStored] = []
         """Why the nodes get nothing for some conditions."""
         self.unclear: list[ModelMismatch] = []
         self._outdated_test: Callable[[bytes, Any], bool] = lambda *_: True
-        self._partial_filters = filters = partial_filters or PartialFilters(model)
-        whole = self._of_filter(checked_filter(given), filters)
+        scope = scope or IndexScope(PartialFilters(model))
+        self._partial_filters = scope.filters
+        whole = self._of_filter(checked_filter(given), scope)
         self._test = whole.test
         self._readings = whole.test, whole.as_shown or whole.test
         self._as_written = parse_filter(text_of(whole.as_written))
@@ -117,13 +116,13 @@ class ModelFilter:
         self.written = whole.sent
         self.doubts = whole.doubts
         if not self._is_within_limits(whole.sent):
-            self.written = self._of_indexed(checked_filter(given), filters)
+            self.written = self._of_indexed(checked_filter(given), scope)
             self.doubts = None
         self.is_widened = self.written != whole.as_written
         self.sent = None if given is None else text_of(self.written)
 
-    def _of_filter(self, given: Mapping[str, Any], filters: PartialFilters) -> Part:
-        met, inner = filters.entered(given)
+    def _of_filter(self, given: Mapping[str, Any], scope: IndexScope) -> Part:
+        met, inner = scope.entered(given)
         parts = [self._of_member(name, condition, inner) for name, condition in given.items()]
         tests = [each.test for each in parts]
         return Part(
@@ -134,10 +133,10 @@ class ModelFilter:
             partial(all_hold, [each.as_shown or each.test for each in parts]),
         )
 
-    def _of_member(self, name: str, condition: Any, filters: PartialFilters) -> Part:
+    def _of_member(self, name: str, condition: Any, scope: IndexScope) -> Part:
         if name not in ("$and", "$or"):
-            return self._of_condition(name, condition)
-        parts = [self._of_filter(each, filters) for each in condition]
+            return self._of_condition(name, condition, scope)
+        parts = [self._of_filter(each, scope) for each in condition]
         tests = [each.test for each in parts]
         combine = all_hold if name == "$and" else any_holds
         return Part(
@@ -148,7 +147,7 @@ class ModelFilter:
             partial(combine, [each.as_shown or each.test for each in parts]),
         )
 
-    def _of_condition(self, name: str, condition: Any) -> Part:
+    def _of_condition(self, name: str, condition: Any, scope: IndexScope) -> Part:
         """Each negation lies within such a part, so to widen the part can only widen the whole filter."""
         tests = ObjectTests(self._model)
         test = tests.of_filter({name: condition})
@@ -169,7 +168,7 @@ class ModelFilter:
         elif operands and all(starmap(is_form_unknown, operands)):
             test = partial(_holds_with_warning, operands[0][0], test, _test_as_written(written, operands))
         doubts = joined(tests.doubts())
-        served = {} if tests.has_python_pattern else self._indexed_part(name, condition)
+        served = {} if tests.has_python_pattern else scope.indexed_part(name, condition)
         if doubts == [] or served or self._partial_filters.share_a_field_with(written):
             is_equality = not has_operators(condition) or condition.keys() <= {"$eq", "$in"}
             for field, meant in operands:
@@ -184,14 +183,14 @@ class ModelFilter:
         widened = {} if doubts is None else {"$or": [written, *doubts]}
         return Part(test, all_of([indexed, widened]), written, doubts, as_shown, indexed)
 
-    def _of_indexed(self, given: Mapping[str, Any], filters: PartialFilters) -> Written:
+    def _of_indexed(self, given: Mapping[str, Any], scope: IndexScope) -> Written:
         """Only the conditions that need no widening."""
-        met, inner = filters.entered(given)
+        met, inner = scope.entered(given)
         parts: list[Written] = []
         for name, condition in given.items():
             if name in ("$and", "$or"):
                 parts.append({name: [self._of_indexed(each, inner) for each in condition]})
-            elif indexed := self._of_condition(name, condition).indexed:
+            elif indexed := self._of_condition(name, condition, inner).indexed:
                 parts.append(indexed)
         return with_filters(all_of(parts), met)
 
@@ -280,9 +279,15 @@ class ModelFilter:
 
     def as_in_0_3(self) -> "ModelFilter | None":
         """The same test, of the records that version 0.3.0 has selected. None if that gains nothing."""
-        if self.is_plain or self._given is None or (text := earlier_filter(self._model, self._given)) is None:
+        if self._given is None or (text := earlier_filter(self._model, self._given)) is None:
             return None
         earlier = copy(self)
+        if self.is_plain:  # no object is tested, so the nodes must still get the whole filter
+            earlier.written = with_filters(self.written, [text])
+            if earlier.written == self.written or not self._is_within_limits(earlier.written):
+                return None
+            earlier.sent = text_of(earlier.written)
+            return earlier
         earlier.sent = text
         earlier.written = dict(decoded_filter(text))
         earlier.doubts = None
@@ -405,10 +410,9 @@ class PlannedSelection:
         filters = PartialFilters(model, texts, frozenset(stored_conditions(further) if texts else ()))
         met = set(filters.met_by(written))
         filters = replace(filters, texts=[each for each in texts if each in met])
-        parts = IndexedParts([each for each in indexes if not each.filters or met.intersection(each.filters)])
-        self.filter = ModelFilter(
-            model=model, given=written, indexed_part=parts.of, partial_filters=filters, further=further
-        )
+        never_none = frozenset(each for each in self.order.paths[:1] if descriptor_of(model, each).all_values())
+        scope = IndexScope(filters, indexes, never_none)
+        self.filter = ModelFilter(model=model, given=written, scope=scope, further=further)
 
     def served_by(self, undeclared: Sequence[DeclaredIndex]) -> "PlannedSelection":
         if not undeclared:
