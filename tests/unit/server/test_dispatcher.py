@@ -126,11 +126,15 @@ async def test_an_ended_call_does_not_wait_for_the_garbage_collector():
     async def answer(_request, _deadline):
         return kv_pb2.GetResponse()
 
+    def callers():
+        """`isinstance` would load lazy objects, such as the settings of Django."""
+        return {id(each): each for each in gc.get_objects() if issubclass(type(each), Caller)}
+
     async def has_no_callers():
-        return not any(isinstance(each, Caller) and id(each) not in of_other_tests for each in gc.get_objects())
+        return callers().keys() <= of_other_tests.keys()
 
     async with call_server(answer) as served:
-        of_other_tests = {id(each): each for each in gc.get_objects() if isinstance(each, Caller)}
+        of_other_tests = callers()
         gc.disable()
         try:
             await served.call(b"")
