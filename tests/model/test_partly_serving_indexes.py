@@ -9,7 +9,7 @@ from model.cluster import client_of
 from pydantic import BaseModel, BeforeValidator
 from support.virtual_time import virtual_time
 
-from ringhold import Index, Set
+from ringhold import Index, InvalidRequest, Set
 
 GROUP = Index("group", "group")
 OLD = '{"group": "g"}'
@@ -128,3 +128,38 @@ async def test_an_index_serves_where_all_branches_allow_it(index, wanted):
         offers = await filled(client, offers_with(index), OLD, NEW)
         assert await keys_of(offers.query(wanted)) == "2"
         assert await listed(offers) == [(b"1", index.name)]
+
+
+@pytest.mark.filterwarnings("ignore:.exists is also false", "ignore:.*Version 0.3.0 has declared it")
+@virtual_time
+async def test_check_lists_a_missed_field_of_a_record_that_only_the_declared_filter_takes():
+    untagged = {"tag": {"$exists": False}}
+    model = offers_with(GROUP, Index("some", "n", filter=untagged))
+    async with client_of() as client:
+        await client.create_index("some", prefix="r/", fields=["n:number"], filter=untagged)
+        offers = await filled(client, model, '{"group": "g", "tag": null}', NEW)
+        wanted = {"group": "g", "n": 5, "tag": None}
+        assert await keys_of(offers.query(wanted)) == "2"
+        assert await listed(offers) == [(b"1", "some")]
+        await offers.migrate()
+        assert await keys_of(offers.query(wanted)) == "12"
+        assert not await listed(offers)
+
+
+@pytest.mark.filterwarnings("error", "ignore:.exists is also false")
+@pytest.mark.parametrize("condition", [{"m": 1}, {"size": 3}], ids=["widened", "plain"])
+@pytest.mark.parametrize("change", [lambda it: it.delete(), lambda it: it.patch({"n": 6})], ids=["delete", "patch"])
+@virtual_time
+async def test_a_change_warns_of_its_filter_of_0_3_before_it_begins(condition, change):
+    async with client_of() as client:
+        offers = await filled(client, offers_with(), NEW)
+        wanted = {"group": "g", "tag": {"$exists": False}, **condition}
+        with pytest.raises(InvalidRequest, match="add Index"):
+            await change(offers.query(wanted))
+        await client.create_index("some", prefix="r/", fields=["group"], filter={"tag": {"$exists": False}})
+        with pytest.raises(UserWarning, match="compares what is stored"):
+            await change(offers.query(wanted))
+        assert (await client.get("r/1")).value == NEW.encode()
+        with pytest.warns(UserWarning, match="exists is also false|compares what is stored") as caught:
+            assert await change(offers.query(wanted)) == 1
+        assert sum("compares what is stored" in str(each.message) for each in caught) == 1

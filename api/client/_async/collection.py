@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from copy import copy, deepcopy
 from dataclasses import replace
 from functools import partial
@@ -28,6 +29,7 @@ from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.indexes.selections import check_whole_index
 from ...errors import (
+    AccessDenied,
     ConditionNotMet,
     InvalidRequest,
     KeyNotFound,
@@ -857,7 +859,13 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             deletion = AsyncDeletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
             return await deletion.run(partial(self._walked, chosen, options, partial(self._each_once, chosen, options)))
 
-        return await self._indexes.planned(selection, delete, options.get("timeout"))
+        probe = partial(self._probe, options)
+        return await self._indexes.planned(selection, delete, options.get("timeout"), probe=probe)
+
+    async def _probe(self, options: Mapping[str, Any], chosen: PlannedSelection) -> None:
+        """Raises InvalidRequest if no index serves the selection."""
+        with suppress(AccessDenied):  # the call itself decides which rights it needs
+            await self._unordered(chosen, options)(chosen.filter.sent)._next_page()
 
     def _stored_query(self, **arguments: Any) -> AsyncQuery[Record]:
         """The model has chosen the types of the operands, so the client's warning about them does not apply."""
@@ -1074,7 +1082,9 @@ class AsyncCollection(Generic[Model, Key, KeyInShard]):
             ).run()
 
         await self._before_write()
-        return await self._indexes.planned(selection, run_pages, options.get("timeout"))
+        # Only the call itself shows to which filter a token belongs, and its first part has warned.
+        probe = None if options.get("resume_token") else partial(self._probe, options)
+        return await self._indexes.planned(selection, run_pages, options.get("timeout"), probe=probe)
 
     async def explain_query(
         self,

@@ -219,10 +219,13 @@ class AsyncCollectionIndexes:
         selection: PlannedSelection,
         call: Callable[[PlannedSelection], Awaitable[Result]],
         timeout: Duration | None,
+        *,
+        probe: Callable[[PlannedSelection], Awaitable[object]] | None = None,
     ) -> Result:
         """Makes a call that the cluster plans, without widening the conditions that any of its indexes may serve.
 
         The indexes may have changed since they were listed, or since the page token of the call was made.
+        A call that changes records must warn before it does. Its `probe` only reads, and is refused if no index serves.
         """
         await self.before_query(timeout)
         is_widened = selection.filter.is_widened
@@ -231,6 +234,9 @@ class AsyncCollectionIndexes:
         earlier: list[PlannedSelection] = []
         while True:
             try:
+                if probe is not None and chosen in earlier:
+                    await probe(chosen)
+                    warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
                 result = await call(chosen)
             except InvalidRequest as error:
                 if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
@@ -245,7 +251,7 @@ class AsyncCollectionIndexes:
                     raise _with_advice(error, selection) from None
                 chosen = others[0]
             else:
-                if chosen in earlier:
+                if probe is None and chosen in earlier:
                     warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
                 return result
 

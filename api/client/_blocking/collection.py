@@ -4,6 +4,7 @@
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
+from contextlib import suppress
 from copy import copy, deepcopy
 from dataclasses import replace
 from functools import partial
@@ -29,6 +30,7 @@ from ..._internal.indexes.conversions import Conversion
 from ..._internal.indexes.index_values import encode_index_value
 from ..._internal.indexes.selections import check_whole_index
 from ...errors import (
+    AccessDenied,
     ConditionNotMet,
     InvalidRequest,
     KeyNotFound,
@@ -854,7 +856,13 @@ class Collection(Generic[Model, Key, KeyInShard]):
             deletion = Deletion(client=self.client, is_meant=is_meant, timeout=options.get("timeout"))
             return deletion.run(partial(self._walked, chosen, options, partial(self._each_once, chosen, options)))
 
-        return self._indexes.planned(selection, delete, options.get("timeout"))
+        probe = partial(self._probe, options)
+        return self._indexes.planned(selection, delete, options.get("timeout"), probe=probe)
+
+    def _probe(self, options: Mapping[str, Any], chosen: PlannedSelection) -> None:
+        """Raises InvalidRequest if no index serves the selection."""
+        with suppress(AccessDenied):  # the call itself decides which rights it needs
+            self._unordered(chosen, options)(chosen.filter.sent)._next_page()
 
     def _stored_query(self, **arguments: Any) -> Query[Record]:
         """The model has chosen the types of the operands, so the client's warning about them does not apply."""
@@ -1071,7 +1079,9 @@ class Collection(Generic[Model, Key, KeyInShard]):
             ).run()
 
         self._before_write()
-        return self._indexes.planned(selection, run_pages, options.get("timeout"))
+        # Only the call itself shows to which filter a token belongs, and its first part has warned.
+        probe = None if options.get("resume_token") else partial(self._probe, options)
+        return self._indexes.planned(selection, run_pages, options.get("timeout"), probe=probe)
 
     def explain_query(
         self,

@@ -220,10 +220,13 @@ class CollectionIndexes:
         selection: PlannedSelection,
         call: Callable[[PlannedSelection], Result],
         timeout: Duration | None,
+        *,
+        probe: Callable[[PlannedSelection], object] | None = None,
     ) -> Result:
         """Makes a call that the cluster plans, without widening the conditions that any of its indexes may serve.
 
         The indexes may have changed since they were listed, or since the page token of the call was made.
+        A call that changes records must warn before it does. Its `probe` only reads, and is refused if no index serves.
         """
         self.before_query(timeout)
         is_widened = selection.filter.is_widened
@@ -232,6 +235,9 @@ class CollectionIndexes:
         earlier: list[PlannedSelection] = []
         while True:
             try:
+                if probe is not None and chosen in earlier:
+                    probe(chosen)
+                    warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
                 result = call(chosen)
             except InvalidRequest as error:
                 if error.reason not in (Reason.INDEX_NEEDED, Reason.BAD_PAGE_TOKEN):
@@ -246,7 +252,7 @@ class CollectionIndexes:
                     raise _with_advice(error, selection) from None
                 chosen = others[0]
             else:
-                if chosen in earlier:
+                if probe is None and chosen in earlier:
                     warn_program(f"{COMPARED_AS_STORED} {selection.advice()}")
                 return result
 

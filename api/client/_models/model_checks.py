@@ -113,8 +113,8 @@ class RecordChecker:
             matching = self._definitions[name].filter
             if any(is_left_out(each, record.value, value) for each in (matching, *self._sent_filters.get(name, ()))):
                 found.append(left_out(name, key, record))
-            elif matching is not None and not matching.matches(record.value):
-                continue
+            elif not any(each is None or each.matches(record.value) for each in (matching, index.definition.filter)):
+                continue  # a query that meets the declared filter also relies on the fields
             elif (field := missed_field(index, self._definitions[name], value, record.value)) is not None:
                 cause = cause_of_miss(index, self._definitions[name], field, value, record.value)
                 message = f"index {name!r} does not find {format_key(record.key)} by {field.path!r}: {cause}"
