@@ -122,7 +122,7 @@ class Reason(StrEnum):
     TRANSACTION_CONFLICT = "TRANSACTION_CONFLICT"
     """Others changed what a transaction had read in all its `runs`, and it changed nothing; retry, or read less."""
     CROSS_PARTITION = "CROSS_PARTITION"
-    """The keys of a transaction are in several partitions, at feature level 1; run `ringhold cluster upgrade`."""
+    """The keys of a transaction are in several partitions, which is not enabled; run `ringhold cluster upgrade`."""
     DUPLICATE_VALUE = "DUPLICATE_VALUE"
     """Another record has the value in the unique `index`, and nothing was changed; choose another value."""
     CONDITION_NOT_MET = "CONDITION_NOT_MET"

@@ -199,7 +199,7 @@ class NodeCollector:
         yield gauge("ringhold_keys", "Records in the partitions led.", described.keys)
         yield gauge("ringhold_record_bytes", "Keys, values and index entries in the partitions led.", described.bytes)
         yield gauge("ringhold_outcomes", "Outcomes of recent requests in the partitions led.", described.outcomes)
-        size = "Size of the outcomes in the partitions led, from feature level 2 on."
+        size = "Size of the outcomes in the partitions led."
         yield gauge("ringhold_outcome_bytes", size, described.outcome_bytes)
         fullest = "Use of the fullest table of outcomes. From 0.5 on, requests may fail with DEDUPE_FULL."
         yield gauge("ringhold_outcomes_fullest_ratio", fullest, described.fullest_outcomes_ratio)
