@@ -14,6 +14,7 @@ from typing import Any, Protocol, TypeAlias
 
 from ..api.errors import Reason, Unavailable
 from ..api.proto.ringhold.internal.v1.peer_pb2 import DescribeReply, Reply
+from ..api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ..gossip.core.events import ReportChange
 from ..gossip.ports import GossipTransport as GossipExchange
 from ..ring.access import AccessRules
@@ -232,7 +233,13 @@ class RunningNode:
         self._catching_up = CatchingUp(
             context=context, replication=replication, is_alive=self.membership.gossip.is_reachable
         )
-        self.backups = BackupService(context=context, replication=replication, submitter=self.gateway.submitter)
+
+        async def read_catalog(deadline: float) -> Catalog:  # the two services need each other
+            return await self.indexes.catalogs.read_system(deadline)
+
+        self.backups = BackupService(
+            context=context, replication=replication, submitter=self.gateway.submitter, read_catalog=read_catalog
+        )
         self.indexes = IndexService(
             context=context,
             replication=replication,

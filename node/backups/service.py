@@ -1,12 +1,12 @@
 """The service Backups: takes, reads and ends instants and journals, and restores records. Any gateway serves it."""
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from ...api._internal.wire.slots import SLOT_RULE, UNNAMED_SLOT
 from ...api.errors import DataLoss, InvalidRequest, Overloaded, Reason, RingholdError, Unavailable, error_for
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Author, BackupRequest, InstantPageRequest, Request
-from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, LastBackup, Slot
+from ...api.proto.ringhold.storage.v1.records_pb2 import BackupCommand, Catalog, LastBackup, Slot
 from ...api.proto.ringhold.v1 import backups_pb2 as pb2
 from ...ring.access import Permissions
 from ...ring.feature_levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL
@@ -41,8 +41,16 @@ LEASE_MS_DEFAULT = 300_000
 class BackupService:
     """Builds the parts of this package, and has the handlers. They raise RingholdError."""
 
-    def __init__(self, *, context: NodeContext, replication: Replication, submitter: Submitter) -> None:
+    def __init__(
+        self,
+        *,
+        context: NodeContext,
+        replication: Replication,
+        submitter: Submitter,
+        read_catalog: Callable[[float], Awaitable[Catalog]],
+    ) -> None:
         self._context = context
+        self._read_catalog = read_catalog
         self._router = router = submitter.router
         leader = BackupLeader(context, replication)
         pages = InstantPages(context=context, replica_set=replication.replica_set, latency=replication.command_latency)
@@ -238,9 +246,17 @@ class BackupService:
         return pb2.PrepareRestoreResponse()
 
     async def restore(
-        self, request: pb2.RestoreRecordsRequest, deadline: float, user: Permissions | None = None
+        self,
+        request: pb2.RestoreRecordsRequest,
+        deadline: float,
+        user: Permissions | None = None,
+        *,
+        check_indexes: Callable[[Catalog], None] | None = None,
     ) -> pb2.RestoreRecordsResponse:
+        """`check_indexes` can refuse the check with which a restore begins, and so the restore."""
         topology = self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL if request.standby_step else BACKUPS_LEVEL)
+        if request.check_only and check_indexes is not None:
+            check_indexes(await self._read_catalog(deadline))
         return await self._restoring.restore(request, topology, user, deadline)
 
     def _enabled_topology(self, level: int = BACKUPS_LEVEL) -> Topology:

@@ -9,6 +9,7 @@ from ...api.errors import DataLoss, Reason, RingholdError, Unavailable, error_fo
 from ...api.proto.ringhold.internal.v1.peer_pb2 import CatalogReply, CatalogRequest, Reply, Request
 from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog, IndexCommand
 from ...ring.feature_levels import INDEXES_LEVEL
+from ...ring.topology import SYSTEM_GROUP
 from ..context import NodeContext
 from ..gateway.records import unreadable
 from ..gateway.routing.router import Router
@@ -48,6 +49,10 @@ class Catalogs:
 
     async def read(self, groups: Iterable[int], deadline: float) -> dict[int, CatalogCopy]:
         return await self._catalogs(groups, CatalogRequest(), deadline)
+
+    async def read_system(self, deadline: float) -> Catalog:
+        """The catalog of the system group, which the partitions follow."""
+        return (await self.read([SYSTEM_GROUP], deadline))[SYSTEM_GROUP].stored.catalog
 
     async def read_available(self, groups: Sequence[int], wait_s: float) -> dict[int, CatalogCopy]:
         """The catalogs of those groups that answer. It waits for about `wait_s` in all."""

@@ -77,7 +77,7 @@ class CatalogCoordinator:
         catalogs = self._catalogs
         while True:
             copies = await catalogs.read(self.partitions, deadline)
-            catalog = (await catalogs.read([SYSTEM_GROUP], deadline))[SYSTEM_GROUP].stored.catalog
+            catalog = await catalogs.read_system(deadline)
             newest = max((copy.stored.catalog for copy in copies.values()), key=lambda each: each.version)
             if newest.version > catalog.version:  # it was read earlier, so the system group has been set back
                 await catalogs.offer([SYSTEM_GROUP], newest, deadline, catalog.version)

@@ -7,6 +7,7 @@ from typing import Any
 
 from ...api._internal.indexes.index_definitions import LATEST_RULES, IndexDefinition
 from ...api.errors import Reason, RingholdError, error_for
+from ...api.proto.ringhold.storage.v1.records_pb2 import Catalog
 from ...api.proto.ringhold.v1 import backups_pb2, indexes_pb2, queries_pb2
 from .access.access_control import Handler
 
@@ -80,3 +81,18 @@ def _is_later(index: backups_pb2.BackupDefinition) -> bool:
         return False
     parsed = IndexDefinition.parse(index.name, index.prefix, fields, filter_text=index.filter)
     return parsed.has_named_zone or parsed.has_later_operators
+
+
+async def restore_records(handler: Handler, *arguments: object) -> Any:
+    return await handler(*arguments, check_indexes=_check_rules_are_known)
+
+
+def _check_rules_are_known(catalog: Catalog) -> None:
+    """A restore derives the entries of its records beforehand, but by the rules that it was shown.
+
+    So it would miss that an index rejects a record, and `--overwrite` would have deleted the present ones by then.
+    """
+    for entry in catalog.entries:
+        if entry.rules > RULES_MAX and not (entry.is_dropped or entry.has_failed):
+            problem = f"index {entry.name!r} has a definition that version 0.3.0 can't check records against"
+            raise error_for(Reason.UNIMPLEMENTED, f"{problem}: upgrade this client")

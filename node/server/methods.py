@@ -277,7 +277,7 @@ METHODS: Final = {method.name: method for method in (
     administration(f"{BACKUPS}/PrepareRestore", backups_pb2.PrepareRestoreRequest,
                    lambda node: node.backups.prepare_restore, kind="change", check=needs(Right.ADMIN)),
     mutation(f"{BACKUPS}/RestoreRecords", backups_pb2.RestoreRecordsRequest, lambda node: node.backups.restore,
-             check=needs(Right.ADMIN), lane="batches",
+             check=needs(Right.ADMIN), lane="batches", for_unnamed=earlier_clients.restore_records,
              check_lists=check_restored_batch, long_list_reason=Reason.BATCH_TOO_LARGE),
 
     # It counts only what the user may read. It has no lane, which would take a long count for overload.

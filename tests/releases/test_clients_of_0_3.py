@@ -36,9 +36,9 @@ def test_what_level_4_adds_breaks_no_program_of_0_3(tmp_path):
     with running_nodes(nodes), Client(node.grpc, timeout=60) as client:
         run(level_4_program.__file__, "declare", node.grpc)
         run(*command("backup", "create", place))
+        run(*command("backup", "restore", place, "--overwrite", "--yes"))
 
         assert client.rebuild_index("time").rules == 3
-        run(*command("backup", "restore", place, "--overwrite", "--yes"))
         for name, definition in LATER_INDEXES.items():
             client.create_index(name, prefix="runner/", **definition)
         run(level_4_program.__file__, "use", node.grpc)
@@ -99,3 +99,29 @@ def test_the_commands_of_this_release_go_on_where_those_of_0_3_are_refused(tmp_p
         backup.run_restore(client, backup.plan_restore(client, destination, options))
         assert [each.key for each in client.scan()] == [b"runner/early", b"runner/late"]
         assert [(each.fields, each.unique, each.rules) for each in client.list_indexes()] == [(("laps.0",), True, 3)]
+
+
+@pytest.mark.long
+def test_a_restore_of_0_3_deletes_nothing_if_it_cannot_check_an_index(tmp_path):
+    """It reads no positions, so it would not notice that two records of the backup have the same first lap."""
+    (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
+
+    def old_command(name, *flags):
+        place = str(tmp_path / "backups")
+        return FORMAT_4.python("-P", "-m", "ringhold", "backup", name, place, *flags, "--endpoints", node.grpc)
+
+    with running_nodes(nodes), Client(node.grpc, timeout=60) as client:
+        client.set("runner/a", '{"laps": [1]}')
+        client.set("runner/b", '{"laps": [1]}')
+        assert old_command("create").returncode == 0
+        client.set("runner/b", '{"laps": [2]}')
+        client.create_index("position", prefix="runner/", fields=["laps.0"], unique=True)
+
+        refused = old_command("restore", "--overwrite", "--yes")
+        assert refused.returncode != 0
+        assert "index 'position' has a definition that version 0.3.0" in " ".join(refused.stderr.split())
+        assert [each.value for each in client.scan()] == [b'{"laps": [1]}', b'{"laps": [2]}']
+
+        client.drop_index("position")
+        assert old_command("restore", "--overwrite", "--yes").returncode == 0
+        assert [each.value for each in client.scan()] == [b'{"laps": [1]}'] * 2
