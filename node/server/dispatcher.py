@@ -151,7 +151,7 @@ class Dispatcher:
             elif method.operation_checks is None and not (user.reserved_names and method.mutates):
                 response = await handler(message, deadline, user)
             else:
-                response = await self._run_checked(method, message, caller, deadline)
+                response = await self._run_checked(method, message, caller, deadline, handler)
 
             if isinstance(request, bytes):
                 response = response.SerializeToString()
@@ -267,13 +267,14 @@ class Dispatcher:
         self.counters.count_failure(method.name, error.reason)
         return error
 
-    async def _run_checked(self, method: Method, request: Any, caller: Caller, deadline: float) -> Any:
+    async def _run_checked(
+        self, method: Method, request: Any, caller: Caller, deadline: float, handler: Handler
+    ) -> Any:
         """Run a user's batch or write, after the checks that go beyond `authorize`."""
-        handler, user = self.handlers[method], caller.permissions
         if method.operation_checks is not None:
             return await self._access.run_batch(method, request, caller, deadline, handler, self._reserved_names)
         await self._access.check_names(method, request, caller, deadline, self._reserved_names)
-        return await handler(request, deadline, user)
+        return await handler(request, deadline, caller.permissions)
 
     async def _may_have_entries(self, name: str, deadline: float, user: Permissions) -> bool:
         """Asks the handler of GetByIndex directly, so that no limit of a client applies."""

@@ -8,7 +8,7 @@ from releases import level_4_program
 from support.nodes import node_processes, running_nodes, wait_until
 from support.releases import FORMAT_4
 
-from ringhold import Client
+from ringhold import Client, Grant, Right, Role
 from ringhold.api import backup
 from ringhold.api.backup import BackupDestination, create_backup
 
@@ -103,14 +103,25 @@ def test_the_commands_of_this_release_go_on_where_those_of_0_3_are_refused(tmp_p
 
 @pytest.mark.long
 def test_a_restore_of_0_3_deletes_nothing_if_it_cannot_check_an_index(tmp_path):
-    """It reads no positions, so it would not notice that two records of the backup have the same first lap."""
+    """It reads no positions, so it would not notice that two records of the backup have the same first lap.
+
+    A role with its own names of indexes makes the dispatcher take a longer way for each write.
+    """
     (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
+    token_file = tmp_path / "token"
 
     def old_command(name, *flags):
-        place = str(tmp_path / "backups")
-        return FORMAT_4.python("-P", "-m", "ringhold", "backup", name, place, *flags, "--endpoints", node.grpc)
+        connection = "--endpoints", node.grpc, "--token-file", str(token_file)
+        return FORMAT_4.python("-P", "-m", "ringhold", "backup", name, str(tmp_path / "backups"), *flags, *connection)
 
-    with running_nodes(nodes), Client(node.grpc, timeout=60) as client:
+    def administrator():
+        with Client(node.grpc, timeout=60) as anybody:
+            token_file.write_text(anybody.admin.create_user("root", roles=["admin"]))
+        return Client(node.grpc, timeout=60, token=token_file.read_text())
+
+    with running_nodes(nodes), administrator() as client:
+        client.admin.change_access(Role("own", (Grant(Right.WRITE, b"own/"), Grant(Right.INDEX, b"own_"))))
+        client.admin.create_user("own", roles=["own"])
         client.set("runner/a", '{"laps": [1]}')
         client.set("runner/b", '{"laps": [1]}')
         assert old_command("create").returncode == 0
