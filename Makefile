@@ -177,13 +177,14 @@ test-long: installed docs ## The rest of CI: the site, more seeds of the simulat
 	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" --durations=25 tests
 
 NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py
+# Hosts x nodes on each.
+LARGE_CLUSTERS := 4x3 8x3
 
 .PHONY: test-exhaustive
 test-exhaustive: installed ## The tests marked `exhaustive`, for which CI has no time.
 	$(PYTEST) --numprocesses=$(WORKERS) --dist=worksteal -m exhaustive --timeout=1800 --durations=25 \
 		--ignore=$(NEEDS_ALL_CORES) tests
-	LARGE_CLUSTER=4x3 $(PYTEST) -m exhaustive $(NEEDS_ALL_CORES)
-	$(PYTEST) -m exhaustive $(NEEDS_ALL_CORES)
+	for size in $(LARGE_CLUSTERS); do LARGE_CLUSTER=$$size $(PYTEST) -m exhaustive $(NEEDS_ALL_CORES); done
 
 .PHONY: test-properties
 test-properties: installed ## The properties with more examples, which are new in each run.
@@ -199,6 +200,7 @@ ALL_STAGES := test-tools test test-long test-exhaustive \
 # The doses of `make release`. What CI runs, and each stage that is not listed, runs whole.
 ifeq ($(DOSE),small)
 test-exhaustive kubernetes-test: EVERY = 5
+test-exhaustive: LARGE_CLUSTERS = 4x3
 backup-test integrations-test test-properties: EVERY = 3
 test-other-python test-lowest test-newest: EVERY = 10
 sim: SEEDS = 10
