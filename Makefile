@@ -159,7 +159,7 @@ demo-scale: .venv/scale/ready ## From 1 node to 7 and back to 3 under load, with
 
 # The checks of the source use one core, and the first tests mostly wait for their nodes. So both run side by side.
 .PHONY: test
-test: installed ## Lint, types, layers and the tests without a marker, against the built wheel: about seven minutes.
+test: installed ## Lint, types, layers and the tests without a marker, against the built wheel: about ten minutes.
 	$(MAKE) --keep-going --old-file=installed lint layers types >build/source-checks.log 2>&1 & checks=$$!; status=0; \
 	$(PYTEST) $(SIDE_BY_SIDE) tests || status=$$?; \
 	if wait $$checks; then echo "Lint, layers and types have passed."; else status=$$?; cat build/source-checks.log; fi; \

@@ -117,7 +117,7 @@ async def check_seed(seed, seen):
     [
         range(5),
         pytest.param(range(5, 20), marks=pytest.mark.long),
-        pytest.param(range(20, 200), marks=pytest.mark.exhaustive),
+        pytest.param(range(20, 200), marks=[pytest.mark.exhaustive, pytest.mark.full_dose]),
     ],
 )
 def test_random_queries_give_what_a_scan_gives(seeds):

@@ -10,6 +10,7 @@ from simulation.world.machines import PARTITIONS_VARIABLE
 
 
 @pytest.mark.exhaustive
+@pytest.mark.full_dose
 @pytest.mark.timeout(1800)
 def test_a_hundred_nodes_lose_a_host_and_gain_one() -> None:
     """No request fails, and all checkers pass. The number of partitions needs a process of its own."""

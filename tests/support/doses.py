@@ -14,7 +14,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     every, seen, totals = config.getoption("--every"), Counter(), Counter(item.path for item in items)
     chosen, others = [], []
     for item in items:
-        if item.get_closest_marker("in_order"):  # as many of them, but without gaps
+        if item.get_closest_marker("full_dose"):
+            is_chosen = every == 1
+        elif item.get_closest_marker("in_order"):  # as many of them, but without gaps
             is_chosen = seen[item.path] * every < totals[item.path]
         else:
             is_chosen = seen[item.path] % every == 0

@@ -297,7 +297,12 @@ class Commands(RuleBasedStateMachine):
 
 
 @pytest.mark.parametrize(
-    "examples", [5, pytest.param(25, marks=pytest.mark.long), pytest.param(200, marks=pytest.mark.exhaustive)]
+    "examples",
+    [
+        5,
+        pytest.param(25, marks=pytest.mark.long),
+        pytest.param(200, marks=[pytest.mark.exhaustive, pytest.mark.full_dose]),
+    ],
 )
 def test_all_commands_agree(examples):
     """With gaps, lost files, new keys, clock steps, copied disks, and commands that run at the same time."""

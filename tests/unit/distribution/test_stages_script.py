@@ -62,6 +62,13 @@ def test_a_dose_of_tests_in_order_has_no_gaps(pytester) -> None:
     assert [each.nodeid.partition("::")[2] for each in ran.listoutcomes()[0]] == [f"test_n[{n}]" for n in range(3)]
 
 
+def test_only_the_full_dose_has_the_longest_tests(pytester) -> None:
+    pytester.makeini("[pytest]\nmarkers = full_dose")
+    pytester.makepyfile("import pytest\n@pytest.mark.full_dose\ndef test_longest(): pass\n")
+    runs = [pytester.inline_run(f"--every={every}", "--disable-plugin-autoload", plugins=[doses]) for every in (1, 2)]
+    assert [len(each.listoutcomes()[0]) for each in runs] == [1, 0]
+
+
 def test_external_tests_are_in_a_stage() -> None:
     """Only the tests of a release's files are not, because `make release` builds these after all stages."""
     makefile = (ROOT / "Makefile").read_text().replace("\\\n", " ")

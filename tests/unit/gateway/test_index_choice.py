@@ -53,7 +53,7 @@ def missed_record(seed, seen):
     [
         range(120),
         pytest.param(range(120, 600), marks=pytest.mark.long),
-        pytest.param(range(600, 20_000), marks=pytest.mark.exhaustive),
+        pytest.param(range(600, 20_000), marks=[pytest.mark.exhaustive, pytest.mark.full_dose]),
     ],
 )
 def test_no_match_lies_outside_the_ranges(seeds):

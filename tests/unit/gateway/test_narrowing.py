@@ -105,7 +105,7 @@ def check_seed(seed, seen):
     [
         range(50),
         pytest.param(range(50, 200), marks=pytest.mark.long),
-        pytest.param(range(200, 3_000), marks=pytest.mark.exhaustive),
+        pytest.param(range(200, 3_000), marks=[pytest.mark.exhaustive, pytest.mark.full_dose]),
     ],
 )
 def test_narrowed_pages_have_what_the_model_has(seeds):
