@@ -4,13 +4,13 @@ import os
 import subprocess
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 from support.devices import small_disk
-from support.gateways import gateway_client
+from support.gateways import replicas_have
 from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
 
@@ -101,7 +101,7 @@ def test_without_a_quorum_only_stale_reads_succeed(three: Sequence[NodeProcess])
     """Without two of three nodes only stale reads succeed. The other errors name what is missing (P5)."""
     with client_of(three) as client:
         stored = fill(client)
-        wait_until(lambda: has_all(three[0], stored), "the follower has all records")
+        wait_until(lambda: replicas_have(three[0].grpc, stored), "the follower has all records")
         for node in three[1:]:
             node.kill()
         # A node that still believes to be the leader would accept commands, whose outcome stays unknown.
@@ -129,12 +129,6 @@ def test_without_a_quorum_only_stale_reads_succeed(three: Sequence[NodeProcess])
         for node in three[1:]:
             node.wait_until_ready()
         assert {key: client.get(key).value for key in stored} == stored
-
-
-def has_all(node: NodeProcess, stored: Mapping[bytes, bytes]) -> bool:
-    """Whether stale reads through the node return all records."""
-    with gateway_client(node.grpc) as asked:
-        return all(asked.read_stale(key).value == value for key, value in stored.items())
 
 
 def test_sigterm_drains_and_exits_with_0(three: Sequence[NodeProcess]) -> None:

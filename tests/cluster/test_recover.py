@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from support.gateways import GatewayClient, gateway_client
+from support.gateways import replicas_have
 from support.nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 from support.sample_records import start_and_wait
 
@@ -33,13 +33,7 @@ def load(node: NodeProcess, survivors: Iterable[NodeProcess] = ()) -> None:
         for key, value in KEYS.items():
             client.set(key, value, indexes={INDEX: [TAG]})
     for survivor in survivors:
-        with gateway_client(survivor.grpc) as asked:
-            wait_until(partial(has_everything, asked), f"the replicas of {survivor.name} have all records")
-
-
-def has_everything(asked: GatewayClient) -> bool:
-    """Whether stale reads through the gateway return all records."""
-    return all(asked.read_stale(key).value == value for key, value in KEYS.items())
+        wait_until(partial(replicas_have, survivor.grpc, KEYS), f"the replicas of {survivor.name} have all records")
 
 
 def lose(nodes: Sequence[NodeProcess], lost: Sequence[NodeProcess]) -> None:

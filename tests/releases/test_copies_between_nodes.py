@@ -7,6 +7,7 @@ from itertools import count
 from threading import Event
 
 import pytest
+from support.gateways import replicas_have
 from support.nodes import found_with, metrics_of, node_processes, running_nodes, wait_until
 from support.relay import relay_to
 from support.releases import FORMAT_4
@@ -62,16 +63,12 @@ def wait_for_copy(target):
 
 def check_copy(source, target, records):
     """The target answers alone, from its first copy."""
-    expected = {key: (value[:8], value) for key, value in records.items()}
+    wait_until(lambda: replicas_have(target.grpc, records), "the target has applied the last write")
+    source.kill()
     with Client([target.grpc], timeout=60) as client:
-
-        def has_all():
-            matches = client.find("start", consistency="stale")
-            return {match.key: (match.index_value, match.record.value) for match in matches} == expected
-
-        wait_until(has_all, "the target has applied the last write")
-        source.kill()
-        assert has_all()
+        matches = client.find("start", consistency="stale")
+        found = {match.key: (match.index_value, match.record.value) for match in matches}
+    assert found == {key: (value[:8], value) for key, value in records.items()}
     assert target.output.count("snapshot_started") == 1, target.output
 
 
@@ -91,7 +88,7 @@ def test_a_replica_is_copied_between_this_release_and_the_last(tmp_path, release
 async def test_a_copy_is_resumed_after_its_connection_has_broken(tmp_path):
     """It does not begin again, and has what was written meanwhile."""
     source, target = source_and_target(tmp_path)
-    target.environment = {"RINGHOLD_SNAPSHOT_BYTES_PER_S_MAX": str(2 * MIB)}  # so the windows are full
+    target.environment = {"RINGHOLD_SNAPSHOT_BYTES_PER_S_MAX": str(MIB)}  # so the windows are full
     loop = asyncio.get_running_loop()
 
     def run():

@@ -1,7 +1,7 @@
 """Calls one gateway by plain gRPC. The product's client would send its requests to the leaders instead."""
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -72,6 +72,12 @@ def gateway_client(address: str, certificates: Path | None = None) -> Iterator[G
     tls = None if certificates is None else ClientTls.load(Tls(certificates / "ca.crt"))
     with open_channel(address, tls=tls.channel if tls else None) as channel:
         yield GatewayClient(channel)
+
+
+def replicas_have(address: str, records: Mapping[bytes, bytes]) -> bool:
+    """Whether this very node has applied the records. The product's client may ask any node for a stale read."""
+    with gateway_client(address) as asked:
+        return all(asked.read_stale(key).value == value for key, value in records.items())
 
 
 def read_through_all_gateways(
