@@ -227,7 +227,12 @@ class BackupService:
         return pb2.AdvanceStandbyResponse(lasting_keys=await self.modes.advance(request.mode, topology, deadline))
 
     async def prepare_restore(
-        self, request: pb2.PrepareRestoreRequest, deadline: float, _author: Author | None = None
+        self,
+        request: pb2.PrepareRestoreRequest,
+        deadline: float,
+        _author: Author | None = None,
+        *,
+        check_indexes: Callable[[Catalog], None] | None = None,
     ) -> pb2.PrepareRestoreResponse:
         """With as many partitions as the backup, keys stay in theirs. So a cluster skips nothing for its own."""
         revisions = request.revisions
@@ -236,6 +241,8 @@ class BackupService:
         if len(request.restore_id) != RESTORE_ID_BYTES:
             raise invalid(f"the id of a restore has {RESTORE_ID_BYTES} bytes, not {len(request.restore_id)}")
         has_same_partitions = len(revisions) == self._enabled_topology().partitions
+        if check_indexes is not None:
+            check_indexes(await self._read_catalog(deadline))
 
         async def prepare(group: int) -> None:
             floor = revisions[partition_of_group(group)] if has_same_partitions else highest

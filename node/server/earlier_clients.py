@@ -87,6 +87,14 @@ async def restore_records(handler: Handler, *arguments: object) -> Any:
     return await handler(*arguments, check_indexes=_check_rules_are_known)
 
 
+async def prepare_restore(handler: Handler, request: backups_pb2.PrepareRestoreRequest, *arguments: object) -> Any:
+    """A rebuild since the plan changes nothing that the client is shown, so the nodes check again before it deletes.
+
+    It then sends the revision 0. It sends those of its backup after the deletion, when a refusal would leave nothing.
+    """
+    return await handler(request, *arguments, check_indexes=None if any(request.revisions) else _check_rules_are_known)
+
+
 def _check_rules_are_known(catalog: Catalog) -> None:
     """A restore derives the entries of its records beforehand, but by the rules that it was shown.
 

@@ -275,7 +275,8 @@ METHODS: Final = {method.name: method for method in (
                    lambda node: node.backups.advance_standby, check=needs(Right.ADMIN)),
     # Restoring chooses versions, which no right to write allows.
     administration(f"{BACKUPS}/PrepareRestore", backups_pb2.PrepareRestoreRequest,
-                   lambda node: node.backups.prepare_restore, kind="change", check=needs(Right.ADMIN)),
+                   lambda node: node.backups.prepare_restore, kind="change", check=needs(Right.ADMIN),
+                   for_unnamed=earlier_clients.prepare_restore),
     mutation(f"{BACKUPS}/RestoreRecords", backups_pb2.RestoreRecordsRequest, lambda node: node.backups.restore,
              check=needs(Right.ADMIN), lane="batches", for_unnamed=earlier_clients.restore_records,
              check_lists=check_restored_batch, long_list_reason=Reason.BATCH_TOO_LARGE),

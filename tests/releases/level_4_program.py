@@ -1,12 +1,14 @@
-"""A program for version 0.3.0 that meets what feature level 4 adds. Its arguments are a part and an endpoint."""
+"""A program for version 0.3.0 that meets what level 4 adds. Its arguments are a part, an endpoint and a folder."""
 
 import sys
+import time
 from dataclasses import dataclass, field
 from typing import ClassVar
 
 import pytest
 
 from ringhold import Client, Index, InvalidRequest, Unsupported
+from ringhold.api import backup
 
 RUNNERS = 40
 
@@ -86,6 +88,16 @@ def begin_instants(client):
             client.admin.backups.begin(begins_journal=True)
 
 
+def restore_after_a_pause(client):
+    """As the command does, which waits for a confirmation between its plan and the restore."""
+    plan = backup.plan_restore(client, backup.BackupDestination(sys.argv[3]), backup.RestoreOptions(overwrite=True))
+    client.set("planned", "")
+    while not client.exists("confirmed"):
+        time.sleep(0.05)
+    backup.run_restore(client, plan)
+
+
 if __name__ == "__main__":
     with Client([sys.argv[2]], timeout=60) as connected:
-        {"declare": declare, "use": use, "begin_instants": begin_instants}[sys.argv[1]](connected)
+        parts = declare, use, begin_instants, restore_after_a_pause
+        {each.__name__: each for each in parts}[sys.argv[1]](connected)

@@ -6,7 +6,7 @@ from threading import Event
 import pytest
 from releases import level_4_program
 from support.nodes import node_processes, running_nodes, wait_until
-from support.releases import FORMAT_4
+from support.releases import FORMAT_3, FORMAT_4
 
 from ringhold import Client, Grant, Right, Role
 from ringhold.api import backup
@@ -136,3 +136,51 @@ def test_a_restore_of_0_3_deletes_nothing_if_it_cannot_check_an_index(tmp_path):
         client.drop_index("position")
         assert old_command("restore", "--overwrite", "--yes").returncode == 0
         assert [each.value for each in client.scan()] == [b'{"laps": [1]}'] * 2
+
+
+@pytest.mark.long
+def test_a_restore_of_0_3_deletes_nothing_if_an_index_reads_positions_since_its_plan(tmp_path):
+    """It is shown the same definition before and after the rebuild, so it takes its plan for valid."""
+    (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
+    place = str(tmp_path / "backups")
+
+    with running_nodes(nodes), Client(node.grpc, timeout=60) as client, ThreadPoolExecutor(1) as pool:
+        client.create_index("position", prefix="runner/", fields=["laps.0"], unique=True, rules=2)
+        client.set("runner/a", '{"laps": [1]}')
+        client.set("runner/b", '{"laps": [1]}')
+        create_backup(client, BackupDestination(place))
+        client.set("runner/b", '{"laps": [2]}')
+
+        arguments = level_4_program.__file__, "restore_after_a_pause", node.grpc, place
+        restore = pool.submit(FORMAT_4.python, "-P", *arguments)
+        wait_until(lambda: restore.done() or client.exists("planned"), "version 0.3.0 has checked the backup")
+        assert client.rebuild_index("position").rules == 3
+        client.set("confirmed", "")
+
+        refused = restore.result()
+        assert [each.value for each in client.scan(prefix="runner/")] == [b'{"laps": [1]}', b'{"laps": [2]}']
+        assert "index 'position' has a definition that version 0.3.0" in refused.stderr
+
+
+@pytest.mark.long
+def test_a_restore_of_0_2_deletes_nothing_that_an_index_on_a_position_would_keep_out(tmp_path):
+    (node,) = nodes = node_processes(tmp_path / "cluster", 1, ["--partitions", "4"])
+
+    def old_command(name, *flags):
+        words = "backup", name, str(tmp_path / "backups"), *flags, "--endpoints", node.grpc
+        return FORMAT_3.python("-P", "-m", "ringhold", *words)
+
+    with running_nodes(nodes), Client(node.grpc, timeout=60) as client:
+        client.set("runner/a", '{"laps": [1]}')
+        client.set("runner/b", '{"laps": [1]}')
+        assert old_command("create").returncode == 0
+        client.set("runner/b", '{"laps": [2]}')
+        client.create_index("position", prefix="runner/", fields=["laps.0"], unique=True)
+
+        refused = old_command("restore", "--overwrite", "--yes")
+        assert [each.value for each in client.scan()] == [b'{"laps": [1]}', b'{"laps": [2]}']
+        assert refused.returncode != 0
+        assert "upgrade this client" in " ".join(refused.stderr.split())
+
+        client.drop_index("position")
+        assert old_command("restore", "--overwrite", "--yes").returncode == 0
