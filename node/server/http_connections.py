@@ -101,15 +101,13 @@ class HttpConnection(web.RequestHandler):
         elif path == RAFT_PATH:
             self._has_own_limit = lambda: True
 
-    async def finish_response(
-        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
-    ) -> tuple[web.StreamResponse, bool]:
+    def end_request(self, request: web.BaseRequest, path: str) -> None:
+        """Its handler has ended, so its bytes count no longer."""
         size = len(request.raw_path) + sum([len(name) + len(value) for name, value in request.raw_headers])
-        if not is_rest(request.rel_url.raw_path):
+        if not is_rest(path):
             self._has_own_limit = lambda: False
             size += request.content.total_bytes
         self._unchecked.remove(self, size)
-        return await super().finish_response(request, resp, start_time)
 
     def data_received(self, data: bytes) -> None:
         if not self._has_own_limit():
@@ -230,12 +228,15 @@ async def serving_http(
             for transport in list(undecided):
                 transport.abort()
 
-        def dispatch(request: web.BaseRequest) -> Awaitable[web.StreamResponse]:
+        async def dispatch(request: web.BaseRequest) -> web.StreamResponse:
             connection, path = cast("HttpConnection", request.protocol), request.rel_url.raw_path
             if not connection.has_requests:
                 connection.begin_requests(path)
             connection.exempt_body(request, path)
-            return rest(request) if is_rest(path) else others(request)
+            try:
+                return await (rest if is_rest(path) else others)(request)
+            finally:
+                connection.end_request(request, path)
 
         def accept() -> asyncio.Protocol:
             if direct is None:
