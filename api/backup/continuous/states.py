@@ -20,9 +20,7 @@ from .pacing import BEHIND_MS_MAX
 from .points import BackupPoint, PointId
 from .series import point_named
 from .spool import Spool
-from .timeline import Base, is_suspect
-
-WHY_UNPROVEN = "the cluster lacked feature level 4, or a command of an earlier version has written them"
+from .timeline import doubts_about
 
 Note = Callable[[str], object]
 
@@ -128,7 +126,8 @@ def chain_to(
         except BackupDamaged as error:
             failures.append(error)
             continue
-        note_doubts(base, bases, name, note)
+        for doubt in doubts_about(base, bases, name):
+            note(f"warning: {doubt}")
         return chain
     raise failures[0]
 
@@ -151,24 +150,6 @@ def check_is_before(base: BackupInventory, point: BackupPoint) -> None:
     has_gone_back = any(now.revision < then.revision for then, now in zip(base.segments, point.segments, strict=True))
     if not is_of_cluster or has_gone_back or not point.base_marker <= manifest.marker < point.marker:
         raise BackupDamaged(f"{point.name} is of another history than backup {manifest.id}")
-
-
-def note_doubts(chosen: Base, bases: list[Base], point: PointId, note: Note) -> None:
-    if_copied = "If the source was put back to a copy of its disks"
-    if not chosen.is_proven:
-        proven = next((each.manifest.id for each in bases if each.is_proven), None)
-        advice = f"restore with --id {proven}" if proven else "restore a backup without --at"
-        why = f"{chosen.series} has lost its head" if chosen.has_lost_head else WHY_UNPROVEN
-        note(
-            f"warning: backup {chosen.manifest.id} and the points after it are not known to be of one history: {why}. "
-            f"{if_copied} around {time_text(chosen.manifest.created_ms)}, {advice}"
-        )
-    for base in bases:
-        if is_suspect(base, point):
-            note(
-                f"warning: backup {base.manifest.id} is later than this point by its time, and earlier by its marker. "
-                f"{if_copied}, that backup has the later state"
-            )
 
 
 def note_if_later_than_named(destination: BackupDestination, backup: BackupManifest, at_ms: int, note: Note) -> None:

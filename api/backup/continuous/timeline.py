@@ -18,6 +18,7 @@ from .points import PointId, SeriesHead
 
 EARLY_MS_MAX = 60_000
 """A restore warns if its state is so much older than the time that was asked for."""
+WHY_UNPROVEN = "the cluster lacked feature level 4, or a command of an earlier version has written them"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -187,6 +188,25 @@ class Timeline:
 def is_suspect(base: Base, point: PointId) -> bool:
     """Whether markers and times contradict each other. Either a clock is wrong, or the markers have gone back."""
     return not base.is_proven and base.manifest.created_ms > point.created_ms
+
+
+def doubts_about(chosen: Base, bases: Sequence[Base], point: PointId) -> Iterator[str]:
+    """The warnings for a restore of the point from `chosen`, which is the first of `bases` that could be read."""
+    if_copied = "If the source was put back to a copy of its disks"
+    if not chosen.is_proven:
+        proven = next((each.manifest.id for each in bases if each.is_proven), None)
+        advice = f"restore with --id {proven}" if proven else "restore a backup without --at"
+        why = f"{chosen.series} has lost its head" if chosen.has_lost_head else WHY_UNPROVEN
+        yield (
+            f"backup {chosen.manifest.id} and the points after it are not known to be of one history: {why}. "
+            f"{if_copied} around {time_text(chosen.manifest.created_ms)}, {advice}"
+        )
+    for base in bases:
+        if is_suspect(base, point):
+            yield (
+                f"backup {base.manifest.id} is later than this point by its time, and earlier by its marker. "
+                f"{if_copied}, that backup has the later state"
+            )
 
 
 def named_by(states: Sequence[State], at_ms: int) -> tuple[State | None, list[str]]:
