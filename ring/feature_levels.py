@@ -19,6 +19,8 @@ BACKUPS_LEVEL = 2
 """Instants, restoring, and the right to make backups."""
 ROLE_LIMITS_LEVEL = 2
 """Roles limit the requests and the written bytes of their users."""
+DIVIDED_ENTRIES_LEVEL = 2
+"""Applying may pause within an entry of the log."""
 
 # Level 3
 

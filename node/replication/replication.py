@@ -13,7 +13,7 @@ from math import inf
 from ...api._internal.slicing import WORK_PER_STEP
 from ...api.limits import MIB
 from ...gossip.alignment import aligned_pause_s
-from ...ring.feature_levels import DIVIDED_RANGES_LEVEL, POSTPONED_ROWS_LEVEL
+from ...ring.feature_levels import DIVIDED_ENTRIES_LEVEL, DIVIDED_RANGES_LEVEL, POSTPONED_ROWS_LEVEL
 from ..context import NodeSettings
 from ..datadir.disk_space import Reserve
 from ..raft.log import BYTES_IN_MEMORY_MAX
@@ -228,7 +228,7 @@ class Replication:
 
     def set_feature_level(self, level: int) -> None:
         """Set the level that all nodes support, and that this node's folder is pinned to."""
-        self._applier.may_divide_entries = level > 1
+        self._applier.may_divide_entries = level >= DIVIDED_ENTRIES_LEVEL
         self._applier.may_divide_ranges = level >= DIVIDED_RANGES_LEVEL
         self._applier.may_postpone = level >= POSTPONED_ROWS_LEVEL
 
