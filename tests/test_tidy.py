@@ -472,8 +472,8 @@ INTERNALS = {
 }
 """Files that rely on private or undocumented parts of a dependency."""
 SELF_TESTED = {"node/server/grpc/completion_queue.py", "node/server/grpc/queue_self_test.py"}
-EXTENDS_ASYNCIO = {"node/runtime/eager_task.py"}
-"""It does so only on Python 3.11."""
+EXTENDS_ASYNCIO = {"node/runtime/eager_task.py", "node/runtime/event_loop.py"}
+"""The first does so only on Python 3.11, and the second has a fallback."""
 USES_OWN_INTERNALS = {
     "api/_internal/aggregates/results.py",
     "api/_internal/deprecated.py",

@@ -250,3 +250,19 @@ def test_a_cluster_that_is_restored_at_the_same_addresses(app, ringhold_cluster,
     assert cache.get_many(["kept", "changed"]) == {"kept": "old", "changed": "new"}
     app.backend.mark_as_done(last.id, 2, last)
     assert bodies(app) == [[app.backend.get_result(first.id), 2]] == [[large, 2]]
+
+
+def test_a_celery_without_the_private_hooks_is_named_in_a_warning(ringhold_cluster, monkeypatch, caplog):
+    """Results are still stored, because `set` is Celery's public way."""
+    from celery import Celery
+    from celery.backends import base
+
+    from ringhold.integrations.celery.backend import HOOKS
+
+    for owner in base.KeyValueStoreBackend.__mro__:
+        for hook in HOOKS.keys() & vars(owner).keys():
+            monkeypatch.delattr(owner, hook)
+    with Celery(broker="memory://", backend=f"ringhold://{ringhold_cluster.endpoints[0]}") as app:
+        app.backend.set(b"result", b"42")
+        assert app.backend.get(b"result") == b"42"
+    assert all(f"lacks {hook}, so {loss}" in caplog.text for hook, loss in HOOKS.items())
