@@ -20,5 +20,5 @@ def commands(page: str, heading: str) -> str:
 
 
 def upgrade_runbook(tool: str) -> str:
-    headings = ("Check the cluster", f"Replace the pods with {tool}", "Raise the feature level")
+    headings = ("Check the cluster", f"Replace the pods with {tool}", "Enable the new features")
     return "".join(commands(RUNBOOKS, heading) for heading in headings)

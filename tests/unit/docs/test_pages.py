@@ -84,7 +84,7 @@ def test_every_page_is_listed() -> None:
 def test_guides_describe_a_new_cluster() -> None:
     """Only the page on upgrades speaks of releases and feature levels. The tag of an image is no such mention."""
     earlier = re.compile(
-        r"feature[\s-]+level(?:\s+\d|s\b|\])|\blevel\s+[1-9]\b|storage\s+format\s+\d"
+        r"feature[\s-]+levels?\b|\blevel\s+[1-9]\b|storage\s+format\s+\d"
         r"|(?<![\w.:])(?<!newTag: )0\.\d\.0\b(?!\.\d)|\b(?:earlier|older|previous)\s+releases?\b",
         re.IGNORECASE,
     )
