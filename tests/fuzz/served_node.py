@@ -133,7 +133,7 @@ class ServedNode:
 @asynccontextmanager
 async def served_node(rules: AccessRules) -> AsyncIterator[ServedNode]:
     """Node "a" of a cluster, which leads all partitions."""
-    async with small_cluster("a") as cluster:
+    async with small_cluster("a", is_checked=False) as cluster:
         node = ServedNode((), cluster.nodes["a"].gateway.watches)
         node.dispatcher = dispatcher_for(cluster, rules, node.errors)
         node.services = tuple(client_services(node.dispatcher))

@@ -233,7 +233,7 @@ async def lost_writes(seed: int, bugs: Sequence[Bug], is_withheld: Withholding) 
             wrong_flag(rng.choice(fields_of(Heartbeat, "CPPTYPE_BOOL")), heartbeat, rng)
         return heartbeat
 
-    async with groups_cluster(GROUP, config=SHORT_LOGS) as nodes:
+    async with groups_cluster(GROUP, config=SHORT_LOGS, is_checked=False) as nodes:
         run = Run(nodes, rng)
         nodes.network.on_message, nodes.network.on_heartbeat = send, send_heartbeat
         for _ in range(6):
@@ -293,7 +293,7 @@ async def writes_lost_by_a_false_promise() -> set[bytes]:
             message.last_index = message.index
         return message
 
-    async with groups_cluster(GROUP) as nodes:
+    async with groups_cluster(GROUP, is_checked=False) as nodes:
         for node in nodes.nodes.values():
             node.replication.transfers.preferred_leaders = {GROUP: "n1"}
         await eventually(lambda: nodes.leader_of(GROUP) == "n1" and nodes.is_settled())

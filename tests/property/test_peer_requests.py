@@ -65,7 +65,7 @@ BODIES: st.SearchStrategy[dict[str, Any]] = st.one_of(
 @virtual_time
 async def test_every_request_of_a_node_is_answered(bodies: list[dict[str, Any]]) -> None:
     """Groups that do not exist, limits of 0, commands that can't be parsed. The small cluster fails for any error."""
-    async with small_cluster("a") as cluster:
+    async with small_cluster("a", is_checked=False) as cluster:
         answers: list[asyncio.Future[Reply]] = []
         for number, body in enumerate(bodies):
             answer = asyncio.get_running_loop().create_future()

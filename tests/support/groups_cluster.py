@@ -2,12 +2,14 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from random import Random
 
+from simulation.world.loop import Process
 from support.crash_loss import CrashLoss
 from support.gate import Gate
+from support.invariants import asserting_invariants
 from support.raft_network import NodeTransport, RaftNetwork
 from support.ring_nodes import node_record
 from support.virtual_time import eventually
@@ -92,6 +94,7 @@ class GroupsCluster:
         self._config = config
         self._node_ids = node_ids
         self._lives = dict.fromkeys(node_ids, 0)
+        self._processes: dict[str, Process] = {}
         self._disks: dict[str, tuple[MemoryEngine, Gate]] = {}
 
     def __getitem__(self, node_id: str) -> GroupsNode:
@@ -116,6 +119,7 @@ class GroupsCluster:
         node = self.nodes.pop(node_id)
         self.network.remove(node_id)
         node.halt()
+        self._processes.pop(node_id).has_exited = True
         self._disks[node_id] = node.engine.crash(losing or CrashLoss(1)), node.gate
         node.gate.open()
 
@@ -164,7 +168,8 @@ class GroupsCluster:
     def _bring_up(self, node_id: str, engine: MemoryEngine, gate: Gate, *, is_new: bool) -> None:
         self._lives[node_id] += 1
         wire = NodeTransport(node_id, self.network)
-        replication = Replication(
+        make_replication = partial(
+            Replication,
             process=NodeProcess(node_id, self._lives[node_id]),
             engine=engine,
             clock=self.clock,
@@ -173,6 +178,8 @@ class GroupsCluster:
             publish=partial(self._handle_event, node_id),
             config=self._config,
         )
+        process = self._processes[node_id] = Process(node_id)
+        replication = process.run(make_replication)
         self.network.add(node_id, replication.inbox)
         replication.liveness.set_peers(self.other_ids(node_id))
         replication.transfers.preferred_leaders = dict.fromkeys(self._group_ids, self._node_ids[0])
@@ -206,15 +213,20 @@ async def groups_cluster(
     *groups: int,
     config: GroupsConfig | None = None,
     node_ids: Sequence[str] = NODES,
+    is_checked: bool = True,
 ) -> AsyncIterator[GroupsCluster]:
-    """Run new nodes, whose groups are led by the first one. At the end no task may have failed."""
-    nodes = GroupsCluster(groups or (1,), config or GroupsConfig(), node_ids)
-    for node_id in node_ids:
-        nodes.start_new(node_id)
-    await eventually(nodes.is_settled)
-    await eventually(lambda: all(map(nodes["n1"].groups.is_leader, groups)) and nodes.is_settled())
-    yield nodes
-    tasks = [task for node in nodes.nodes.values() for task in (node.running, *node.timers)]
-    assert [task.exception() for task in tasks if task.done() and not task.cancelled()] == []
-    for node in nodes.nodes.values():
-        node.halt()
+    """Run new nodes, whose groups are led by the first one. At the end no task may have failed.
+
+    Only a test that forges messages, or gives up committed entries, turns off `is_checked`, and with it the invariants.
+    """
+    with asserting_invariants() if is_checked else nullcontext():
+        nodes = GroupsCluster(groups or (1,), config or GroupsConfig(), node_ids)
+        for node_id in node_ids:
+            nodes.start_new(node_id)
+        await eventually(nodes.is_settled)
+        await eventually(lambda: all(map(nodes["n1"].groups.is_leader, groups)) and nodes.is_settled())
+        yield nodes
+        tasks = [task for node in nodes.nodes.values() for task in (node.running, *node.timers)]
+        assert [task.exception() for task in tasks if task.done() and not task.cancelled()] == []
+        for node in nodes.nodes.values():
+            node.halt()

@@ -1,18 +1,18 @@
 """A cluster of whole nodes in virtual time, without the faults and the workload of the simulator."""
 
 import asyncio
-import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from random import Random
 
-from simulation.checkers.invariants import InvariantChecker, checking_invariants
+from simulation.checkers.invariants import InvariantChecker
 from simulation.world.clocks import SimulatedClock
 from simulation.world.loop import SimulationLoop
 from simulation.world.machines import PARTITIONS, Machine
 from simulation.world.trace import Trace
 from simulation.world.wiring import Wiring
 from support.gate import Gate
+from support.invariants import asserting_invariants
 from support.virtual_time import eventually
 
 from ringhold.api.limits import Limits
@@ -44,12 +44,11 @@ class UsedDevice(FakeDevice):
 class Cluster:
     """Simulated machines that form a cluster. A node whose storage fails crashes, as its process would."""
 
-    def __init__(self, count: int) -> None:
+    def __init__(self, count: int, checker: InvariantChecker) -> None:
         loop = asyncio.get_running_loop()
         assert isinstance(loop, SimulationLoop)
         self.failures: list[tuple[str, BaseException]] = []
-        self.violations: list[str] = []
-        self.wiring = Wiring(InvariantChecker(), Random(1), Trace(loop.time), self.violations.append)
+        self.wiring = Wiring(checker, Random(1), Trace(loop.time), checker.on_violation)
         around = self.wiring.environment(count, Limits(), self._failed)
         self.gates = [Gate() for _ in range(count)]
         self.machines = [
@@ -101,26 +100,23 @@ async def cluster(
 
     A violated invariant fails the test. One that does damage on purpose gives the pattern of what that `violates`.
     """
-    made = Cluster(count)
-    made.machines[0].environment.releases.choose = lambda _: level
-    for number in without_leases:
-        made.machines[number].reads = "quorum"
-    for machine, size in zip(made.machines, sizes, strict=False):
-        machine.device = UsedDevice(machine, size)
-    with checking_invariants(made.wiring.checker):
+    with asserting_invariants(violates) as checker:
+        made = Cluster(count, checker)
+        made.machines[0].environment.releases.choose = lambda _: level
+        for number in without_leases:
+            made.machines[number].reads = "quorum"
+        for machine, size in zip(made.machines, sizes, strict=False):
+            machine.device = UsedDevice(machine, size)
         try:
             for machine in made.machines:
                 machine.boot()
             await eventually(lambda: all(machine.is_ready for machine in made.machines))
             await eventually(lambda: all(made.leads_its_share(number) for number in range(count)))
             yield made
-        finally:  # a violation may be the reason why the test has failed
+        finally:
             for machine in made.machines:
                 if machine.is_up:
                     machine.crash(0.0, silently=True)
-            unexpected = [what for what in made.violations if violates is None or not re.search(violates, what)]
-            assert not unexpected, f"invariants are violated: {unexpected}"
-    assert violates is None or made.violations, f"no violation matches {violates!r}"
 
 
 async def put(node: RunningNode, key: bytes, value: bytes = b"v") -> int:

@@ -2,13 +2,15 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from random import Random
 from typing import Any, cast
 
+from simulation.world.loop import Process
 from support.gate import Gate
+from support.invariants import asserting_invariants
 from support.raft_network import NodeTransport, RaftNetwork
 from support.ring_nodes import node_record
 from support.virtual_time import eventually
@@ -161,7 +163,7 @@ class SmallCluster:
         # A node that is started again must not repeat its request ids.
         gate, rng = Gate(), Random(node_id + self.topology.cluster_id if self._engines else node_id)
         engine = self._engines.get(node_id) or founded_engine(self.topology, node_id, gate)
-        replication = self._replication(node_id, engine, rng, lambda: gateway)
+        replication = Process(node_id).run(self._replication, node_id, engine, rng, lambda: gateway)
         gateway = Gateway(
             GatewayHost(
                 groups=replication.groups,
@@ -289,11 +291,17 @@ async def small_cluster(
     attempts: RetryConfig | None = None,
     replication_factor: int = 1,
     stopped: Stopped | None = None,
+    violates: str | None = None,
+    is_checked: bool = True,
 ) -> AsyncIterator[SmallCluster]:
-    """Run nodes ("a", "b" and "c" by default) whose groups are led by their preferred leaders."""
+    """Run nodes ("a", "b" and "c" by default) whose groups are led by their preferred leaders.
+
+    Only a test that forges messages or request ids turns off `is_checked`, and with it the invariants.
+    """
     ids = node_ids or ("a", "b", "c")
-    cluster = SmallCluster(ids, limits or Limits(), attempts or RetryConfig(), replication_factor, stopped)
-    await eventually(lambda: all(cluster.is_led(partition) for partition in range(PARTITIONS)))
-    yield cluster
-    await cluster.supervisor.stop()
+    with asserting_invariants(violates) if is_checked else nullcontext():
+        cluster = SmallCluster(ids, limits or Limits(), attempts or RetryConfig(), replication_factor, stopped)
+        await eventually(lambda: all(cluster.is_led(partition) for partition in range(PARTITIONS)))
+        yield cluster
+        await cluster.supervisor.stop()
     assert cluster.failures == []

@@ -18,7 +18,7 @@ READER = Permissions("u", {Right.READ: (b"a",)})
 async def check(data: bytes) -> None:
     """Each node is reported or named as silent, the lists keep their limit, and no key is shown without the right."""
     choices = Choices(data)
-    async with small_cluster("a", "b") as cluster:
+    async with small_cluster("a", "b", is_checked=False) as cluster:
         names = sorted(node.name for node in cluster.topology.nodes)
 
         def serve(_request, respond) -> None:

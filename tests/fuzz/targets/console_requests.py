@@ -76,7 +76,7 @@ async def check(data: bytes) -> None:
     table = finished(record_table([(b"k", GetResponse(value=data))], ()))
     assert not any(UNSAFE.search(cell.text) for cell in (*table.columns, *(table.rows[0].cells or ())))
     choices, errors = Choices(data), []
-    async with small_cluster("a") as cluster:
+    async with small_cluster("a", is_checked=False) as cluster:
         dispatcher = dispatcher_for(cluster, choices.pick((NO_USERS, USERS)), errors)
         site = ConsoleSite(console_context(dispatcher, cluster.topology.cluster_id), templates())
 

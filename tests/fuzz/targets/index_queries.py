@@ -170,7 +170,7 @@ async def ask_as_node(choices: Choices, cluster: SmallCluster) -> None:
 
 @virtual_time
 async def check_requests(choices: Choices) -> None:
-    async with small_cluster("a") as cluster:
+    async with small_cluster("a", is_checked=False) as cluster:
         indexes, value = {"i": [*VALUES, *TYPED], "j": "v"}, msgspec.json.encode(DOCUMENT)
         await cluster.store(*(set_request(key, value, indexes) for key in (b"{t}1", b"{u}2", KEPT)))
         await choices.pick((ask_as_client, ask_as_node))(choices, cluster)

@@ -31,7 +31,7 @@ class FaultyService:
 async def check(data: bytes) -> None:  # noqa: C901 - one case for each method
     """The gateway answers with an error of api/errors.py, or with a response if the reply could be right."""
     choices = Choices(data)
-    async with small_cluster("a", "b") as cluster:
+    async with small_cluster("a", "b", is_checked=False) as cluster:
         key = cluster.key_at("b")
         cluster.nodes["b"].service = FaultyService(choices)  # type: ignore[assignment]
         gateway = cluster.nodes["a"].gateway

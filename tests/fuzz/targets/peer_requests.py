@@ -15,7 +15,7 @@ from ringhold.node.statemachine.operations import Command
 async def check(data: bytes) -> None:
     """Each request is answered. The small cluster fails for any unexpected error."""
     choices = Choices(data)
-    async with small_cluster("a") as cluster:
+    async with small_cluster("a", is_checked=False) as cluster:
         answers: list[asyncio.Future[Reply]] = []
         while choices.has_more:
             request = choices.message(Request)

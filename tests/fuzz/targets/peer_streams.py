@@ -83,7 +83,7 @@ async def check(data: bytes) -> None:
     """Each stream ends without an unexpected error, whatever the peer sends."""
     choices = Choices(data)
     errors: list[BaseException] = []
-    async with small_cluster(OWN) as cluster:
+    async with small_cluster(OWN, is_checked=False) as cluster:
         node = cluster.nodes[OWN]
         supervisor = Supervisor(lambda _, error: errors.append(error), lambda _, error: errors.append(error))
         incarnations = Incarnations(

@@ -25,7 +25,7 @@ def scalar(choices: Choices) -> bytes:
 async def check(data: bytes) -> None:
     """A relation is refused as invalid, or has an answer. The answers for the six operators fit together."""
     choices = Choices(data)
-    async with small_cluster("a") as cluster:
+    async with small_cluster("a", is_checked=False) as cluster:
         shape = choices.pick(SHAPES)
         stored = scalar(choices)
         await cluster.store(kv_pb2.SetRequest(key=b"k", value=shape % stored))

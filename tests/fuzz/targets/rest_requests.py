@@ -105,7 +105,7 @@ def any_request(choices: Choices) -> bytes:
 async def check(data: bytes) -> None:
     """Each request has an answer or an error of api/errors.py, and gives back its part of the limits."""
     choices = Choices(data)
-    async with small_cluster("a") as cluster:
+    async with small_cluster("a", is_checked=False) as cluster:
         node = RestNode(cluster, choices.pick((NO_USERS, USERS)), Limits())
 
         async def handle(request: web.BaseRequest) -> web.StreamResponse:

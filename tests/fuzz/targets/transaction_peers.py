@@ -76,7 +76,7 @@ async def call(cluster: SmallCluster, choices: Choices) -> None:
 async def check(data: bytes) -> None:
     """Each call ends with a response or an error of api/errors.py. The small cluster fails for any other error."""
     choices = Choices(data)
-    async with small_cluster("a", "b") as cluster:
+    async with small_cluster("a", "b", is_checked=False) as cluster:
         if choices.byte() % 2:
             await declare(cluster)
         cluster.nodes["b"].service = FaultyService(cluster.nodes["b"].service, choices)

@@ -48,7 +48,7 @@ def delete_token(choices: Choices) -> bytes:
 async def check(data: bytes) -> None:
     """Each request has a response or an error of api/errors.py, and no token deletes a key outside of its range."""
     choices = Choices(data)
-    async with small_cluster("a", "b") as cluster:
+    async with small_cluster("a", "b", is_checked=False) as cluster:
         gateway, key, watch = cluster.nodes["a"].gateway, cluster.key_at("a"), kv_pb2.WatchRequest(prefix=b"")
         stream = gateway.watches.open("caller")
         stream.add(watch)

@@ -24,7 +24,7 @@ SHARED_KINDS = [kind for kind in GROUP_KINDS if kind not in (Kind.STATE, Kind.VO
 
 def shared_rows(engine: Any, group: int) -> dict[bytes, bytes]:
     """Reads below the engine's interface, so that a failure which the nemesis has prepared is left for the node."""
-    rows = engine._engine._rows
+    rows = (engine if isinstance(engine, MemoryEngine) else engine._engine)._rows
     return {key: rows.get(key) for kind in SHARED_KINDS for key in rows.keys(*kind_range(kind, group))}
 
 

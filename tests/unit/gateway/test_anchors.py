@@ -47,7 +47,7 @@ def skipped_ms(monkeypatch):
 @virtual_time
 async def test_repetitions_have_the_first_outcome(skipped_ms, send, first_ms):
     """Minutes and periods turn between them. Long after the window, the id is free again."""
-    async with small_cluster() as cluster:
+    async with small_cluster(violates="was applied .* and again") as cluster:
         increment = {"key": cluster.key_at("b"), "delta": 1}
         gateways = [cluster.nodes[name].gateway for name in "ab"]
         numbers = []

@@ -99,18 +99,19 @@ async def test_survivors_agree_and_keep_committed_entries() -> None:
 
 
 async def recover_random_survivors(rng: Random) -> None:
-    async with groups_cluster(GROUP, node_ids=NODES) as nodes:
+    survivors = sorted(rng.sample(NODES, rng.randint(1, 4)))
+    has_majority = len(survivors) >= 3
+    async with groups_cluster(GROUP, node_ids=NODES, is_checked=has_majority) as nodes:
         writer = Writer(nodes)
         await write_while_links_fail(nodes, writer, rng)
         acknowledged = writer.acknowledged
         for node_id in rng.sample(NODES, len(NODES)):
             nodes.crash(node_id)
         nodes.network.heal()
-        survivors = sorted(rng.sample(NODES, rng.randint(1, 4)))
         applied = {key for n in survivors for key in rows_of(nodes.engine_of_crashed(n), GROUP)}
         group = recover(nodes, survivors)
         kept = acknowledged if group.verdict is GroupVerdict.INTACT else applied
-        assert (group.verdict is GroupVerdict.INTACT) == (len(survivors) >= 3)
+        assert (group.verdict is GroupVerdict.INTACT) == has_majority
         for node_id in survivors:
             nodes.restart(node_id)
         await eventually(nodes.is_settled)
