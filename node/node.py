@@ -238,7 +238,11 @@ class RunningNode:
             return await self.indexes.catalogs.read_system(deadline)
 
         self.backups = BackupService(
-            context=context, replication=replication, submitter=self.gateway.submitter, read_catalog=read_catalog
+            context=context,
+            replication=replication,
+            submitter=self.gateway.submitter,
+            read_catalog=read_catalog,
+            scan=self.gateway.scan,
         )
         self.indexes = IndexService(
             context=context,

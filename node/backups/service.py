@@ -33,6 +33,7 @@ from .leader import BackupLeader
 from .modes import ClusterModes
 from .pages import InstantPages
 from .restoring import Restoring
+from .unfinished import Scan, has_unfinished_restore
 
 LEASE_MS_MIN = 1_000
 LEASE_MS_DEFAULT = 300_000
@@ -48,9 +49,11 @@ class BackupService:
         replication: Replication,
         submitter: Submitter,
         read_catalog: Callable[[float], Awaitable[Catalog]],
+        scan: Scan,
     ) -> None:
         self._context = context
         self._read_catalog = read_catalog
+        self._scan = scan
         self._router = router = submitter.router
         leader = BackupLeader(context, replication)
         pages = InstantPages(context=context, replica_set=replication.replica_set, latency=replication.command_latency)
@@ -234,14 +237,17 @@ class BackupService:
         *,
         check_indexes: Callable[[Catalog], None] | None = None,
     ) -> pb2.PrepareRestoreResponse:
-        """With as many partitions as the backup, keys stay in theirs. So a cluster skips nothing for its own."""
+        """With as many partitions as the backup, keys stay in theirs. So a cluster skips nothing for its own.
+
+        `check_indexes` can refuse a restore, but not one that has begun, which would then stay unfinished.
+        """
         revisions = request.revisions
         if not revisions or (highest := max(revisions)) > NUMBER_MAX:
             raise invalid(f"a backup has a revision of at most {NUMBER_MAX} for each of its partitions")
         if len(request.restore_id) != RESTORE_ID_BYTES:
             raise invalid(f"the id of a restore has {RESTORE_ID_BYTES} bytes, not {len(request.restore_id)}")
         has_same_partitions = len(revisions) == self._enabled_topology().partitions
-        if check_indexes is not None:
+        if check_indexes is not None and not await has_unfinished_restore(self._scan, deadline):
             check_indexes(await self._read_catalog(deadline))
 
         async def prepare(group: int) -> None:

@@ -133,6 +133,10 @@ def test_a_restore_of_0_3_deletes_nothing_if_it_cannot_check_an_index(tmp_path):
         assert "index 'position' has a definition that version 0.3.0" in " ".join(refused.stderr.split())
         assert [each.value for each in client.scan()] == [b'{"laps": [1]}', b'{"laps": [2]}']
 
+        # It has no record to check, so it begins. A refusal of its last call would leave it unfinished.
+        assert old_command("restore", "--only-missing").returncode == 0
+        assert client.count() == 2
+
         client.drop_index("position")
         assert old_command("restore", "--overwrite", "--yes").returncode == 0
         assert [each.value for each in client.scan()] == [b'{"laps": [1]}'] * 2

@@ -213,13 +213,14 @@ async def groups_cluster(
     *groups: int,
     config: GroupsConfig | None = None,
     node_ids: Sequence[str] = NODES,
+    violates: str | None = None,
     is_checked: bool = True,
 ) -> AsyncIterator[GroupsCluster]:
     """Run new nodes, whose groups are led by the first one. At the end no task may have failed.
 
     Only a test that forges messages, or gives up committed entries, turns off `is_checked`, and with it the invariants.
     """
-    with asserting_invariants() if is_checked else nullcontext():
+    with asserting_invariants(violates) if is_checked else nullcontext():
         nodes = GroupsCluster(groups or (1,), config or GroupsConfig(), node_ids)
         for node_id in node_ids:
             nodes.start_new(node_id)
