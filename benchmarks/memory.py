@@ -143,7 +143,7 @@ class Loads:
 
         async def watcher(number: int) -> None:
             watch = self._channels[0][number % CONNECTIONS].stream_stream("/ringhold.v1.KV/Watch")
-            while True:
+            while not tasks[number].cancelling():  # grpcio drops a cancellation that meets the end of a call
                 try:
                     async for response in watch(iter([request])):
                         self.results["changes"] += len(response) > len(VALUE)
