@@ -22,7 +22,7 @@ from random import Random
 import grpc
 from google.protobuf.message import Message
 
-from ringhold.api._internal.wire.channels import open_async_channel
+from ringhold.api._internal.wire.channels import open_async_channel, raise_if_cancelled
 from ringhold.api._internal.wire.status import from_rpc_error
 from ringhold.api.limits import MIB
 from ringhold.api.proto.ringhold.v1 import kv_pb2
@@ -143,11 +143,12 @@ class Loads:
 
         async def watcher(number: int) -> None:
             watch = self._channels[0][number % CONNECTIONS].stream_stream("/ringhold.v1.KV/Watch")
-            while not tasks[number].cancelling():  # grpcio drops a cancellation that meets the end of a call
+            while True:
                 try:
                     async for response in watch(iter([request])):
                         self.results["changes"] += len(response) > len(VALUE)
                 except grpc.aio.AioRpcError as error:
+                    raise_if_cancelled()
                     self.results[f"watch {from_rpc_error(error).reason}"] += 1
                 await asyncio.sleep(PAUSE_S)
 

@@ -24,6 +24,7 @@ from aiohttp import ClientSession
 from aiohttp.web import RouteDef
 from google.protobuf.message import DecodeError
 
+from ...api._internal.wire.channels import raise_if_cancelled
 from ...api.proto.ringhold.internal.v1.peer_pb2 import Frame, Heartbeat, Hello, RaftFrame, SnapshotRequest
 from ...gossip.cluster_secrets import NotAuthenticated
 from ..raft.validation import InvalidMessage, check_heartbeat
@@ -46,7 +47,6 @@ from .streams import (
     PeerStream,
     StreamSession,
     describe_error,
-    raise_if_cancelled,
     read_message,
     wait_for_end,
 )

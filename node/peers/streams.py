@@ -189,13 +189,3 @@ def describe_error(error: BaseException) -> str:
     if isinstance(error, TimeoutError):
         return "no answer in time"
     return str(error) or type(error).__name__
-
-
-def raise_if_cancelled() -> None:
-    """Raise CancelledError if this task was cancelled. To be called after a stream error, before a retry.
-
-    If a stream fails at the moment of a cancellation, grpc.aio raises only its own error.
-    """
-    task = asyncio.current_task()
-    if task is not None and task.cancelling():
-        raise asyncio.CancelledError

@@ -1,5 +1,6 @@
 """Creates gRPC channels, and the keepalive options with which both ends detect a dead connection."""
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, TypeAlias
@@ -72,3 +73,13 @@ def keepalive(silence_s: float, timeout_s: float) -> Options:
         ("grpc.http2.ping_timeout_ms", timeout_ms),
         ("grpc.http2.max_pings_without_data", 0),
     )
+
+
+def raise_if_cancelled() -> None:
+    """Raise CancelledError if this task was cancelled. To be called after a stream error, before a retry.
+
+    If a stream fails at the moment of a cancellation, grpc.aio raises only its own error.
+    """
+    task = asyncio.current_task()
+    if task is not None and task.cancelling():
+        raise asyncio.CancelledError

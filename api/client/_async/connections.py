@@ -16,7 +16,7 @@ import grpc
 
 from ..._internal.host.forks import CANCELLATION_S, ENDING, FORKS, check_same_process
 from ..._internal.host.system import WAIT_S_MAX
-from ..._internal.wire.channels import ChannelTls, open_async_channel
+from ..._internal.wire.channels import ChannelTls, open_async_channel, raise_if_cancelled
 from ...proto.ringhold.v1.kv_pb2 import GetRequest, WatchRequest
 from .._core.calls import AttemptFailed, Call, Effect, Event, ResponseReceived, SendRequest
 from .._core.config import ClientConfig
@@ -290,6 +290,7 @@ class LoopConnections:
         except TimeoutError:
             return silent_stream()
         except grpc.RpcError as error:
+            raise_if_cancelled()
             return AttemptFailed(self._pool.record_failure(send.address, error))
         finally:
             self._cancelled_at = now_s()

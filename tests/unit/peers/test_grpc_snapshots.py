@@ -6,10 +6,10 @@ from dataclasses import dataclass, field
 
 import grpc
 import pytest
-from grpc.aio import AioRpcError, Metadata
 from support.cluster_secrets import authenticator
 from support.network_peers import UNUSED_ADDRESS, Peer, connect_all, peers
 from support.polling import poll_until
+from support.refused_streams import RefusedWhenCancelled
 
 from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import Hello, SnapshotChunk, SnapshotRequest, StoredRow
 from ringhold.node.peers import grpc_snapshots
@@ -174,25 +174,6 @@ async def test_an_engine_failure_is_reported_at_the_sender() -> None:
             await views_of(a, "b")
         assert [str(failure) for failure in b.failures] == ["EIO"]
         b.failures.clear()
-
-
-class RefusedWhenCancelled:
-    """A call that fails at the moment of its cancellation. grpc.aio then raises only its own error."""
-
-    def __init__(self, *_: object) -> None:
-        self.is_cancelled = False
-
-    async def write(self, _: bytes) -> None:
-        """The request is accepted."""
-
-    async def read(self) -> None:
-        try:
-            await asyncio.Event().wait()
-        except asyncio.CancelledError:
-            raise AioRpcError(grpc.StatusCode.PERMISSION_DENIED, Metadata(), Metadata(), "no") from None
-
-    def cancel(self) -> None:
-        self.is_cancelled = True
 
 
 async def test_a_cancellation_during_a_refusal_is_not_lost(monkeypatch: pytest.MonkeyPatch) -> None:
