@@ -198,7 +198,7 @@ def memory_rows(records: int) -> list[list[str]]:
         write_small_records(place, records)
         cluster = running_cluster(stack, Path(name, "node"), ENGINE, nodes=1)
         runs = {"restore": run_sampled(cluster, "backup", "restore", str(place))}
-        runs["backup"] = run_sampled(cluster, "backup", "create", str(place))
+        runs["backup"] = run_sampled(cluster, "backup", "create", str(place), "--new-cluster")
         runs["increment"] = run_sampled(cluster, "backup", "create", str(place), "--incremental")
         if (found := BackupDestination(place).finished().manifest().records) != records:
             raise BenchmarkFailed(f"the backup has {found} records instead of {records}")
