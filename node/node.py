@@ -238,11 +238,7 @@ class RunningNode:
             return await self.indexes.catalogs.read_system(deadline)
 
         self.backups = BackupService(
-            context=context,
-            replication=replication,
-            submitter=self.gateway.submitter,
-            read_catalog=read_catalog,
-            scan=self.gateway.scan,
+            context=context, replication=replication, gateway=self.gateway, read_catalog=read_catalog
         )
         self.indexes = IndexService(
             context=context,

@@ -12,9 +12,9 @@ from ...ring.access import Permissions
 from ...ring.feature_levels import BACKUPS_LEVEL, CONTINUOUS_BACKUPS_LEVEL, SLOTS_LEVEL
 from ...ring.topology import SYSTEM_GROUP, Topology, group_of_partition, partition_of_group
 from ..context import NodeContext
+from ..gateway.gateway import Gateway
 from ..gateway.peer_service import PeerHandler, in_task
 from ..gateway.routing.failures import UNANSWERED
-from ..gateway.submitter import Submitter
 from ..replication.replication import Replication
 from ..statemachine.backup_commands import (
     INSTANT_BYTES,
@@ -33,7 +33,7 @@ from .leader import BackupLeader
 from .modes import ClusterModes
 from .pages import InstantPages
 from .restoring import Restoring
-from .unfinished import Scan, has_unfinished_restore
+from .unfinished import has_unfinished_restore
 
 LEASE_MS_MIN = 1_000
 LEASE_MS_DEFAULT = 300_000
@@ -47,14 +47,13 @@ class BackupService:
         *,
         context: NodeContext,
         replication: Replication,
-        submitter: Submitter,
+        gateway: Gateway,
         read_catalog: Callable[[float], Awaitable[Catalog]],
-        scan: Scan,
     ) -> None:
         self._context = context
         self._read_catalog = read_catalog
-        self._scan = scan
-        self._router = router = submitter.router
+        self._gateway = gateway
+        self._router = router = gateway.router
         leader = BackupLeader(context, replication)
         pages = InstantPages(context=context, replica_set=replication.replica_set, latency=replication.command_latency)
         self._pages = pages
@@ -64,7 +63,7 @@ class BackupService:
         )
         self._coordinator = InstantCoordinator(context=context, peers=self._peers, hold_s_max=leader.hold_s_max)
         self.modes = ClusterModes(peers=self._peers, coordinator=self._coordinator)
-        self._restoring = Restoring(submitter=submitter, limits=context.settings.limits, rng=context.rng)
+        self._restoring = Restoring(submitter=gateway.submitter, limits=context.settings.limits, rng=context.rng)
 
     def peer_handlers(self) -> dict[str, PeerHandler]:
         """For the table of `PeerService`."""
@@ -247,7 +246,7 @@ class BackupService:
         if len(request.restore_id) != RESTORE_ID_BYTES:
             raise invalid(f"the id of a restore has {RESTORE_ID_BYTES} bytes, not {len(request.restore_id)}")
         has_same_partitions = len(revisions) == self._enabled_topology().partitions
-        if check_indexes is not None and not await has_unfinished_restore(self._scan, deadline):
+        if check_indexes is not None and not await has_unfinished_restore(self._gateway, deadline):
             check_indexes(await self._read_catalog(deadline))
 
         async def prepare(group: int) -> None:

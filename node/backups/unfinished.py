@@ -1,21 +1,19 @@
 """Finds the restores that have not reached their end, for the health, the metrics and earlier clients."""
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from typing import TypeAlias
 
 from ...api._internal.keys import prefix_end
 from ...api._internal.restore_positions import POSITION_KEY, POSITION_PREFIX, position_in
 from ...api.limits import KIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import UnfinishedRestore
-from ...api.proto.ringhold.v1.kv_pb2 import ScanRequest, ScanResponse
+from ...api.proto.ringhold.v1.kv_pb2 import ScanRequest
 from ...ring.topology import SYSTEM_GROUP
+from ..gateway.gateway import Gateway
 from ..statemachine.encoding import decode_row
 from ..storage.checksums import Damaged, verify_checksum
 from ..storage.engine import Reader
 from ..storage.keyspace import row_key
-
-Scan: TypeAlias = Callable[[ScanRequest, float], Awaitable[ScanResponse]]
 
 ROWS_MAX = 64
 BYTES_MAX = 256 * KIB
@@ -40,7 +38,7 @@ def find_unfinished_restores(led: Sequence[int], engine: Reader) -> Iterator[Unf
                     yield UnfinishedRestore(description=description, makes_copies=bool(position.to_prefix))
 
 
-async def has_unfinished_restore(scan: Scan, deadline: float) -> bool:
-    """In any partition. Raises the errors of `scan`."""
-    page = await scan(ScanRequest(prefix=POSITION_PREFIX, limit=ROWS_MAX, keys_only=True), deadline)
+async def has_unfinished_restore(gateway: Gateway, deadline: float) -> bool:
+    """In any partition. Raises the errors of a scan."""
+    page = await gateway.scan(ScanRequest(prefix=POSITION_PREFIX, limit=ROWS_MAX, keys_only=True), deadline)
     return any(POSITION_KEY.fullmatch(each.key) for each in page.records)
