@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from ...api._internal.keys import prefix_end
-from ...api._internal.restore_positions import POSITION_KEY, POSITION_PREFIX, position_in
+from ...api._internal.restore_positions import POSITION_PREFIX, position_in
 from ...api.limits import KIB
 from ...api.proto.ringhold.internal.v1.peer_pb2 import UnfinishedRestore
 from ...api.proto.ringhold.v1.kv_pb2 import ScanRequest
@@ -40,5 +40,5 @@ def find_unfinished_restores(led: Sequence[int], engine: Reader) -> Iterator[Unf
 
 async def has_unfinished_restore(gateway: Gateway, deadline: float) -> bool:
     """In any partition. Raises the errors of a scan."""
-    page = await gateway.scan(ScanRequest(prefix=POSITION_PREFIX, limit=ROWS_MAX, keys_only=True), deadline)
-    return any(POSITION_KEY.fullmatch(each.key) for each in page.records)
+    page = await gateway.scan(ScanRequest(prefix=POSITION_PREFIX, limit=ROWS_MAX), deadline)
+    return any(position_in(each.key, each.value) for each in page.records)

@@ -159,6 +159,7 @@ def test_a_restore_of_0_3_deletes_nothing_if_an_index_reads_positions_since_its_
         restore = pool.submit(FORMAT_4.python, "-P", *arguments)
         wait_until(lambda: restore.done() or client.exists("planned"), "version 0.3.0 has checked the backup")
         assert client.rebuild_index("position").rules == 3
+        client.set("ringhold-restore/0123456789abcdef", "no position, so no restore has begun")
         client.set("confirmed", "")
 
         refused = restore.result()
