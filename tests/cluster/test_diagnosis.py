@@ -6,6 +6,7 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from http.client import HTTPConnection
+from itertools import islice
 from pathlib import Path
 from secrets import token_hex
 
@@ -57,12 +58,17 @@ def ringhold(nodes: Sequence[NodeProcess], monkeypatch, capsysbinary) -> RunComm
 
 
 def key_led_by(nodes: Sequence[NodeProcess], leader: str, prefix: str = "private-") -> str:
+    """The leader is also the preferred one. Any other hands its partition over soon, perhaps to the old release."""
     found: list[str] = []
     with Client(nodes[1].grpc) as client:
 
+        def stays(key: str) -> bool:
+            place = client.admin.explain(key)
+            return place.leader == place.replicas[0] == leader
+
         def find() -> list[str]:
             keys = (f"{prefix}{number}" for number in range(40))
-            found.extend(filter(None, [next((key for key in keys if client.admin.explain(key).leader == leader), "")]))
+            found.extend(islice(filter(stays, keys), 1))
             return found
 
         wait_until(find, f"{leader} leads a partition")
@@ -111,7 +117,7 @@ def test_a_trace_goes_through_gateway_and_leader(nodes, receiver: SpanReceiver, 
 def test_both_clients_continue_the_trace_of_their_program(nodes, receiver: SpanReceiver) -> None:
     """Over gRPC and direct connections, also with concurrent writes that would otherwise share a call."""
     command = [sys.executable, str(PROGRAM), receiver.endpoint, nodes[1].grpc, key_led_by(nodes, "node-3")]
-    traces = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=120).stdout)
+    traces = json.loads(subprocess.check_output(command, timeout=120))
 
     def reaches_a_node(trace_id: str) -> bool:
         paths = receiver.paths(trace_id)

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import sys
+import time
 
 from opentelemetry import trace
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
@@ -31,7 +32,9 @@ async def set_concurrently(config: ClientConfig) -> None:
             await client.set(key, "private value")
 
     async with AsyncClient(endpoint, config=config) as client:
+        give_up_at = time.monotonic() + 60
         while config.direct and not any(each._direct._links for each in client._connections._by_loop.values()):
+            assert time.monotonic() < give_up_at, f"no direct connection: {await client.admin.explain(key)}"
             await client.get(key)
         await asyncio.gather(*(set_one() for _ in range(3)))
 
