@@ -20,9 +20,9 @@ from pathlib import Path
 from simulation.checkers.history import Completion, History
 from support.history_checks import check_final_state, log_tails
 from support.load import Failure, Load, running_load
-from support.nodes import NodeProcess, metrics_of, running_nodes, wait_until
+from support.nodes import NodeProcess, metrics_of, running_nodes, wait_for_preferred_leaders, wait_until
 
-from ringhold import Client, Tls
+from ringhold import Tls
 from ringhold.node.tls.creation import CertificateAuthority, create_authority
 
 from . import porcupine
@@ -128,14 +128,6 @@ def create_certificates(folder: Path, hosts: Sequence[Host]) -> Path:
     for host in hosts:
         authority.create_node(host.name, [host.address, replace(host, last_byte=host.last_byte + 1).address])
     return folder
-
-
-def wait_for_preferred_leaders(endpoint: str, tls: Tls | bool) -> None:
-    with Client([endpoint], tls=tls) as client:
-        wait_until(
-            lambda: all(each.leader == each.replicas[0] for each in client.admin.topology().partitions),
-            "all partitions have their preferred leaders",
-        )
 
 
 def wait_for_direct_connections(nodes: Sequence[NodeProcess]) -> None:

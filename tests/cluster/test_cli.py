@@ -11,7 +11,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from support.nodes import node_processes, running_nodes, wait_until
+from support.nodes import node_processes, running_nodes, wait_for_preferred_leaders, wait_until
 from support.ports import free_ports
 
 from ringhold.node.config import PARTITIONS_DEFAULT
@@ -124,6 +124,7 @@ def test_import_and_find(cluster: Dev, tmp_path: Path) -> None:
 
 def test_views_of_the_cluster(cluster: Dev) -> None:
     """`status`, `ring` and `explain` agree about the leaders, and the cluster is healthy."""
+    wait_for_preferred_leaders(cluster.endpoints[0])
     assert ringhold("health", endpoints=cluster.endpoints).returncode == 0
     status = json.loads(ringhold("status", "-o", "json", endpoints=cluster.endpoints).stdout)
     assert [(node["name"], node["state"], node["liveness"]) for node in status["nodes"]] == [

@@ -16,7 +16,7 @@ from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from grpc_status import rpc_status
 from support.fronts import NodeFront, channel_over, client_over
-from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
+from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_for_preferred_leaders, wait_until
 
 from ringhold import Client, ConditionNotMet, InvalidRequest, MutationResult, RequestOutcome, Resolution
 from ringhold.api.errors import in_doubt
@@ -447,6 +447,7 @@ def test_cluster_topology_status_and_explain(
     channels: list[grpc.Channel], gateways: list[KVStub], nodes: Sequence[NodeProcess]
 ) -> None:
     """All nodes report the same nodes, leaders and location of a key."""
+    wait_for_preferred_leaders(nodes[0].grpc)
     gateways[0].Set(kv_pb2.SetRequest(key=b"explained", value=b"12345", indexes=[entry("e", b"1")]))
     explained = set()
     for channel in channels:

@@ -14,6 +14,7 @@ from http.client import HTTPResponse
 from pathlib import Path
 from urllib.error import HTTPError, URLError
 
+from ringhold import Client, Tls
 from ringhold.gossip.cluster_secrets import ClusterSecrets
 from ringhold.node.datadir.cluster_secret import SECRET_FILE, create_cluster_secret, read_cluster_secrets
 
@@ -218,6 +219,15 @@ def running_nodes(nodes: Sequence[NodeProcess]) -> Iterator[Sequence[NodeProcess
         for node in nodes:
             if node.is_running:
                 node.kill()
+
+
+def wait_for_preferred_leaders(endpoint: str, tls: Tls | bool = False) -> None:
+    """In its first seconds, a cluster moves leaderships."""
+    with Client(endpoint, tls=tls) as client:
+        wait_until(
+            lambda: all(each.leader == each.replicas[0] for each in client.admin.topology().partitions),
+            "every partition is led by its preferred leader",
+        )
 
 
 def metrics_of(node: NodeProcess) -> str:
