@@ -97,7 +97,7 @@ class LocalChanges:
     ) -> Any:
         return await local()
 
-    async def collect(self, topology: Topology) -> CollectedPlacements:
+    async def collect_with_sizes(self, topology: Topology) -> CollectedPlacements:
         return CollectedPlacements(topology)
 
 
@@ -110,14 +110,15 @@ class ServedNode:
     errors: list[BaseException] = field(default_factory=list)
     dispatcher: Any = None
 
-    async def call(self, method: str, encoded: bytes, token: str) -> None:
-        """Call a method as a client with this token does."""
-        context = CallContext(token)
+    async def call(self, method: str, encoded: bytes, token: str) -> bytes | None:
+        """Call a method as a client with this token does. Returns the response, or None after an error."""
+        context, response = CallContext(token), None
         with suppress(CallAborted):
             async with asyncio.timeout(5):
-                await self._handler(method).unary_unary(encoded, context)
+                response = await self._handler(method).unary_unary(encoded, context)
         for callback in context.done_callbacks:
             callback(context)
+        return response
 
     async def stream(self, method: str, requests: AsyncIterator[bytes], token: str, responses: list[bytes]) -> None:
         """Call a method with a stream in each direction, and leave after three seconds."""

@@ -3,6 +3,10 @@
 import pytest
 from fuzz.all_targets import TARGETS
 from fuzz.corpus import FOLDER, INPUT_BYTES_MAX, corpus_of
+from fuzz.served_node import NO_USERS, served_node
+from support.virtual_time import virtual_time
+
+from ringhold.api.proto.ringhold.v1.cluster_pb2 import ChangeRequest, ClusterOperation
 
 
 @pytest.mark.parametrize("target", TARGETS)
@@ -15,6 +19,15 @@ def test_inputs_of_the_fuzzer_are_handled(target: str) -> None:
     for data in inputs:
         assert len(data) <= INPUT_BYTES_MAX
         check(data)
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+@virtual_time
+async def test_the_fuzzed_node_completes_a_change_of_the_cluster(dry_run: bool) -> None:
+    """Random requests rarely get that far, so a fake that lacks a method of the real class would go unnoticed."""
+    request = ChangeRequest(operations=[ClusterOperation(heal_after_s=600)], dry_run=dry_run)
+    async with served_node(NO_USERS) as node:
+        assert await node.call("ringhold.v1.Cluster/Change", request.SerializeToString(), "")
 
 
 def test_every_target_runs() -> None:
