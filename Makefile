@@ -201,9 +201,10 @@ ALL_STAGES := test-tools test test-long test-exhaustive \
 ifeq ($(DOSE),small)
 test-exhaustive kubernetes-test: EVERY = 5
 test-exhaustive: LARGE_CLUSTERS = 4x3
-backup-test integrations-test test-properties: EVERY = 3
-test-other-python test-lowest test-newest: EVERY = 10
-sim: SEEDS = 10
+mongodb-test test-properties: EVERY = 3
+backup-test integrations-test: EVERY = 6
+test-other-python test-lowest test-newest: EVERY = 20
+sim: SEEDS = 4
 sim: FIRST_SEED = $(CI_SEEDS)
 sim-links: SIM = --seeds 1
 sim-crashes: SIM = --every 101
