@@ -14,7 +14,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 CLIENT = ROOT / "api" / "client"
 SOURCE = CLIENT / "_async" / "client.py"
-BY_HAND = ("__init__", "connections", "direct_calls", "shared_calls")
+BY_HAND = ("__init__", "connections", "direct_calls", "shared_calls", "unawaited_writes")
 """The modules of _async/ that have no blocking form, or one that is written by hand."""
 
 SOURCES = sorted(path for path in SOURCE.parent.glob("*.py") if path.stem not in BY_HAND)
@@ -35,6 +35,10 @@ PHRASES = {
     SOURCE.name: CLIENT_PHRASES,
     "iterators.py": {NO_TRUTH: "return self._read_ahead()"},
     "transaction_queries.py": {NO_TRUTH: "return self.exists()"},
+    "transactions.py": {
+        "        note_awaited_writes(self, reads)\n": "",
+        "                    await check_writes_ended(reads)\n": "",
+    },
 }
 """Text that differs by more than a name, by its module. Each phrase must occur."""
 

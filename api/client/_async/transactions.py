@@ -43,6 +43,7 @@ from ..operations import (
 )
 from ..results import Key, Record
 from .transaction_queries import AsyncTransactionQuery, ShardSelection
+from .unawaited_writes import check_writes_ended, note_awaited_writes
 
 if TYPE_CHECKING:
     from .client import AsyncClient
@@ -88,6 +89,7 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         self._space = space
         self._reads = reads
         self._timeout = timeout
+        note_awaited_writes(self, reads)
 
     def of(self, records: AsyncKeySpace[Other, OtherKey]) -> "AsyncTransactionScope[Other, OtherKey]":
         """Returns the same transaction with the keys and values of a view or a collection of the same client."""
@@ -260,13 +262,14 @@ async def run_transaction(
             try:
                 with closing(reads), running(reads):
                     result = await function(AsyncTransactionScope(space=space, reads=reads, timeout=timeout))
+                    check_has_run(result)
+                    await check_writes_ended(reads)
             except (*TRANSIENT_ERRORS, InDoubt):  # these come from the cluster, and not from what was read
                 raise
             except Exception:
                 if (newer := await validate(client, reads, timeout)) is None:
                     raise
             else:
-                check_has_run(result)
                 has_waited = await turn.wait_before_commit(reads, runs)
                 if (newer := {} if has_waited else await commit(client, reads, timeout)) is None:
                     return result

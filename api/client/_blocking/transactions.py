@@ -261,13 +261,13 @@ def run_transaction(
             try:
                 with closing(reads), running(reads):
                     result = function(TransactionScope(space=space, reads=reads, timeout=timeout))
+                    check_has_run(result)
             except (*TRANSIENT_ERRORS, InDoubt):  # these come from the cluster, and not from what was read
                 raise
             except Exception:
                 if (newer := validate(client, reads, timeout)) is None:
                     raise
             else:
-                check_has_run(result)
                 has_waited = turn.wait_before_commit(reads, runs)
                 if (newer := {} if has_waited else commit(client, reads, timeout)) is None:
                     return result

@@ -7,6 +7,7 @@ docs/guide/transactions.md.
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from itertools import starmap
+from types import CoroutineType
 from typing import Any, TypeAlias
 
 from ..._internal.arguments import check_seconds
@@ -42,6 +43,8 @@ class ReadSet:
         self.writes: dict[bytes, Set[bytes] | Delete] = {}
         self.before_commit: dict[Callable[[], Any], None] = {}
         """The `before_write` of each view and collection through which the run has stored a value."""
+        self.called_writes: dict[CoroutineType[Any, Any, Any], object] = {}
+        """With asyncio, the key of each call of `patch` and `increment`, which gets into `writes` only at its end."""
         self.has_ended = False
         self._queries: dict[tuple[bytes, ...], ReadRanges] = {}
         """By their ranges and digests, so that a repeated query counts once."""
@@ -51,6 +54,7 @@ class ReadSet:
 
     def close(self) -> None:
         self.has_ended = True
+        self.called_writes.clear()  # an unfinished one refers to this object
 
     def check_open(self) -> None:
         if self.has_ended:
