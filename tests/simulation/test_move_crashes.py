@@ -56,7 +56,7 @@ def test_a_machine_crashes_at_a_step_of_each_kind(steps: Sequence[Step]) -> None
     check([crash for crash in one_each(steps) if crash.at in first.values()])
 
 
-@pytest.mark.long
+@pytest.mark.exhaustive
 @pytest.mark.timeout(1800)
 def test_a_machine_crashes_at_every_fifth_step(steps: Sequence[Step]) -> None:
     """The same for more steps. All of them take ten minutes of CPU time."""
