@@ -119,7 +119,8 @@ def follow_rows(rounds: int) -> list[list[str]]:
         for number in range(rounds):
             if number % 2 == 0:
                 alone.append(asyncio.run(saturated(source)))
-            with followed(source, place):
+            # In one destination each round would leave a gap, after which the archiver waits ever longer.
+            with followed(source, f"{place}-{number}"):
                 with_archiver.append(asyncio.run(saturated(source)))
             if number % 2 == 1:
                 alone.append(asyncio.run(saturated(source)))
