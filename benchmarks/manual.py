@@ -39,7 +39,7 @@ PLAN = Plan(pace=Pace(rounds=3, run_s=1.0), idle_s=10.0, starts=3, kills=6)
 ENGINES = PLAN.engines
 UNARY_ROWS = frozenset(("get_1", "set_1", "get_128", "set_128", "get_other_128", "set_other_128"))
 OURS = name_of("rocksdb")
-LARGE_RECORDS = 2_000_000
+LARGE_RECORDS = 1_000_000
 COUNTED = ("get", "set_1", "set_32", "batch", "page")
 CALLER_NAMES = {"grpc": "plain gRPC", "async": "`AsyncClient`", "many": "32 `AsyncClient`s", "blocking": "`Client`"}
 BUDGET_MIB = 512
