@@ -4,7 +4,6 @@ import asyncio
 import gc
 import inspect
 from contextlib import asynccontextmanager
-from unittest.mock import create_autospec
 
 import pytest
 from model.cluster import client_of
@@ -125,6 +124,6 @@ async def test_the_writes_are_coroutine_functions():
 
     async with shop() as view:
         await view.transaction(look)
-    mock = create_autospec(AsyncTransactionScope, instance=True)
-    await mock.increment("sold")
-    mock.increment.assert_awaited_once_with("sold")
+    of_class = inspect.getattr_static(AsyncTransactionScope, "increment")
+    assert inspect.isfunction(of_class)
+    assert inspect.iscoroutinefunction(of_class)
