@@ -20,6 +20,7 @@ PYTHON ?= python3
 SEEDS ?= $(shell sed -n 's/^SEEDS_TO_MEET_ALL = //p' tests/simulation/checkers/report.py)
 FIRST_SEED ?= 0
 CI_SEEDS := 20
+LONG_TESTS := tests
 EVERY ?= 1
 CUTS ?= 2000
 ROUNDS ?= 200
@@ -174,7 +175,7 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 .PHONY: test-long
 test-long: installed docs ## The rest of CI: the site, more seeds of the simulator, and the tests marked `long`.
 	$(PYTEST) --seeds=$(CI_SEEDS) tests/simulation/test_seeds.py
-	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" --durations=25 tests
+	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" --durations=25 $(LONG_TESTS)
 
 NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py
 # Hosts x nodes on each.
@@ -197,8 +198,11 @@ ALL_STAGES := test-tools test test-long test-exhaustive \
 	test-properties sim sim-links sim-crashes sim-transactions \
 	upgrade-crashes power durability chaos openapi-check fuzz drill
 
-# The doses of `make release`. What CI runs, and each stage that is not listed, runs whole.
+# The doses of `make release`. A stage that is not listed runs whole. CI runs test and test-long whole for each commit.
 ifeq ($(DOSE),small)
+test: EVERY = 10
+test-long: CI_SEEDS = 2
+test-long: LONG_TESTS = tests/releases
 test-exhaustive kubernetes-test: EVERY = 5
 test-exhaustive: LARGE_CLUSTERS = 4x3
 mongodb-test test-properties: EVERY = 3
