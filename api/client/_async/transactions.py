@@ -112,7 +112,8 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         The versions of a record that the transaction has written are 0.
         """
         if default is NoDefault.NO_DEFAULT:
-            return self._space.decoded(await self._whole_record(key))
+            (whole_key,) = await self._fetch([key])
+            return self._space.decoded(self._existing(whole_key))
         (record,) = await self.get_many([key])
         return record or default
 
@@ -182,15 +183,17 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         In a collection, a record that the run has read keeps the fields that the model does not know.
         """
         whole_key = self._space.key(key)
-        encoded = self._space._encoded(whole_key, value, self._reads.known_value(whole_key))
-        entries = {} if indexes is None else indexes
-        self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
-        self._reads.before_commit[self._space._before_write] = None
+        with self._reads.lock:
+            encoded = self._space._encoded(whole_key, value, self._reads.known_value(whole_key))
+            entries = {} if indexes is None else indexes
+            self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
+            self._reads.before_commit[self._space._before_write] = None
 
     def delete(self, key: AnyKey) -> None:
         """Removes `key` at the commit, if it has a record."""
         whole_key = self._space.key(key)
-        self._reads.write(whole_key, Delete(whole_key))
+        with self._reads.lock:
+            self._reads.write(whole_key, Delete(whole_key))
 
     async def patch(
         self,
@@ -208,38 +211,44 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         """
         check_edit_names(edits)
         check_patch_ttl(ttl, keep_ttl)
-        record = await self._whole_record(key)
+        (whole_key,) = await self._fetch([key])
         is_only_ttl = not keep_ttl and changes is None
-        value = self._space._patched(record, {} if is_only_ttl else changes, edits)
-        self._reads.write(record.key, Set(record.key, value, record.indexes, ttl=ttl, keep_ttl=keep_ttl))
-        self._reads.before_commit[self._space._before_write] = None
+        with self._reads.lock:
+            record = self._existing(whole_key)
+            value = self._space._patched(record, {} if is_only_ttl else changes, edits)
+            self._reads.write(record.key, Set(record.key, value, record.indexes, ttl=ttl, keep_ttl=keep_ttl))
+            self._reads.before_commit[self._space._before_write] = None
 
     async def increment(self, key: AnyKey, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Reads the number under `key`, and adds `by` at the commit like `AsyncClient.increment`. Returns the sum."""
         whole_key = self._space.key(key)
         Increment(whole_key, by, ttl=ttl)._fill(IncrementRequest())  # checks the arguments
-        (record,) = await self._whole_records([key])
-        if record is None:
-            self._reads.write(whole_key, Set(whole_key, b"%d" % by, ttl=ttl))
-            return by
-        number = incremented_number(whole_key, record.value, by)
-        self._reads.write(whole_key, Set(whole_key, b"%d" % number, record.indexes, keep_ttl=True))
+        await self._fetch([key])
+        with self._reads.lock:
+            if (record := self._reads.record(whole_key)) is None:
+                self._reads.write(whole_key, Set(whole_key, b"%d" % by, ttl=ttl))
+                return by
+            number = incremented_number(whole_key, record.value, by)
+            self._reads.write(whole_key, Set(whole_key, b"%d" % number, record.indexes, keep_ttl=True))
         return number
 
-    async def _whole_record(self, key: AnyKey) -> Record:
-        (record,) = await self._whole_records([key])
-        if record is None:
-            raise KeyNotFound(Reason.KEY_NOT_FOUND, "there is no record under this key").with_key(self._space.key(key))
+    def _existing(self, whole_key: bytes) -> Record:
+        if (record := self._reads.record(whole_key)) is None:
+            raise KeyNotFound(Reason.KEY_NOT_FOUND, "there is no record under this key").with_key(whole_key)
         return record
 
     async def _whole_records(self, keys: Iterable[AnyKey]) -> list[Record | None]:
+        return [self._reads.record(key) for key in await self._fetch(keys)]
+
+    async def _fetch(self, keys: Iterable[AnyKey]) -> list[bytes]:
+        """Reads those that the run does not know yet. Returns the whole keys of all."""
         client, reads, whole_keys = self._space.client, self._reads, [self._space.key(key) for key in keys]
         if len(missing := reads.missing(whole_keys)) == 1:
             reads.add(missing[0], await client.get(missing[0], default=None, timeout=self._timeout))
         elif missing:
             for key, record in zip(missing, await client.get_many(missing, timeout=self._timeout), strict=True):
                 reads.add(key, record)
-        return [reads.record(key) for key in whole_keys]
+        return whole_keys
 
 
 async def run_transaction(

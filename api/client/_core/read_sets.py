@@ -4,6 +4,7 @@ As in etcd's STM, the writes are committed on condition that all that was read i
 docs/guide/transactions.md.
 """
 
+import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from itertools import starmap
@@ -46,6 +47,8 @@ class ReadSet:
         self.called_writes: dict[CoroutineType[Any, Any, Any], object] = {}
         """With asyncio, the key of each call of `patch` and `increment`, which gets into `writes` only at its end."""
         self.has_ended = False
+        self.lock = threading.RLock()
+        """A function may hand its scope to threads. Held from the look at a record to its write, but for no I/O."""
         self._queries: dict[tuple[bytes, ...], ReadRanges] = {}
         """By their ranges and digests, so that a repeated query counts once."""
         self._found: dict[bytes, Record] = {}
@@ -53,7 +56,8 @@ class ReadSet:
         self._snapshot = snapshot
 
     def close(self) -> None:
-        self.has_ended = True
+        with self.lock:
+            self.has_ended = True
         self.called_writes.clear()  # an unfinished one refers to this object
 
     def check_open(self) -> None:
@@ -63,38 +67,43 @@ class ReadSet:
     def missing(self, keys: Iterable[bytes]) -> list[bytes]:
         """Those of the keys that must be fetched and added before `record` knows them. Raises InvalidRequest."""
         known = self.writes, self.read, self._found
-        new = [key for key in dict.fromkeys(keys) if not any(key in each for each in known)]
-        self._check_room(len(new))
-        self.read.update({key: self._snapshot[key] for key in new if key in self._snapshot})
+        with self.lock:
+            new = [key for key in dict.fromkeys(keys) if not any(key in each for each in known)]
+            self._check_room(len(new))
+            self.read.update({key: self._snapshot[key] for key in new if key in self._snapshot})
         return [key for key in new if key not in self._snapshot]
 
     def add(self, key: bytes, record: Record | None) -> None:
         """Of two reads of a key that ran side by side, the first counts for both."""
-        self._check_room(key not in self.read)
-        self.read.setdefault(key, record)
+        with self.lock:
+            self._check_room(key not in self.read)
+            self.read.setdefault(key, record)
 
     def check_shard(self, hash_tag: bytes) -> None:
         """Raises InvalidRequest if the run has queried another one."""
         self.check_open()
-        for each in self._queries.values():
-            check_same_shard(each.hash_tag, hash_tag)
+        with self.lock:
+            for each in self._queries.values():
+                check_same_shard(each.hash_tag, hash_tag)
 
     def add_query(self, read_token: bytes, records: Iterable[Record]) -> None:
         """Raises InvalidRequest if the commit could not compare all queries."""
         read = decode_read_token(read_token)
         identity = (read.prefix, read.hash_tag, read.index.encode(), read.digest, *read.edges)
-        self._check_room(identity not in self._queries)
-        check_reads_together([*(self._queries | {identity: read}).values()])
-        self._queries[identity] = read
-        for each in records:
-            self._found.setdefault(each.key, each)
+        with self.lock:
+            self._check_room(identity not in self._queries)
+            check_reads_together([*(self._queries | {identity: read}).values()])
+            self._queries[identity] = read
+            for each in records:
+                self._found.setdefault(each.key, each)
 
     def writes_in(self, prefix: bytes, hash_tag: bytes) -> list[OwnWrite]:
-        return [
-            OwnWrite(key=key, value=write.value if isinstance(write, Set) else None)
-            for key, write in self.writes.items()
-            if is_in_shard(key, prefix, hash_tag)
-        ]
+        with self.lock:
+            return [
+                OwnWrite(key=key, value=write.value if isinstance(write, Set) else None)
+                for key, write in self.writes.items()
+                if is_in_shard(key, prefix, hash_tag)
+            ]
 
     @property
     def depended_on(self) -> list[bytes]:
@@ -130,7 +139,10 @@ class ReadSet:
         return None if known is None or isinstance(known, Delete) else known.value
 
     def write(self, key: bytes, write: Set[bytes] | Delete) -> None:
-        """Replaces an earlier write of the key, with the effect that both would have. Raises InvalidRequest."""
+        """Replaces an earlier write of the key, with the effect that both would have. Raises InvalidRequest.
+
+        The caller holds `lock`.
+        """
         earlier = self.writes.get(key)
         self._check_room(earlier is None)
         if isinstance(write, Set):
