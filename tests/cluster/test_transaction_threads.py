@@ -61,3 +61,39 @@ def test_a_write_beside_the_commit_takes_effect_or_raises(client, pool):
 
     for _ in range(50):
         assert client.transaction(function).result() == int(client.get("late").value)
+
+
+def test_an_argument_of_a_write_may_wait_for_a_thread_that_reads(client, pool):
+    def function(txn):
+        def tags():
+            yield pool.submit(txn.get, "source").result(timeout=30).value
+
+        txn.set("tagged", "", {"tag": tags()})
+
+    client.set("source", "blue")
+    client.transaction(function)
+    assert client.get("tagged").indexes == {"tag": [b"blue"]}
+
+
+def test_threads_share_the_results_of_a_query(client, pool):
+    def function(txn):
+        results = txn.query(prefix="{shared}")
+        return sorted(each.value for part in pool.map(list, [results] * 4) for each in part)
+
+    documents = client.with_codec("json")
+    for number in range(10):
+        documents.set(f"{{shared}}{number}", number)
+    assert documents.transaction(function) == list(range(10))
+
+
+def test_a_query_beside_writes_returns_only_matches(client, pool):
+    def function(txn):
+        found = pool.submit(list, txn.query({"n": 0}, prefix="{flip}"))
+        for number in count():
+            txn.set("{flip}", {"n": number % 2})
+            if found.done():
+                break
+        return [each.value for each in found.result()]
+
+    for _ in range(30):
+        assert client.with_codec("json").transaction(function) in ([], [{"n": 0}])

@@ -12,8 +12,9 @@ from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .._core.hints import running
-from .._core.read_sets import ReadSet
+from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record
+from ..operations import Set
 from ..results import Record
 from .iterators import Item
 from .queries import Send
@@ -72,11 +73,14 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
         raise TypeError("the results are not fetched yet: write `if await results.exists()`, or `is not None`")
 
     async def __anext__(self) -> Item:
-        if self._fetched is None:
-            self._fetched = deque(await self._records(self._selection.request, self._limit))
-        if not self._fetched:
-            raise StopAsyncIteration
-        result: Item = self._convert(self._fetched.popleft())
+        records = await self._records(self._selection.request, self._limit) if self._fetched is None else []
+        with self._reads.lock:
+            if self._fetched is None:  # or another thread or task has fetched them meanwhile
+                self._fetched = deque(records)
+            if not self._fetched:
+                raise StopAsyncIteration
+            record = self._fetched.popleft()
+        result: Item = self._convert(record)
         return result
 
     async def first(self) -> Item | None:
@@ -95,7 +99,7 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
             convert = self._selection.converter
             return len([convert()(each) for each in await self._records(request, None)])
         request.count_only = True
-        page = await self._page(request)
+        page = await self._page(request, self._reads.writes_in(request.criteria.prefix, self._tag))
         self._reads.add_query(page.read_token, ())
         return page.count
 
@@ -104,10 +108,11 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
         if limit == 0:
             return []
         request, may_match = copy(query), self._selection.may_match
+        writes = self._reads.writes_in(request.criteria.prefix, self._tag)  # others of the run may go on writing
         asked = limit
         while True:
             request.limit = limit_to_send(asked)
-            page = await self._page(request)
+            page = await self._page(request, writes)
             candidates = [found_record(each, False, None) for each in page.records]
             records = candidates if may_match is None else list(filter(may_match, candidates))
             if limit is None or len(records) >= limit or len(candidates) != request.limit or not request.limit:
@@ -115,12 +120,13 @@ class AsyncTransactionQuery(AsyncIterator[Item]):
             asked = CANDIDATES_FACTOR * request.limit
         del records[len(records) if limit is None else limit :]
         self._reads.add_query(page.read_token, [each for each in records if each.version])
-        return [each if each.version else self._reads.record(each.key) or each for each in records]
+        return [each if each.version else self._reads.record_after(each.key, writes) or each for each in records]
 
-    async def _page(self, query: QueryRequest) -> QueryResponse:
+    async def _page(self, query: QueryRequest, writes: Writes) -> QueryResponse:
         self._reads.check_open()
         request = copy(query)
-        request.own_writes.extend(self._reads.writes_in(request.criteria.prefix, self._tag))
+        for key, write in writes.items():
+            request.own_writes.add(key=key, value=write.value if isinstance(write, Set) else None)
         through = self._selection.through
         with running(None):  # a collection may look at its first and last keys
             page: QueryResponse = await (

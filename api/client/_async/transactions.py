@@ -183,16 +183,16 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         In a collection, a record that the run has read keeps the fields that the model does not know.
         """
         whole_key = self._space.key(key)
-        with self._reads.lock:
+        with self._reads.lock_of(whole_key):
             encoded = self._space._encoded(whole_key, value, self._reads.known_value(whole_key))
             entries = {} if indexes is None else indexes
-            self._reads.write(whole_key, Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl))
-            self._reads.before_commit[self._space._before_write] = None
+            write = Set(whole_key, encoded, entries, ttl=ttl, keep_ttl=keep_ttl)
+            self._reads.write(whole_key, write, self._space._before_write)
 
     def delete(self, key: AnyKey) -> None:
         """Removes `key` at the commit, if it has a record."""
         whole_key = self._space.key(key)
-        with self._reads.lock:
+        with self._reads.lock_of(whole_key):
             self._reads.write(whole_key, Delete(whole_key))
 
     async def patch(
@@ -213,18 +213,18 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         check_patch_ttl(ttl, keep_ttl)
         (whole_key,) = await self._fetch([key])
         is_only_ttl = not keep_ttl and changes is None
-        with self._reads.lock:
+        with self._reads.lock_of(whole_key):
             record = self._existing(whole_key)
             value = self._space._patched(record, {} if is_only_ttl else changes, edits)
-            self._reads.write(record.key, Set(record.key, value, record.indexes, ttl=ttl, keep_ttl=keep_ttl))
-            self._reads.before_commit[self._space._before_write] = None
+            write = Set(whole_key, value, record.indexes, ttl=ttl, keep_ttl=keep_ttl)
+            self._reads.write(whole_key, write, self._space._before_write)
 
     async def increment(self, key: AnyKey, by: int = 1, *, ttl: Duration | None = None) -> int:
         """Reads the number under `key`, and adds `by` at the commit like `AsyncClient.increment`. Returns the sum."""
         whole_key = self._space.key(key)
         Increment(whole_key, by, ttl=ttl)._fill(IncrementRequest())  # checks the arguments
         await self._fetch([key])
-        with self._reads.lock:
+        with self._reads.lock_of(whole_key):
             if (record := self._reads.record(whole_key)) is None:
                 self._reads.write(whole_key, Set(whole_key, b"%d" % by, ttl=ttl))
                 return by

@@ -13,8 +13,9 @@ from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
 from .._core.hints import running
-from .._core.read_sets import ReadSet
+from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record
+from ..operations import Set
 from ..results import Record
 from .iterators import Item
 from .queries import Send
@@ -73,11 +74,14 @@ class TransactionQuery(Iterator[Item]):
         return self.exists()
 
     def __next__(self) -> Item:
-        if self._fetched is None:
-            self._fetched = deque(self._records(self._selection.request, self._limit))
-        if not self._fetched:
-            raise StopIteration
-        result: Item = self._convert(self._fetched.popleft())
+        records = self._records(self._selection.request, self._limit) if self._fetched is None else []
+        with self._reads.lock:
+            if self._fetched is None:  # or another thread or task has fetched them meanwhile
+                self._fetched = deque(records)
+            if not self._fetched:
+                raise StopIteration
+            record = self._fetched.popleft()
+        result: Item = self._convert(record)
         return result
 
     def first(self) -> Item | None:
@@ -96,7 +100,7 @@ class TransactionQuery(Iterator[Item]):
             convert = self._selection.converter
             return len([convert()(each) for each in self._records(request, None)])
         request.count_only = True
-        page = self._page(request)
+        page = self._page(request, self._reads.writes_in(request.criteria.prefix, self._tag))
         self._reads.add_query(page.read_token, ())
         return page.count
 
@@ -105,10 +109,11 @@ class TransactionQuery(Iterator[Item]):
         if limit == 0:
             return []
         request, may_match = copy(query), self._selection.may_match
+        writes = self._reads.writes_in(request.criteria.prefix, self._tag)  # others of the run may go on writing
         asked = limit
         while True:
             request.limit = limit_to_send(asked)
-            page = self._page(request)
+            page = self._page(request, writes)
             candidates = [found_record(each, False, None) for each in page.records]
             records = candidates if may_match is None else list(filter(may_match, candidates))
             if limit is None or len(records) >= limit or len(candidates) != request.limit or not request.limit:
@@ -116,12 +121,13 @@ class TransactionQuery(Iterator[Item]):
             asked = CANDIDATES_FACTOR * request.limit
         del records[len(records) if limit is None else limit :]
         self._reads.add_query(page.read_token, [each for each in records if each.version])
-        return [each if each.version else self._reads.record(each.key) or each for each in records]
+        return [each if each.version else self._reads.record_after(each.key, writes) or each for each in records]
 
-    def _page(self, query: QueryRequest) -> QueryResponse:
+    def _page(self, query: QueryRequest, writes: Writes) -> QueryResponse:
         self._reads.check_open()
         request = copy(query)
-        request.own_writes.extend(self._reads.writes_in(request.criteria.prefix, self._tag))
+        for key, write in writes.items():
+            request.own_writes.add(key=key, value=write.value if isinstance(write, Set) else None)
         through = self._selection.through
         with running(None):  # a collection may look at its first and last keys
             page: QueryResponse = (

@@ -24,13 +24,13 @@ from ..._internal.wire.read_tokens import (
 from ...errors import InvalidRequest, Reason
 from ...limits import KIB
 from ...proto.ringhold.v1.kv_pb2 import ReadRanges, SetRequest
-from ...proto.ringhold.v1.queries_pb2 import OwnWrite
 from ..operations import Compare, CompareRead, Comparison, Delete, Set
 from ..results import Record
 from .wire import indexes_of
 
 Records: TypeAlias = Mapping[bytes, Record | None]
 """By their keys. None stands for a key without a record."""
+Writes: TypeAlias = Mapping[bytes, Set[bytes] | Delete]
 
 FETCHED_BYTES_MAX = 256 * KIB
 """Larger records are not fetched by a transaction, whose outcome would store them."""
@@ -48,7 +48,8 @@ class ReadSet:
         """With asyncio, the key of each call of `patch` and `increment`, which gets into `writes` only at its end."""
         self.has_ended = False
         self.lock = threading.RLock()
-        """A function may hand its scope to threads. Held from the look at a record to its write, but for no I/O."""
+        """For a function with threads. Never held during I/O or the program's code, which may wait for a thread."""
+        self._key_locks: dict[bytes, threading.RLock] = {}
         self._queries: dict[tuple[bytes, ...], ReadRanges] = {}
         """By their ranges and digests, so that a repeated query counts once."""
         self._found: dict[bytes, Record] = {}
@@ -63,6 +64,10 @@ class ReadSet:
     def check_open(self) -> None:
         if self.has_ended:
             raise ValueError("the transaction has ended: use it only inside of its function")
+
+    def lock_of(self, key: bytes) -> "threading.RLock":
+        """Each writer of a key holds it, from its look at the record to its `write`. Readers don't wait for it."""
+        return self._key_locks.setdefault(key, threading.RLock())
 
     def missing(self, keys: Iterable[bytes]) -> list[bytes]:
         """Those of the keys that must be fetched and added before `record` knows them. Raises InvalidRequest."""
@@ -97,13 +102,9 @@ class ReadSet:
             for each in records:
                 self._found.setdefault(each.key, each)
 
-    def writes_in(self, prefix: bytes, hash_tag: bytes) -> list[OwnWrite]:
+    def writes_in(self, prefix: bytes, hash_tag: bytes) -> Writes:
         with self.lock:
-            return [
-                OwnWrite(key=key, value=write.value if isinstance(write, Set) else None)
-                for key, write in self.writes.items()
-                if is_in_shard(key, prefix, hash_tag)
-            ]
+            return {key: write for key, write in self.writes.items() if is_in_shard(key, prefix, hash_tag)}
 
     @property
     def depended_on(self) -> list[bytes]:
@@ -123,7 +124,10 @@ class ReadSet:
 
     def record(self, key: bytes) -> Record | None:
         """The record as the run sees it. One that it has written has no versions yet."""
-        if (write := self.writes.get(key)) is None:
+        return self.record_after(key, self.writes)
+
+    def record_after(self, key: bytes, writes: Writes) -> Record | None:
+        if (write := writes.get(key)) is None:
             return self._stored(key)
         if isinstance(write, Delete):
             return None
@@ -138,13 +142,10 @@ class ReadSet:
         known = self.writes.get(key) or self._stored(key)
         return None if known is None or isinstance(known, Delete) else known.value
 
-    def write(self, key: bytes, write: Set[bytes] | Delete) -> None:
-        """Replaces an earlier write of the key, with the effect that both would have. Raises InvalidRequest.
-
-        The caller holds `lock`.
-        """
+    def write(self, key: bytes, write: Set[bytes] | Delete, before_commit: Callable[[], Any] | None = None) -> None:
+        """Replaces an earlier write of the key, with the effect that both would have. Raises InvalidRequest."""
+        self.check_open()
         earlier = self.writes.get(key)
-        self._check_room(earlier is None)
         if isinstance(write, Set):
             write._fill(request := SetRequest())  # so that a wrong argument fails in the line that has it
             write = replace(write, indexes=indexes_of(request.indexes))
@@ -152,7 +153,11 @@ class ReadSet:
                 write = replace(write, ttl=earlier.ttl, keep_ttl=earlier.keep_ttl)
             elif earlier is not None:
                 write = replace(write, keep_ttl=False)
-        self.writes[key] = write
+        with self.lock:
+            self._check_room(earlier is None)
+            self.writes[key] = write
+            if before_commit is not None:
+                self.before_commit[before_commit] = None
 
     @property
     def is_of_one_instant(self) -> bool:
