@@ -25,6 +25,13 @@ def on_day(zone):
     return json.dumps({"at": {"$date": "2010-07-01", "$zone": zone}})
 
 
+def offset_of_clock(zone, naive):
+    """With slim zone files, `zoneinfo` invents a repeated hour in Nuuk in 2023. Its way back from UTC is right."""
+    readings = [naive.replace(tzinfo=zone, fold=fold) for fold in (0, 1)]
+    real = [each for each in readings if each.astimezone(UTC).astimezone(zone).replace(tzinfo=None) == naive]
+    return (real or readings)[0].utcoffset()
+
+
 def check_like_zoneinfo(name):
     zone, expected = TimeZone.parse(TimeZone.parse(name).text), zoneinfo.ZoneInfo(name)
     changes_s = [*zone_histories.read_history(name).moments_s, *range(0, 2**32, 2**26)]
@@ -34,7 +41,7 @@ def check_like_zoneinfo(name):
             local = moment.astimezone(expected)
             assert zone.offset_at(moment) == local.utcoffset(), (name, moment)
             naive = local.replace(tzinfo=None) + timedelta(seconds=1)  # may be skipped
-            assert zone.localized(naive).utcoffset() == expected.utcoffset(naive), (name, naive)
+            assert zone.localized(naive).utcoffset() == offset_of_clock(expected, naive), (name, naive)
 
 
 @pytest.mark.parametrize("name", ["Europe/Berlin", "Etc/GMT+5", *ODD_ZONES])
@@ -46,7 +53,7 @@ def test_offsets_are_those_of_zoneinfo(name):
 @pytest.mark.exhaustive
 def test_all_zones_of_this_machine():
     """None has a rule or a size that is refused."""
-    for name in zoneinfo.available_timezones() - {"localtime"}:
+    for name in zoneinfo.available_timezones() - {"localtime", "build/etc/localtime"}:  # files that are no zones
         check_like_zoneinfo(name)
 
 
