@@ -12,6 +12,7 @@ from uuid import UUID
 import pytest
 from support.fronts import NodeFront, client_over
 from support.nodes import NodeProcess, node_processes, running_nodes
+from support.rivals import as_rival
 
 from ringhold import (
     AccessDenied,
@@ -74,6 +75,7 @@ def values(client: Client, *keys: str) -> list[bytes | None]:
     return [each and each.value for each in client.get_many(keys, atomic=True)]
 
 
+@as_rival()
 def transfer(client: Client) -> None:
     client.transact().then(Increment("a", -1), Increment("b", 1)).commit()
 
@@ -170,7 +172,8 @@ def test_a_function_runs_again_if_what_it_has_read_changes(client: Client, key: 
     def function(txn):
         seen.append([each and len(each.value) for each in txn.get_many(keys)])
         if len(seen) == 1:
-            client.batch([Set(each, bytes(size)) for each in keys])
+            with as_rival():
+                client.batch([Set(each, bytes(size)) for each in keys])
         txn.set("b", str(len(seen)))
 
     client.transaction(function)
@@ -315,7 +318,8 @@ def test_patches_and_increments_are_part_of_the_run(client: Client) -> None:
         txn.patch("a", {"y": None}, add={"x": 1})
         sums.append((txn.increment("n", ttl=3_600), txn.increment("n", 2)))
         if len(sums) == 1:
-            client.set("n", "10")
+            with as_rival():
+                client.set("n", "10")
 
     client.transaction(function)
     assert (sums, values(client, "a"), values(client, "n")) == ([(1, 3), (11, 13)], [b'{"x":2}'], [b"13"])

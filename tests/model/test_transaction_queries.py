@@ -10,6 +10,7 @@ from typing import ClassVar
 import pytest
 from model.cluster import client_of, replaced
 from simulation.world.machines import PARTITIONS
+from support.rivals import as_rival
 from support.virtual_time import pass_time, virtual_time
 
 from ringhold import DuplicateValue, Get, Index, InvalidRequest, ModelMismatch, Patch, ReadOnly, Set
@@ -68,7 +69,8 @@ async def runs_with(bookings, ask, meanwhile):
         results.append(await ask(txn))
         txn.of(bookings.client.namespace("")).set("note", "x")
         if len(results) == 1:
-            await meanwhile()
+            with as_rival():
+                await meanwhile()
 
     await bookings.shard(ATTIC).transaction(function)
     return results
@@ -243,7 +245,8 @@ async def test_a_result_or_an_exception_counts_only_if_all_queries_still_hold():
             async def function(txn, outcome=outcome, runs=runs):
                 early = await txn.query({"room": ATTIC, "end": {"$lt": 50}}).count()
                 if not next(runs):
-                    await fill(bookings, [len(outcome), 50 + len(outcome)])
+                    with as_rival():
+                        await fill(bookings, [len(outcome), 50 + len(outcome)])
                 late = await txn.query({"room": ATTIC, "end": {"$gt": 50}}).count()
                 if outcome == "raises" and early != late:
                     raise LookupError
@@ -422,7 +425,7 @@ async def test_a_frozen_cluster_compares_queries_and_refuses_the_writes():
 @virtual_time
 async def test_any_other_query_in_a_function_gets_a_warning(ask):
     async with bookings_in() as bookings:
-        with pytest.warns(UserWarning, match=r"no part of the transaction .* txn\.query"):
+        with pytest.warns(UserWarning, match=r"not part of the transaction .* txn\.query"):
             await bookings.transaction(lambda _: ask(bookings))
 
 

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from model.cluster import client_of
+from support.rivals import as_rival
 from support.virtual_time import virtual_time
 
 from ringhold import AsyncTransactionScope, KeyNotFound
@@ -103,7 +104,8 @@ async def test_a_run_that_has_seen_two_instants_is_repeated():
 
         async def order(txn):
             if await txn.exists("item"):
-                await view.delete("item")
+                with as_rival():
+                    await view.delete("item")
                 await txn.exists("order")
                 tasks.append(asyncio.create_task(txn.increment("sold")))
             txn.set("order", 1)

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.rpc import ClientNetwork
+from support.rivals import as_rival
 from support.virtual_time import end_tasks, eventually, pass_time
 
 from ringhold import AsyncClient, RingholdError
@@ -177,7 +178,8 @@ async def holder_of_the_turn(bank: Bank, client: Any) -> asyncio.Future[None]:
         runs += 1
         for record in await transaction.get_many(bank.keys):
             transaction.set(record.key, record.value)
-        await (bank.transfer(bank.client()) if runs == 1 else asyncio.Event().wait())
+        with as_rival():
+            await (bank.transfer(bank.client()) if runs == 1 else asyncio.Event().wait())
 
     holder = asyncio.ensure_future(client.transaction(function))
     await eventually(lambda: runs == 2)
@@ -223,7 +225,8 @@ def test_a_transaction_that_loses_to_plain_writes_lets_others_pass() -> None:
             for record in await transaction.get_many(bank.keys):
                 transaction.set(record.key, record.value)
             await transaction.exists("busy")
-            await writer.set("busy", "")
+            with as_rival():
+                await writer.set("busy", "")
 
         losing = asyncio.ensure_future(loser.transaction(always_lose))
         await eventually(bank.queued_keys)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 from ..._internal.arguments import Duration
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
-from .._core.hints import acting_on_matches
+from .._core.outside_calls import acting_on_matches
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
 from ..results import QueryExplanation, Record
 from .iterators import AsyncResults, Item
@@ -106,7 +106,7 @@ class AsyncQuery(AsyncResults[Item]):
         """
         self._check_has_filter("delete")
         self._refuse("delete() removes all matches", self._order_and_window())
-        with acting_on_matches(writes=True):
+        with acting_on_matches(self._request.criteria.prefix, writes=True):
             deleted = await self._actions.delete()
             if not deleted:
                 await self._end()
@@ -125,7 +125,7 @@ class AsyncQuery(AsyncResults[Item]):
         check_names("patch", options, QueryPatchOptions.__optional_keys__)
         self._check_has_filter("patch")
         self._refuse("patch() changes all matches", self._order_and_window())
-        with acting_on_matches(writes=not options.get("dry_run")):
+        with acting_on_matches(self._request.criteria.prefix, writes=not options.get("dry_run")):
             return await self._actions.patch(changes, options)
 
     async def patch_first(self, changes: Fields | None = None, /, **options: Unpack[PatchFirstOptions]) -> Item | None:
@@ -144,7 +144,7 @@ class AsyncQuery(AsyncResults[Item]):
         unheeded = {"order_by": False, "limit": False, "limit of 0": self._query_pages.limit == 0}
         unheeded["fields"] = bool(self._request.fields)
         self._refuse("patch_first() changes and returns the first match", self._order_and_window() | unheeded)
-        with acting_on_matches(writes=True):
+        with acting_on_matches(self._request.criteria.prefix, writes=True):
             return cast("Item | None", await self._actions.patch_first(self._request.order_by, changes, options))
 
     async def aggregate(

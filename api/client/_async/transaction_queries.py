@@ -11,7 +11,7 @@ from ..._internal.documents.json_forms import token_text
 from ..._internal.wire.read_tokens import EXAMINED_MAX, tag_of_shard
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
-from .._core.hints import running
+from .._core.outside_calls import running
 from .._core.read_sets import ReadSet, Writes
 from .._core.wire import found_record
 from ..operations import Set

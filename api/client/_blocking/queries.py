@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias, Unpack, cast
 from ..._internal.arguments import Duration
 from ...errors import InvalidRequest, Reason
 from ...proto.ringhold.v1.queries_pb2 import QueryRequest, QueryResponse
-from .._core.hints import acting_on_matches
+from .._core.outside_calls import acting_on_matches
 from ..operations import Fields, PatchFirstOptions, QueryPatchOptions, check_patch_ttl
 from ..results import QueryExplanation, Record
 from .iterators import Item, Results
@@ -107,7 +107,7 @@ class Query(Results[Item]):
         """
         self._check_has_filter("delete")
         self._refuse("delete() removes all matches", self._order_and_window())
-        with acting_on_matches(writes=True):
+        with acting_on_matches(self._request.criteria.prefix, writes=True):
             deleted = self._actions.delete()
             if not deleted:
                 self._end()
@@ -126,7 +126,7 @@ class Query(Results[Item]):
         check_names("patch", options, QueryPatchOptions.__optional_keys__)
         self._check_has_filter("patch")
         self._refuse("patch() changes all matches", self._order_and_window())
-        with acting_on_matches(writes=not options.get("dry_run")):
+        with acting_on_matches(self._request.criteria.prefix, writes=not options.get("dry_run")):
             return self._actions.patch(changes, options)
 
     def patch_first(self, changes: Fields | None = None, /, **options: Unpack[PatchFirstOptions]) -> Item | None:
@@ -145,7 +145,7 @@ class Query(Results[Item]):
         unheeded = {"order_by": False, "limit": False, "limit of 0": self._query_pages.limit == 0}
         unheeded["fields"] = bool(self._request.fields)
         self._refuse("patch_first() changes and returns the first match", self._order_and_window() | unheeded)
-        with acting_on_matches(writes=True):
+        with acting_on_matches(self._request.criteria.prefix, writes=True):
             return cast("Item | None", self._actions.patch_first(self._request.order_by, changes, options))
 
     def aggregate(

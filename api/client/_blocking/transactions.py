@@ -23,7 +23,7 @@ from ...errors import (
 )
 from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
 from .._core.conflicts import transaction_pause_s
-from .._core.hints import running
+from .._core.outside_calls import FunctionRun, running
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
 from .._core.retry_state import without_doubt
@@ -266,9 +266,10 @@ def run_transaction(
     try:
         for runs in count(1):
             reads, started_at = ReadSet(newer or {}), now_s()
+            run = FunctionRun(reads, client._core.routing)
             has_waited = False
             try:
-                with closing(reads), running(reads):
+                with closing(reads), running(run):
                     result = function(TransactionScope(space=space, reads=reads, timeout=timeout))
                     check_has_run(result)
             except (*TRANSIENT_ERRORS, InDoubt):  # these come from the cluster, and not from what was read
@@ -280,6 +281,7 @@ def run_transaction(
                 has_waited = turn.wait_before_commit(reads, runs)
                 if (newer := {} if has_waited else commit(client, reads, timeout)) is None:
                     return result
+            run.check_can_rerun()
             if (now := now_s()) >= deadline:
                 break
             has_snapshot = runs == 1 and bool(newer)  # a function that only reads then ends without a turn

@@ -49,7 +49,7 @@ from .calls import (
 )
 from .cluster_operations import ClusterOperation
 from .config import ClientConfig
-from .hints import warn_if_in_transaction
+from .outside_calls import note_bulk_request, note_query, note_writes, written_keys
 from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id, is_drawn, warn_of_missing_anchor
 from .routing import Routing
@@ -155,6 +155,7 @@ class ClientCore:
         patch._fill(request)
         fill_condition(request, patch.if_absent, patch.if_present, patch.if_version)
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(patch.request_id, patch.anchor)
+        note_writes(self.routing, (request.key,))
         return PreviousRecordCall(
             self._context, request.key, timeout_s, request, wire.patched_record, request_id, check_anchor(patch.anchor)
         )
@@ -182,7 +183,9 @@ class ClientCore:
         if with_previous is not False and check_bool("return_previous", with_previous):
             request.return_previous, kind, parse = True, PreviousRecordCall, wire.with_previous
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(request_id, anchor)
-        return kind(self._context, request.key, timeout_s, request, parse, request_id, check_anchor(anchor))
+        key = request.key
+        note_writes(self.routing, (key,))
+        return kind(self._context, key, timeout_s, request, parse, request_id, check_anchor(anchor))
 
     def transact(
         self, parts: kv_pb2.TransactRequest, request_id: bytes | None, anchor: int | None, timeout: Duration | None
@@ -199,6 +202,7 @@ class ClientCore:
             kind = DecimalTransactionCall if decimal_relations(request) else MutationCall
         request_id = self._request_id(request_id, anchor)
         call = kind(self._context, keys[0], timeout_s, request, parse, request_id, check_anchor(anchor))
+        note_writes(self.routing, written_keys(request))
         return call.with_other_keys(keys[1:])
 
     def ticket(self) -> "Ticket":
@@ -229,6 +233,7 @@ class ClientCore:
         for each in checked:
             if (given := getattr(each, "request_id", None) or request_id) and isinstance(each, Mutation):
                 check_repetition(given, each.anchor)
+        note_writes(self.routing, (to_bytes("key", each.key) for each in checked if isinstance(each, Mutation)))
         return SplitBatch(
             context=self._context,
             operations=checked,
@@ -241,9 +246,9 @@ class ClientCore:
     ) -> Call[Any]:
         """A request that involves many nodes, and can be repeated."""
         if isinstance(request, SELECTING_REQUESTS):
-            warn_if_in_transaction()
+            note_query()
         elif isinstance(request, CHANGING_REQUESTS):
-            warn_if_in_transaction(writes=not getattr(request, "dry_run", False))
+            note_bulk_request(request)
         timeout_s, attempt_timeout_s = self.call_timeout_s(timeout), self.config.bulk_attempt_timeout_s
         kind = SegmentCall if isinstance(request, kv_pb2.ScanRequest) and request.HasField("segment") else ReadCall
         call = kind(self._context, None, timeout_s, request, parse, attempt_timeout_s=attempt_timeout_s)
@@ -273,7 +278,7 @@ class ClientCore:
 
     def query(self, request: queries_pb2.QueryRequest, timeout_s: float, accept: Callable[..., Any]) -> Call[Any]:
         """The call that fetches one page of a query by a filter."""
-        warn_if_in_transaction()
+        note_query()
         return _page_call_maker()(self._context, request, timeout_s, accept)
 
     def guarded_query(
@@ -285,7 +290,7 @@ class ClientCore:
         return GuardedQueryCall(context=self._context, query=request, timeout_s=self.call_timeout_s(timeout))
 
     def _page_call(self, request: wire.PageRequest, timeout: Duration | None, accept: Callable[..., Any]) -> Call[Any]:
-        warn_if_in_transaction()
+        note_query()
         return _page_call_maker()(self._context, request, self.call_timeout_s(timeout), accept)
 
     def watch_stream(self, watches: WatchMultiplexer) -> Call[None]:

@@ -5,10 +5,8 @@ import re
 import warnings
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from contextvars import ContextVar
 from decimal import Decimal
-from typing import Any, Literal, Protocol, TypeAlias
+from typing import Any, Literal, TypeAlias
 
 from ..._internal.arguments import NoDefault
 from ..operations import AnyOf, Between
@@ -18,16 +16,6 @@ PACKAGE = __name__.partition(".")[0]
 MOVING_RECORDS = (
     "below feature level 4, this call can miss or repeat a record that moves in the index meanwhile: "
     "run `ringhold cluster upgrade`"
-)
-
-UNPROTECTED = (
-    "this query is no part of the transaction whose function makes it, so the commit succeeds even if its result has "
-    "changed: use txn.query(...), or make the query before the transaction and read its keys with txn.get"
-)
-
-WRITES_OUTSIDE = (
-    "this call writes outside of the transaction whose function makes it, so it writes again each time the function "
-    "is rerun, and is not undone if that fails: write the results of txn.query(...) with txn.patch or txn.delete"
 )
 
 Suspicion: TypeAlias = Literal[
@@ -156,36 +144,3 @@ def warn_program(message: str) -> None:
         frame = frame.f_back
         level += 1
     warnings.warn(message, UserWarning, stacklevel=level)
-
-
-class Run(Protocol):
-    """Of the function of a transaction."""
-
-    has_ended: bool
-
-
-_RUNNING: ContextVar[Run | None] = ContextVar("ringhold_transaction", default=None)
-
-
-@contextmanager
-def running(run: Run | None) -> Iterator[None]:
-    """With None, queries are those of the client itself."""
-    token = _RUNNING.set(run)
-    try:
-        yield
-    finally:
-        _RUNNING.reset(token)
-
-
-def warn_if_in_transaction(*, writes: bool = False) -> None:
-    """A task that a function has created keeps its context after the run."""
-    if (run := _RUNNING.get()) is not None and not run.has_ended:
-        warn_program(WRITES_OUTSIDE if writes else UNPROTECTED)
-
-
-@contextmanager
-def acting_on_matches(*, writes: bool) -> Iterator[None]:
-    """One warning for the whole action, in place of those for the queries that it begins with."""
-    warn_if_in_transaction(writes=writes)
-    with running(None):
-        yield

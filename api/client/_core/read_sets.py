@@ -112,6 +112,17 @@ class ReadSet:
         shards = [key_of_shard(each.prefix, each.hash_tag) for each in self._queries.values()]
         return [*dict.fromkeys([*self.read, *shards])]
 
+    def depends_on(self, key: bytes) -> bool:
+        """Whether the run has read the key, or has queried its shard."""
+        with self.lock:
+            queries = self._queries.values()
+            return key in self.read or any(is_in_shard(key, each.prefix, each.hash_tag) for each in queries)
+
+    def depends_on_prefix(self, prefix: bytes) -> bool:
+        """Whether `depends_on` may hold for a key with the prefix."""
+        with self.lock:
+            return self.depends_on(prefix) or any(key.startswith(prefix) for key in (*self.depended_on, *self._found))
+
     @property
     def changed(self) -> set[bytes]:
         """The keys that are written, and those of `depended_on` that stand for the shards of these."""

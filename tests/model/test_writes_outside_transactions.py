@@ -1,0 +1,103 @@
+"""A transaction function that writes without `txn` gets a warning, and is not rerun because of its own write."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from contextvars import Context
+from dataclasses import dataclass
+
+import pytest
+from model.cluster import client_of
+from support.virtual_time import virtual_time
+
+from ringhold import Delete, Get, InvalidRequest, Patch
+
+WARNING = "writes outside of the transaction"
+PAY = {"coins": -70}
+
+
+@dataclass
+class Wallet:
+    coins: int
+
+
+@asynccontextmanager
+async def bank():
+    async with client_of(1) as client:
+        wallets = client.collection(Wallet, prefix="w/")
+        await wallets.set("ann", Wallet(1000))
+        await wallets.set("bob", Wallet(0))
+        yield wallets
+
+
+async def coins(wallets):
+    return [each and each.value.coins for each in await wallets.get_many(["ann", "bob"])]
+
+
+@pytest.mark.parametrize(
+    ("write", "left"),
+    [
+        (lambda it: it.patch("ann", add=PAY), 930),
+        (lambda it: it.set("ann", Wallet(930)), 930),
+        (lambda it: it.update("ann", lambda wallet: Wallet(wallet.coins - 70)), 930),
+        (lambda it: it.delete("ann"), None),
+        (lambda it: it.client.patch("w/ann", add=PAY, return_record=True), 930),
+        (lambda it: it.client.batch([Get("w/bob"), Patch("w/ann", add=PAY)]), 930),
+        (lambda it: it.client.transact().then(Delete("w/ann")).commit(), None),
+        (lambda it: it.transaction(lambda inner: inner.patch("ann", add=PAY)), 930),
+        (lambda it: it.query({"coins": {"$gt": 0}}, allow_scan=True).patch(add=PAY), 930),
+        (lambda it: it.patch_matches({"coins": {"$gt": 0}}, add=PAY, allow_scan=True), 930),
+        (lambda it: it.client.delete_range(start="w/a", end="w/b"), None),
+    ],
+)
+@virtual_time
+async def test_a_write_to_a_key_that_was_read_happens_once(write, left):
+    async with bank() as wallets:
+
+        async def pay(txn):
+            await txn.get("ann")
+            await write(wallets)
+            await txn.patch("bob", add={"coins": 70})
+
+        with pytest.warns(UserWarning, match=WARNING) as warned, pytest.raises(InvalidRequest, match=r"w/.*repeat"):
+            await wallets.transaction(pay)
+        assert {each.filename for each in warned} == {__file__}
+        assert await coins(wallets) == [left, 0]
+
+
+@virtual_time
+async def test_an_insert_into_a_queried_shard_happens_once():
+    async with client_of(1) as client:
+
+        async def book(txn):
+            count = await txn.query(prefix="b/{attic}/").count()
+            await client.set(f"b/{{attic}}/{count}", "{}")
+
+        with pytest.warns(UserWarning, match=WARNING), pytest.raises(InvalidRequest, match="attic"):
+            await client.transaction(book)
+        assert await client.count(prefix="b/") == 1
+
+
+@virtual_time
+async def test_a_write_to_other_keys_only_warns_and_the_function_is_rerun():
+    async with bank() as wallets:
+
+        async def pay(txn):
+            await txn.patch("ann", add=PAY)
+            await wallets.client.delete_range(prefix="cache/")
+            if await wallets.client.increment("runs") == 1:
+                await asyncio.create_task(wallets.set("ann", Wallet(500)), context=Context())
+
+        with pytest.warns(UserWarning, match=WARNING):
+            await wallets.transaction(pay)
+        assert await coins(wallets) == [430, 0]
+
+
+@virtual_time
+async def test_reads_by_key_get_no_warning():
+    async with bank() as wallets:
+
+        async def read(_txn):
+            await wallets.client.transact().then(Get("w/ann")).commit()
+            return await coins(wallets)
+
+        assert await wallets.transaction(read) == [1000, 0]
