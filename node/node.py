@@ -382,6 +382,7 @@ class RunningNode:
             security=self._parts.security(),
         )
         described.load.CopyFrom(self.administration.activity_log.key_load.report(self._clock.now()))
+        described.catching_up.update(self._catching_up.applied_indexes_behind())
         described.copies.extend(self.snapshots.installer.copies())
         if (healing := self.rebalancing.healer.report()) is not None:
             described.healing = healing.SerializeToString()

@@ -5,7 +5,6 @@ it must ask this instead. See docs/operate/kubernetes.md, "Readiness".
 """
 
 from collections.abc import Callable, Iterable
-from math import inf
 
 from ...ring.topology import NodeState, Topology
 from ..context import NodeContext
@@ -36,13 +35,12 @@ class CatchingUp:
         self._waiting_since: float | None = None
         self._held: set[int] | None = None
         """The groups with a voter here since the node has caught up. None until then."""
-        self._cut_off_at = -inf
 
     def waiting_for(self) -> str:
         """Why no other node may stop now; empty if one may. Requires that the node serves."""
         topology, now = self._store.topology, self._clock.now()
         if self._liveness.is_isolated:
-            self._held, self._waiting_since, self._cut_off_at = None, None, now
+            self._held, self._waiting_since = None, None
             return "it has no connection to other nodes"
         targeted = [group for group in topology.groups if self._node_id in topology.targets_of(group)]
         voting = {group for group in self._replica_set.replicas if self._is_voter(group)}
@@ -54,6 +52,18 @@ class CatchingUp:
                 return reason
         self._held, self._waiting_since = voting.intersection(targeted), None
         return ""
+
+    def applied_indexes_behind(self) -> dict[int, int]:
+        """The applied index of each replica that is not known to have caught up, by group; 0 if it is not open yet."""
+        topology, replicas = self._store.current, self._replica_set.replicas
+        if topology is None:
+            return {}
+        return {
+            group: replicas[group].applied_index if group in replicas else 0
+            for group in topology.groups
+            if group in replicas or self._node_id in topology.targets_of(group)
+            if not self._has_caught_up(group)
+        }
 
     def _what_is_missing(self, topology: Topology, targeted: Iterable[int], *, is_patient: bool) -> str:
         # A replica that is moving away still counts for its quorum. One that was removed meanwhile finds no leader.
@@ -100,7 +110,7 @@ class CatchingUp:
         if replica.is_leader:
             return replica.has_applied_current_term
         as_of = replica.staleness_bound.as_of(replica.applied_index)
-        return as_of is not None and as_of > self._cut_off_at
+        return as_of is not None and as_of > self._liveness.disconnected_at
 
     def _may_have_majority(self, topology: Topology, group: int) -> bool:
         replica = self._replica_set.replicas.get(group)

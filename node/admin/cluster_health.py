@@ -70,6 +70,25 @@ class ClusterReport:
         )
 
     @cached_property
+    def lagging(self) -> Mapping[tuple[str, int], int]:
+        """By (node id, group), the committed entries that a voter still has to apply after its node was away.
+
+        The number is 0 if the leader runs a release that doesn't report its commit index.
+        """
+        leaders = {led.group: led for each in self.descriptions.values() for led in each.led_groups}
+        lagging = {}
+        for node, described in self.descriptions.items():
+            for group, applied_index in described.catching_up.items():
+                led = leaders.get(group)
+                if led is None or node not in self.voters_of(group) or (node, group) in self.unhealthy:
+                    continue
+                if not led.HasField("commit_index"):
+                    lagging[node, group] = 0
+                elif applied_index < led.commit_index:
+                    lagging[node, group] = led.commit_index - applied_index
+        return lagging
+
+    @cached_property
     def stalled(self) -> frozenset[str]:
         """The ids of the nodes that answer, but store nothing."""
         return frozenset(node for node, each in self.descriptions.items() if DISK_STALLED in each.leadership_blockers)
@@ -92,12 +111,12 @@ class ClusterReport:
     def working_replicas(self) -> Counter[int]:
         """The number of partitions by the number of their working replicas, in the weaker half if they have two."""
         storing = self.descriptions.keys() - self.stalled
-        damaged: dict[int, set[str]] = {}
-        for node, group in self.unhealthy:
-            damaged.setdefault(group, set()).add(node)
+        unusable: dict[int, set[str]] = {}
+        for node, group in (*self.unhealthy, *self.lagging):
+            unusable.setdefault(group, set()).add(node)
         counts: Counter[int] = Counter()
         for group in map(group_of_partition, range(self.topology.partitions)):
-            working = storing - damaged[group] if group in damaged else storing
+            working = storing - unusable[group] if group in unusable else storing
             counts[min(map(len, map(working.intersection, self.halves_of(group))))] += 1
         return counts
 
@@ -165,6 +184,7 @@ def find_problems(report: ClusterReport) -> Iterator[Problem]:
     yield from partition_problems(report)
     yield from node_problems(report)
     yield from replica_problems(report)
+    yield from lag_problems(report)
     yield from copy_problems(report)
     yield from healing_problems(report)
     yield from move_problems(report)
@@ -281,6 +301,22 @@ def replica_problems(report: ClusterReport) -> Iterator[Problem]:
     names = [f"{node.name} ({rebuilding[node.id]})" for node in report.topology.nodes if rebuilding[node.id]]
     if names:
         yield DEGRADED, "REBUILDING", f"{counted(names, 'node is', 'nodes are')} rebuilding replicas: {listed(names)}"
+
+
+def lag_problems(report: ClusterReport) -> Iterator[Problem]:
+    """If another node stopped now, writes would wait until these nodes have caught up."""
+    entries: Counter[str] = Counter()
+    for (node_id, _), count in report.lagging.items():
+        entries[node_id] += count
+    names = []
+    for node in report.topology.nodes:
+        if entries[node.id]:
+            behind = counted(range(entries[node.id]), "log entry", "log entries")
+            names.append(f"{node.name} ({behind} behind)")
+        elif node.id in entries:
+            names.append(node.name)
+    if names:
+        yield DEGRADED, "CATCHING_UP", f"{counted(names, 'node is', 'nodes are')} catching up: {listed(names)}"
 
 
 def copy_problems(report: ClusterReport) -> Iterator[Problem]:

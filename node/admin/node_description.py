@@ -71,6 +71,7 @@ def describe_node(
                 term=groups.term(group),
                 log_time_ms=groups.log_time_ms(group),
                 bytes=groups.state_machine(group).state.bytes,
+                commit_index=replication.replica_set.replicas[group].commit_index,
             )
             for group in led
         ],

@@ -173,10 +173,11 @@ class ClusterStatusCollector:
     async def _collect_report(
         self, topology: Topology, voters: Mapping[int, Sequence[str]], deadline: float
     ) -> ClusterReport:
-        """The descriptions of all nodes. If a group has no leader, asks again: its leadership may be moving."""
+        """The descriptions of all nodes. Asks again if a group has no leader or a replica lags: both can be brief."""
         descriptions = await self._descriptions.collect(topology, DESCRIBE_S_MAX, deadline)
         led = groups_with_leader(descriptions)
-        if len(led) < len(topology.groups) and deadline - self._clock.now() > 2 * ELECTION_GRACE_S:
+        lagging = ClusterReport(topology, descriptions, led, voters=voters).lagging
+        if (lagging or len(led) < len(topology.groups)) and deadline - self._clock.now() > 2 * ELECTION_GRACE_S:
             await self._clock.sleep(ELECTION_GRACE_S)
             descriptions |= await self._descriptions.collect(topology, LEADER_REFRESH_S_MAX, deadline)
             led |= groups_with_leader(descriptions)

@@ -1,5 +1,8 @@
 """When a node reports that another one may stop, and that one failure does not make all nodes deny it."""
 
+import re
+from math import inf
+
 import pytest
 from simulation.world.fault_free import FaultFreeCluster, run_without_faults
 from simulation.world.machines import Machine
@@ -8,6 +11,7 @@ from simulation.world.scripted import GROUP, ScriptedCluster, run_script
 from support.virtual_time import pass_time
 
 from ringhold.node.admin.catching_up import PATIENCE_S
+from ringhold.node.admin.cluster_health import HEALTHY
 from ringhold.ring.topology import NodeState
 
 
@@ -41,6 +45,43 @@ def test_a_restarted_node_serves_before_it_has_caught_up() -> None:
         await cluster.check_records(10, through=late.name)
 
     run_without_faults(scenario)
+
+
+async def problems(cluster: FaultFreeCluster, gateway: Machine) -> dict[str, str]:
+    status = await cluster.run_on(gateway.name, lambda node: node.administration.status.status(inf))
+    assert (status.health == HEALTHY) == (not status.problems)
+    return {each.reason: each.message for each in status.problems}
+
+
+@pytest.mark.parametrize("absence", ["restart", "isolation"])
+def test_the_cluster_is_degraded_until_a_returned_node_has_caught_up(absence: str) -> None:
+    """Through every gateway, and also if nobody has asked the node while it was away."""
+
+    async def script(cluster: ScriptedCluster) -> None:
+        first, second, late = cluster.machines
+        await all_catch_up(cluster)
+        assert await problems(cluster, first) == {}
+        if absence == "restart":
+            late.crash(0, silently=False)
+        else:
+            cluster.isolate(late)
+        await pass_time(5)
+        await cluster.client(first).set(b"missed")
+        cluster.simulator.network.heal_all()
+        cluster.block_to(late, Channel.RAFT)
+        if absence == "restart":
+            late.boot()
+        await cluster.wait_until(lambda: late.is_ready)
+        await pass_time(5)
+        for gateway in (first, second, late):
+            found = await problems(cluster, gateway)
+            assert re.fullmatch(rf"1 node is catching up: {late.name} \(\d+ log entr\w+ behind\)", found["CATCHING_UP"])
+            assert "2 of 3 replicas" in found["UNDER_REPLICATED"]
+        await cluster.heal()
+        await pass_time(5)
+        assert await problems(cluster, first) == {}
+
+    assert run_script(script).violations == []
 
 
 def test_a_node_that_is_cut_off_or_damaged_starts_over() -> None:

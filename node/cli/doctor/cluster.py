@@ -27,6 +27,7 @@ HEALTH_ADVICE = {
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "NODE_STOPPING": "Start it again when it has stopped.",
     "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
+    "CATCHING_UP": "Wait, and stop no other node.",
     "REBUILDING": "Wait, and stop no other node.",
     "TOO_FEW_HOSTS": "To survive the loss of a machine, use at least as many machines as replicas.",
     "TOO_FEW_NODES": "Add nodes, or lower the replication factor with `ringhold cluster set rf=N`.",

@@ -52,6 +52,7 @@ ADVICE: Final = {
     "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
     "COPY_STALLED": "Remove the cause that it names, and the copy goes on by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
+    "CATCHING_UP": "Wait, and stop no other node.",
     "REBUILDING": "Wait, and stop no other node.",
     "DISK_SLOW": "Check the device, and what else uses it. The node leads again when its syncs are fast.",
     "DISK_STALLED": "Repair the device or replace the node. Stop no other node while replicas are missing.",

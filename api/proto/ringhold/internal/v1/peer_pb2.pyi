@@ -864,16 +864,18 @@ class DescribeRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class LedGroup(_message.Message):
-    __slots__ = ("group", "term", "log_time_ms", "bytes")
+    __slots__ = ("group", "term", "log_time_ms", "bytes", "commit_index")
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     LOG_TIME_MS_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
     group: int
     term: int
     log_time_ms: int
     bytes: int
-    def __init__(self, group: _Optional[int] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., bytes: _Optional[int] = ...) -> None: ...
+    commit_index: int
+    def __init__(self, group: _Optional[int] = ..., term: _Optional[int] = ..., log_time_ms: _Optional[int] = ..., bytes: _Optional[int] = ..., commit_index: _Optional[int] = ...) -> None: ...
 
 class KeyLoad(_message.Message):
     __slots__ = ("operations_per_s", "partitions_per_s", "hash_tags")
@@ -901,7 +903,14 @@ class HashTagLoad(_message.Message):
     def __init__(self, tag: _Optional[bytes] = ..., operations_per_s: _Optional[float] = ...) -> None: ...
 
 class DescribeReply(_message.Message):
-    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "copies", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "healing", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "continuous_backup", "journal_bytes", "read_only_partitions", "failed_indexes", "failed_rebuilds", "transactions", "load", "usual_sync_s", "peers_sync_s")
+    __slots__ = ("led_groups", "replicas", "keys", "bytes", "engine", "version", "uptime_s", "topology_epoch", "leadership_blockers", "unhealthy_replicas", "catching_up", "copies", "scrub", "unreachable_peers", "certificate_expires_in_s", "insecure", "feature_level_max", "healing", "outcomes", "outcome_bytes", "fullest_outcomes_ratio", "fullest_outcomes_partition", "fullest_outcomes_user", "last_backup", "last_backup_index", "unfinished_restores", "abandoned_instants", "continuous_backup", "journal_bytes", "read_only_partitions", "failed_indexes", "failed_rebuilds", "transactions", "load", "usual_sync_s", "peers_sync_s")
+    class CatchingUpEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: int
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[int] = ...) -> None: ...
     class JournalBytesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -919,6 +928,7 @@ class DescribeReply(_message.Message):
     TOPOLOGY_EPOCH_FIELD_NUMBER: _ClassVar[int]
     LEADERSHIP_BLOCKERS_FIELD_NUMBER: _ClassVar[int]
     UNHEALTHY_REPLICAS_FIELD_NUMBER: _ClassVar[int]
+    CATCHING_UP_FIELD_NUMBER: _ClassVar[int]
     COPIES_FIELD_NUMBER: _ClassVar[int]
     SCRUB_FIELD_NUMBER: _ClassVar[int]
     UNREACHABLE_PEERS_FIELD_NUMBER: _ClassVar[int]
@@ -954,6 +964,7 @@ class DescribeReply(_message.Message):
     topology_epoch: int
     leadership_blockers: _containers.RepeatedScalarFieldContainer[str]
     unhealthy_replicas: _containers.RepeatedCompositeFieldContainer[UnhealthyReplica]
+    catching_up: _containers.ScalarMap[int, int]
     copies: _containers.RepeatedCompositeFieldContainer[CopyState]
     scrub: ScrubState
     unreachable_peers: _containers.RepeatedCompositeFieldContainer[UnreachablePeer]
@@ -979,7 +990,7 @@ class DescribeReply(_message.Message):
     load: KeyLoad
     usual_sync_s: float
     peers_sync_s: float
-    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., copies: _Optional[_Iterable[_Union[CopyState, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., journal_bytes: _Optional[_Mapping[str, int]] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ...) -> None: ...
+    def __init__(self, led_groups: _Optional[_Iterable[_Union[LedGroup, _Mapping]]] = ..., replicas: _Optional[int] = ..., keys: _Optional[int] = ..., bytes: _Optional[int] = ..., engine: _Optional[str] = ..., version: _Optional[str] = ..., uptime_s: _Optional[float] = ..., topology_epoch: _Optional[int] = ..., leadership_blockers: _Optional[_Iterable[str]] = ..., unhealthy_replicas: _Optional[_Iterable[_Union[UnhealthyReplica, _Mapping]]] = ..., catching_up: _Optional[_Mapping[int, int]] = ..., copies: _Optional[_Iterable[_Union[CopyState, _Mapping]]] = ..., scrub: _Optional[_Union[ScrubState, _Mapping]] = ..., unreachable_peers: _Optional[_Iterable[_Union[UnreachablePeer, _Mapping]]] = ..., certificate_expires_in_s: _Optional[float] = ..., insecure: bool = ..., feature_level_max: _Optional[int] = ..., healing: _Optional[bytes] = ..., outcomes: _Optional[int] = ..., outcome_bytes: _Optional[int] = ..., fullest_outcomes_ratio: _Optional[float] = ..., fullest_outcomes_partition: _Optional[int] = ..., fullest_outcomes_user: _Optional[str] = ..., last_backup: _Optional[bytes] = ..., last_backup_index: _Optional[int] = ..., unfinished_restores: _Optional[_Iterable[_Union[UnfinishedRestore, _Mapping]]] = ..., abandoned_instants: _Optional[_Iterable[_Union[AbandonedInstant, _Mapping]]] = ..., continuous_backup: _Optional[bytes] = ..., journal_bytes: _Optional[_Mapping[str, int]] = ..., read_only_partitions: _Optional[int] = ..., failed_indexes: _Optional[_Iterable[str]] = ..., failed_rebuilds: _Optional[_Iterable[str]] = ..., transactions: _Optional[_Union[TransactionCounts, _Mapping]] = ..., load: _Optional[_Union[KeyLoad, _Mapping]] = ..., usual_sync_s: _Optional[float] = ..., peers_sync_s: _Optional[float] = ...) -> None: ...
 
 class UnfinishedRestore(_message.Message):
     __slots__ = ("description", "makes_copies")
