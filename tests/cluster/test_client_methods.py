@@ -33,10 +33,10 @@ GUIDES = (
     "start",
     "records",
     "transactions",
-    "declared-indexes",
+    "indexes",
     "queries",
     "models",
-    "changing-models",
+    "schema-migrations",
     "aggregates",
     "patches",
     "shard-keys",
@@ -49,7 +49,8 @@ GUIDES = (
 PAGES = (
     ROOT / "README.md",
     *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES),
-    ROOT / "docs" / "reference" / "find-and-scan.md",
+    ROOT / "docs" / "reference" / "query-language.md",
+    ROOT / "docs" / "reference" / "query-planning.md",
 )
 
 

@@ -18,7 +18,7 @@ from ringhold.api.cli.errors import CommandFailed
 from ringhold.api.cli.shell.completion import ClusterNames, ShellCompleter
 from ringhold.node.cli.root import PROGRAM
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "declared-indexes.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "indexes.md"
 
 
 @pytest.fixture

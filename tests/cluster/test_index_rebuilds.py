@@ -2,18 +2,14 @@
 
 import json
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from urllib.request import Request, urlopen
 
 import pytest
 from support.command_line import runner_for
 from support.console import PlainBrowser
 from support.nodes import wait_until
-from support.transcripts import check_transcript
 
 from ringhold import ChangeRefused, Client, Conflict, DuplicateValue, InvalidRequest, Set
-
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "guide" / "rebuild-an-index.md"
 
 
 @pytest.fixture
@@ -33,12 +29,6 @@ def client(shared_one):
 
 def index_of(client):
     return next(each for each in client.list_indexes() if each.name == "anew")
-
-
-@pytest.mark.long
-def test_the_guide(shared_one, tmp_path):
-    """Each command of the page prints what the page says."""
-    check_transcript(GUIDE, shared_one, tmp_path)
 
 
 def test_each_front_changes_only_what_it_is_given(shared_one, client, run):

@@ -30,7 +30,7 @@ LIGHT_PACKAGES_MAX = 12
 
 HERE = Path(__file__).parent
 PROGRAMS = ROOT / "tests" / "cluster" / "programs"
-GUIDES = ("start", "records", "transactions", "declared-indexes", "queries", "models", "watches", "recipes", "retries")
+GUIDES = ("start", "records", "transactions", "indexes", "queries", "models", "watches", "recipes", "retries")
 
 QUERY_BY_COMMANDS = """
 ringhold health --wait 120 >&2

@@ -15,11 +15,11 @@ GUIDES = (
     "start",
     "records",
     "transactions",
-    "declared-indexes",
+    "indexes",
     "queries",
     "patches",
     "models",
-    "changing-models",
+    "schema-migrations",
     "shard-keys",
     "watches",
     "recipes",
@@ -29,7 +29,8 @@ GUIDES = (
 PAGES = (
     ROOT / "README.md",
     *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES),
-    ROOT / "docs" / "reference" / "find-and-scan.md",
+    ROOT / "docs" / "reference" / "query-language.md",
+    ROOT / "docs" / "reference" / "query-planning.md",
 )
 
 WITHOUT_RECORDS = """
