@@ -44,7 +44,6 @@ GUIDES = (
     "recipes",
     "retries",
     "import-and-export",
-    "from-postgresql-and-mongodb",
 )
 PAGES = (
     ROOT / "README.md",

@@ -1,0 +1,33 @@
+"""The programs in examples/patterns, which docs/guide/from-postgresql-and-mongodb.md quotes."""
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from textwrap import indent
+
+import pytest
+from support.nodes import NodeProcess
+
+ROOT = Path(__file__).resolve().parents[2]
+PROGRAMS = sorted((ROOT / "examples" / "patterns").glob("*.py"))
+
+
+@pytest.mark.parametrize("path", PROGRAMS, ids=lambda path: path.stem)
+def test_the_program_prints_what_it_says(
+    path: Path, shared_three: Sequence[NodeProcess], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each `print` is followed by its output as a comment."""
+    monkeypatch.setenv("RINGHOLD_ENDPOINTS", shared_three[0].grpc)
+    program = path.read_text()
+    exec(program, {})
+    assert capsys.readouterr().out.splitlines() == re.findall(r"print\(.*  # (.*)", program)
+
+
+def test_the_guide_quotes_the_programs() -> None:
+    """It names every program, and each of its code blocks is an excerpt from one."""
+    guide = (ROOT / "docs" / "guide" / "from-postgresql-and-mongodb.md").read_text()
+    assert sorted(re.findall(r"`(\w+\.py)`", guide)) == [path.name for path in PROGRAMS]
+    blocks = re.findall(r"^```python\n(.*?)^```", guide, re.DOTALL | re.MULTILINE)
+    source = "".join(path.read_text() for path in PROGRAMS)
+    assert blocks
+    assert [block for block in blocks if indent(block, "    ") not in source] == []
