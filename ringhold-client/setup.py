@@ -1,7 +1,7 @@
 """Builds the wheel `ringhold-client`: the files of `ringhold` without its nodes and commands.
 
 Everything that is not named here comes from ../setup.cfg. A file that both wheels have is the same in both, so that
-installing one over the other does no harm. See docs/guide/start.md, "The light client".
+installing one over the other does no harm. See docs/reference/python.md, "Installing only the client".
 """
 
 import configparser

@@ -30,7 +30,6 @@ from ringhold import (
 
 ROOT = Path(__file__).parents[2]
 GUIDES = (
-    "start",
     "records",
     "transactions",
     "indexes",
@@ -47,6 +46,7 @@ GUIDES = (
 )
 PAGES = (
     ROOT / "README.md",
+    ROOT / "docs" / "reference" / "python.md",
     *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES),
     ROOT / "docs" / "reference" / "query-language.md",
     ROOT / "docs" / "reference" / "query-planning.md",

@@ -30,7 +30,7 @@ LIGHT_PACKAGES_MAX = 12
 
 HERE = Path(__file__).parent
 PROGRAMS = ROOT / "tests" / "cluster" / "programs"
-GUIDES = ("start", "records", "transactions", "indexes", "queries", "models", "watches", "recipes", "retries")
+GUIDES = ("records", "transactions", "indexes", "queries", "models", "watches", "recipes", "retries")
 
 QUERY_BY_COMMANDS = """
 ringhold health --wait 120 >&2
@@ -188,6 +188,7 @@ def light(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 def test_light_client_runs_the_guides(light: Environment, whole: Environment) -> None:
     """Over gRPC alone, on new nodes of the wheel."""
     pages = [ROOT / "docs" / "guide" / f"{name}.md" for name in (*GUIDES, "patches", "import-and-export")]
+    pages.insert(0, ROOT / "docs" / "reference" / "python.md")
     with whole.three_nodes(RINGHOLD_DIRECT="false") as endpoints:
         light.run("python", HERE / "guide_programs.py", *pages, RINGHOLD_ENDPOINTS=endpoints)
 

@@ -12,7 +12,6 @@ pytestmark = pytest.mark.long
 
 ROOT = Path(__file__).resolve().parents[3]
 GUIDES = (
-    "start",
     "records",
     "transactions",
     "indexes",
@@ -28,6 +27,7 @@ GUIDES = (
 )
 PAGES = (
     ROOT / "README.md",
+    ROOT / "docs" / "reference" / "python.md",
     *(ROOT / "docs" / "guide" / f"{name}.md" for name in GUIDES),
     ROOT / "docs" / "reference" / "query-language.md",
     ROOT / "docs" / "reference" / "query-planning.md",
