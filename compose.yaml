@@ -1,5 +1,5 @@
 # Three nodes on one machine, without TLS and users: docker compose up --detach --wait
-# See docs/operate/deploy.md, "Containers".
+# See docs/operate/deploy.md, "Docker Compose".
 name: ringhold
 
 x-node: &node

@@ -1,4 +1,4 @@
-# See docs/operate/helm.md.
+# See docs/operate/kubernetes.md.
 
 image:
   repository: ringhold
@@ -10,7 +10,7 @@ image:
 replicas: null
 # Nodes in each pod, one for each core. Raise `resources` with it: each needs a core and 1Gi.
 processes: 1
-# As long as DNS caches an answer, so that each answer during a rollout has the address of a pod that still runs.
+# At least the DNS cache time, so that during a rollout every cached answer includes a running pod.
 minReadySeconds: 30
 # For pods that are scaled away: allow 1 s for every 4 MiB of all leaving volumes together, plus 30 minutes.
 terminationGracePeriodSeconds: 86400
@@ -27,16 +27,17 @@ resources:
   limits:
     memory: 1Gi
 
-# For all pods, also those of backups and of `helm test`.
+# For all pods, including backups and `helm test`.
 nodeSelector: {}
 tolerations: []
-priorityClassName: ""
-podLabels: {}
+priorityClassName: "" # an existing PriorityClass, so that other pods do not preempt the nodes
+podLabels: {} # such as {team: shop}; the chart rejects labels that it sets itself
 
 # For the pods of the nodes.
 affinity: {}
 podAnnotations: {}
-extraEnv: [] # as `env` of a container, such as [{name: TZ, value: Europe/Paris}]
+# Each variable has a `value` or a `valueFrom`. The chart rejects variables that it sets itself.
+extraEnv: [] # such as [{name: TZ, value: Europe/Paris}]
 
 # Settings of the nodes, such as {log_format: json, partitions: 64}: docs/reference/configuration.md.
 settings: {}
@@ -64,15 +65,17 @@ networkPolicy:
 backup:
   enabled: false
   schedule: "17 3 * * *"
-  verifySchedule: "17 15 * * 0" # reads the newest backup and those that it builds on; "" for never
+  verifySchedule: "17 15 * * 0" # reads the newest backup and its parents; "" for never
   keep: 14 # backups
   incremental: true
   follow: # a continuous backup into the same destination; it needs feature level 3
     enabled: false
-    every: 10s # between two points
-    extraArgs: [] # of `ringhold backup follow`, such as [--lag-max=30m]
+    every: 10s # the interval between restore points
+    extraArgs: [] # flags for `ringhold backup follow`, such as [--lag-max=30m]
   keySecret: "" # a Secret whose entry `key` encrypts the backups
   serviceAccountName: "" # for credentials that a cloud gives to an account
+  # Variables for the Jobs and the archiver. CREATE_FLAGS and PRUNE_FLAGS add flags to `backup create` and
+  # `backup prune`, such as --bytes-per-s-max=10000000 and --keep-within=30d.
   extraEnv: [] # such as [{name: AWS_REQUEST_CHECKSUM_CALCULATION, value: when_required}]
   resources:
     requests:

@@ -65,8 +65,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: db, instance: a, partition: "3", reason: REPEATING}
             exp_annotations:
-              summary: "The copy of partition 3 to a is stalled: REPEATING."
-              runbook: docs/operate/alerts.md#ringholdcopystalled
+              summary: "The transfer of partition 3 to a is stalled: REPEATING."
+              runbook: docs/operate/troubleshoot.md#a-snapshot-transfer-is-stalled
 
   - name: a failover, and then an outage
     interval: 5s

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/operate/alerts.md says what to do about each, and alerts-test.yaml tests them.
+# Alerts for Prometheus. docs/operate/troubleshoot.md has their runbooks, and alerts-test.yaml tests them.
 #
 # The labels `namespace` and `job` together identify a cluster, and `instance` a node. Outside Kubernetes the first may
 # be absent. Scrape every 5 s: with a longer interval, one sample can make a failover look like an outage.
@@ -16,7 +16,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} is ready, or Prometheus reaches none."
-          runbook: docs/operate/alerts.md#ringholdclusterdown
+          runbook: docs/operate/troubleshoot.md#cannot-connect-to-the-cluster
 
       # Each half alone misleads: a node that is cut off sees no leader, and one that is not scraped reports none.
       - alert: RingholdPartitionsUnavailable
@@ -27,7 +27,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} have no leader."
-          runbook: docs/operate/alerts.md#ringholdpartitionsunavailable
+          runbook: docs/operate/troubleshoot.md#no-leader-or-no-quorum
 
       # Not the mistakes of callers, and not NOT_READY and DRAINING, with which each restart sends clients elsewhere.
       # A failover fails a few attempts, which clients repeat. In a quiet cluster these alone would exceed the share.
@@ -41,7 +41,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanize }} requests to {{ $labels.job }} have failed in the last minute."
-          runbook: docs/operate/alerts.md#ringholdrequestsfailing
+          runbook: docs/operate/troubleshoot.md#requests-are-failing
 
       # A replica is missing during most of a rolling restart, so each start of a node begins the wait again. A node that
       # starts slowly is older than 20 s at its first scrape, and is recognised by its new start time.
@@ -56,7 +56,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "At least {{ $value }} partitions of {{ $labels.job }} have too few working replicas."
-          runbook: docs/operate/alerts.md#ringholdunderreplicated
+          runbook: docs/operate/troubleshoot.md#partitions-are-under-replicated
 
       - alert: RingholdNodeDown
         expr: instance:ringhold_up == 0 or ringhold_ready == 0
@@ -64,7 +64,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is down or not ready."
-          runbook: docs/operate/alerts.md#ringholdnodedown
+          runbook: docs/operate/troubleshoot.md#a-node-is-down-or-keeps-crashing
 
       # Only the leader of the system group reports it, so the sum goes on when another node takes over.
       - alert: RingholdHealingBlocked
@@ -73,7 +73,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} can't rebuild the replicas of {{ $value }} dead nodes."
-          runbook: docs/operate/alerts.md#ringholdhealingblocked
+          runbook: docs/operate/troubleshoot.md#healing-is-blocked
 
       # A copy that repeats has no series between two attempts.
       - alert: RingholdCopyStalled
@@ -81,8 +81,8 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The copy of partition {{ $labels.partition }} to {{ $labels.instance }} is stalled: {{ $labels.reason }}."
-          runbook: docs/operate/alerts.md#ringholdcopystalled
+          summary: "The transfer of partition {{ $labels.partition }} to {{ $labels.instance }} is stalled: {{ $labels.reason }}."
+          runbook: docs/operate/troubleshoot.md#a-snapshot-transfer-is-stalled
 
       - alert: RingholdTransactionsStuck
         expr: sum by (namespace, job) (ringhold_transaction_parts_overdue) > 0
@@ -90,7 +90,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} parts of transactions in {{ $labels.job }} keep their keys locked."
-          runbook: docs/operate/alerts.md#ringholdtransactionsstuck
+          runbook: docs/operate/troubleshoot.md#lock-contention-and-stuck-transactions
 
       - alert: RingholdDiskFull
         expr: ringhold_disk_full == 1
@@ -98,7 +98,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has only its reserve of disk space left, and stores no new data."
-          runbook: docs/operate/alerts.md#ringholddiskfull
+          runbook: docs/operate/troubleshoot.md#a-disk-is-full
 
   - name: ringhold-nodes
     interval: 30s
@@ -108,7 +108,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has restarted {{ $value }} times in 15 minutes."
-          runbook: docs/operate/alerts.md#ringholdnoderestarting
+          runbook: docs/operate/troubleshoot.md#a-node-is-down-or-keeps-crashing
 
       - alert: RingholdPeerUnreachable
         expr: ringhold_peers_unreachable > 0 unless on (namespace, job) (instance:ringhold_up == 0 or ringhold_ready == 0)
@@ -116,7 +116,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has no connection to {{ $value }} other nodes."
-          runbook: docs/operate/alerts.md#ringholdpeerunreachable
+          runbook: docs/operate/troubleshoot.md#network-problems-and-frequent-elections
 
       # A rolling restart moves each leadership two or three times.
       - alert: RingholdLeadersUnstable
@@ -127,7 +127,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The partitions of {{ $labels.job }} have had {{ $value | humanize }} leaders each in 15 minutes."
-          runbook: docs/operate/alerts.md#ringholdleadersunstable
+          runbook: docs/operate/troubleshoot.md#network-problems-and-frequent-elections
 
       - alert: RingholdOverloaded
         expr: |
@@ -137,7 +137,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} rejects {{ $value | humanizePercentage }} of its requests because of load."
-          runbook: docs/operate/alerts.md#ringholdoverloaded
+          runbook: docs/operate/troubleshoot.md#overload
 
       - alert: RingholdCommitsSlow
         expr: histogram_quantile(0.99, rate(ringhold_commit_duration_seconds_bucket[5m])) > 1
@@ -145,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The p99 of commits on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
-          runbook: docs/operate/alerts.md#ringholdcommitsslow
+          runbook: docs/operate/troubleshoot.md#requests-are-slow
 
       # A sync that never ends is in no histogram.
       - alert: RingholdDiskSlow
@@ -156,7 +156,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }}."
-          runbook: docs/operate/alerts.md#ringholddiskslow
+          runbook: docs/operate/troubleshoot.md#a-disk-is-slow-or-hangs
 
       # The verdict of the node itself, which compares its syncs with those of its peers.
       - alert: RingholdDiskFailing
@@ -165,7 +165,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} hangs, or is far slower than those of the other nodes."
-          runbook: docs/operate/alerts.md#ringholddiskfailing
+          runbook: docs/operate/troubleshoot.md#a-disk-is-slow-or-hangs
 
       - alert: RingholdDiskFillingUp
         expr: (ringhold_disk_free_bytes + ringhold_disk_reusable_bytes) / ringhold_disk_size_bytes < 0.15
@@ -173,7 +173,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left."
-          runbook: docs/operate/alerts.md#ringholddiskfillingup
+          runbook: docs/operate/troubleshoot.md#a-disk-is-full
 
       - alert: RingholdMemoryOverBudget
         expr: ringhold_memory_resident_bytes / ringhold_memory_budget_bytes > 1
@@ -181,36 +181,36 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory budget."
-          runbook: docs/operate/alerts.md#ringholdmemoryoverbudget
+          runbook: docs/operate/troubleshoot.md#high-memory-usage
 
       - alert: RingholdDataDamaged
         expr: increase(ringhold_scrub_damage_total[1d]) > 0
         labels: {severity: warning}
         annotations:
           summary: "A scrub has found damaged data on {{ $labels.instance }}."
-          runbook: docs/operate/alerts.md#ringholddatadamaged
+          runbook: docs/operate/troubleshoot.md#data-corruption
 
       - alert: RingholdBackupOverdue
         expr: time() - max by (namespace, job) (ringhold_last_backup_timestamp_seconds != 0) > 2 * 24 * 3600
         labels: {severity: warning}
         annotations:
           summary: "The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
-          runbook: docs/operate/alerts.md#ringholdbackupoverdue
+          runbook: docs/operate/troubleshoot.md#a-backup-is-overdue-or-was-interrupted
 
       # The wait is in the threshold, because `for` would begin again whenever the system group changes its leader.
       - alert: RingholdContinuousBackupLagging
         expr: time() - max by (namespace, job) (ringhold_last_point_timestamp_seconds != 0) > 300
         labels: {severity: warning}
         annotations:
-          summary: "The last point of the continuous backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
-          runbook: docs/operate/alerts.md#ringholdcontinuousbackuplagging
+          summary: "The last restore point of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+          runbook: docs/operate/troubleshoot.md#the-continuous-backup-is-lagging
 
       - alert: RingholdStandbyLagging
         expr: time() - max by (namespace, job) (ringhold_standby_point_timestamp_seconds != 0) > 300
         labels: {severity: warning}
         annotations:
           summary: "The standby {{ $labels.job }} is {{ $value | humanizeDuration }} behind its source."
-          runbook: docs/operate/alerts.md#ringholdstandbylagging
+          runbook: docs/operate/troubleshoot.md#a-standby-is-lagging
 
       # A standby that has a whole point refuses writes too, and is healthy.
       - alert: RingholdFrozenOrIncomplete
@@ -221,7 +221,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} is frozen or an incomplete standby: {{ $value }} partitions refuse writes."
-          runbook: docs/operate/alerts.md#ringholdfrozenorincomplete
+          runbook: docs/operate/troubleshoot.md#the-cluster-is-read-only
 
       - alert: RingholdRestoreUnfinished
         expr: sum by (namespace, job) (ringhold_unfinished_restores) > 0
@@ -229,7 +229,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A restore of {{ $labels.job }} has been unfinished for an hour."
-          runbook: docs/operate/alerts.md#ringholdrestoreunfinished
+          runbook: docs/operate/troubleshoot.md#a-restore-is-unfinished
 
       - alert: RingholdQuotaNearlyUsed
         expr: max by (namespace, job, prefix) (ringhold_quota_used_bytes / (ringhold_quota_bytes > 0)) >= 0.9
@@ -237,26 +237,26 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The prefix '{{ $labels.prefix }}' of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota."
-          runbook: docs/operate/alerts.md#ringholdquotanearlyused
+          runbook: docs/operate/troubleshoot.md#a-quota-is-nearly-used-up
 
       - alert: RingholdScrubOverdue
         expr: ringhold_scrub_age_seconds > 7 * 24 * 3600
         labels: {severity: info}
         annotations:
           summary: "{{ $labels.instance }} has completed no scrub for {{ $value | humanizeDuration }}."
-          runbook: docs/operate/alerts.md#ringholdscruboverdue
+          runbook: docs/operate/troubleshoot.md#verify-data-integrity-with-a-scrub
 
       - alert: RingholdCertificateExpiring
         expr: ringhold_certificate_expires_in_seconds < 30 * 24 * 3600
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
-          runbook: docs/operate/alerts.md#ringholdcertificateexpiring
+          runbook: docs/operate/troubleshoot.md#expiring-certificate-or-wrong-cluster-secret
 
       - alert: RingholdWrongClusterSecret
         expr: rate(ringhold_peers_not_authenticated_total[2m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "A caller of {{ $labels.instance }} acts as a node without the cluster secret."
-          runbook: docs/operate/alerts.md#ringholdwrongclustersecret
+          summary: "A peer is connecting to {{ $labels.instance }} without the cluster secret."
+          runbook: docs/operate/troubleshoot.md#expiring-certificate-or-wrong-cluster-secret

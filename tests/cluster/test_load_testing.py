@@ -1,4 +1,4 @@
-"""The commands of docs/operate/load-testing.md work as written, on real nodes."""
+"""The commands of docs/operate/capacity-planning.md work as written, on real nodes."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from support.nodes import NodeProcess
 from ringhold import Client
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = ROOT / "docs" / "operate" / "load-testing.md"
+PAGE = ROOT / "docs" / "operate" / "capacity-planning.md"
 PAGE_PORTS = (50051, 50053, 50055)
 """The gRPC ports of the nodes that `ringhold dev` starts."""
 
@@ -39,7 +39,7 @@ def calls_of(block: str) -> int:
 def test_the_commands_of_the_load_testing_page(shared_three: Sequence[NodeProcess], tmp_path: Path) -> None:
     """Each command succeeds, and ghz reports only OK responses."""
     if shutil.which("go") is None:
-        pytest.skip("NO COMMAND OF docs/operate/load-testing.md WAS RUN: the command go is missing")
+        pytest.skip("NO COMMAND OF docs/operate/capacity-planning.md WAS RUN: the command go is missing")
     environment = {**os.environ, "GOBIN": str(tmp_path), "PATH": f"{tmp_path}:{os.environ['PATH']}"}
     for block in blocks(shared_three):
         done = subprocess.run(

@@ -190,6 +190,6 @@ def test_continue_the_backups(store):
     kept, second = backups_on_the_volume(store)
     assert kept == earlier
     assert second > first
-    store.shell(commands(RUNBOOKS, "Prune those of the earlier cluster"))
+    store.shell(commands(RUNBOOKS, "Prune the old cluster's backups"))
     (last,) = backups_on_the_volume(store)
     assert last > second

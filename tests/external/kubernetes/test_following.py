@@ -5,7 +5,7 @@ import time
 
 import pytest
 from external.kubernetes.backup_jobs import backup_folder, backups_on_the_volume, run_job
-from external.kubernetes.manual import RUNBOOKS, commands
+from external.kubernetes.manual import GUIDE, RUNBOOKS, commands
 from external.kubernetes.places import LOGS
 
 from ringhold.api.backup.continuous.moments import time_text
@@ -43,7 +43,7 @@ def store(new_namespace):
     store.shell(INSTALL, VALUES=VALUES)
     store.log_in()
     store.wait_for_nodes(3)
-    store.shell(commands("docs/operate/helm.md", "Continuous backup"))
+    store.shell(commands(GUIDE, "Continuous backup"))
     wait_for_point(store)
     return store
 

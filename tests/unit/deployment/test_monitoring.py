@@ -12,7 +12,8 @@ from ringhold.api.proto.ringhold.internal.v1.peer_pb2 import CopyState
 from ringhold.node.server.metrics.copy_metrics import copy_metrics
 from ringhold.node.snapshots.installation import HoldReason
 
-RUNBOOK = "docs/operate/alerts.md"
+RUNBOOK = "docs/operate/troubleshoot.md"
+ALERT_LIST = "docs/operate/monitor.md"
 ONLY_WITH_TLS = "ringhold_certificate_expires_in_seconds"
 
 
@@ -21,13 +22,23 @@ def alerts() -> dict[str, dict]:
 
 
 def test_each_alert_links_to_its_entry() -> None:
-    """It stands in the section of its severity, and the page has no other entries."""
-    sections = re.split(r"^## ", (ROOT / RUNBOOK).read_text(), flags=re.MULTILINE)[1:]
-    entries = {name: text.lower() for text in sections for name in re.findall(r"^### (\w+)", text, re.MULTILINE)}
-    assert entries.keys() == alerts().keys()
-    for name, rule in alerts().items():
-        assert rule["annotations"]["runbook"] == f"{RUNBOOK}#{name.lower()}"
-        assert entries[name].startswith(rule["labels"]["severity"])
+    """Exactly one entry names it, and no entry names an alert that does not exist."""
+    entries = re.findall(r"^### (.+)\n\n((?:.+\n)+)", (ROOT / RUNBOOK).read_text(), re.MULTILINE)
+    links = [
+        (name, f"{RUNBOOK}#{heading.lower().replace(' ', '-')}")
+        for heading, first_paragraph in entries
+        for name in re.findall(r"`(Ringhold\w+)`", first_paragraph)
+    ]
+    assert sorted(links) == sorted((name, rule["annotations"]["runbook"]) for name, rule in alerts().items())
+    assert [link for _, link in links if not re.search(r"#[a-z-]+$", link)] == [], "anchors have no punctuation"
+
+
+def test_the_manual_lists_each_alert() -> None:
+    """The table has the same severity and runbook as the rule."""
+    rows = re.findall(r"^\| \[(\w+)\]\((.+?)\) \| (\w+) \|", (ROOT / ALERT_LIST).read_text(), re.MULTILINE)
+    assert {name: (f"docs/operate/{link}", severity) for name, link, severity in rows} == {
+        name: (rule["annotations"]["runbook"], rule["labels"]["severity"]) for name, rule in alerts().items()
+    }
 
 
 def test_each_alert_fires_in_a_test_of_promtool() -> None:
@@ -37,7 +48,7 @@ def test_each_alert_fires_in_a_test_of_promtool() -> None:
 
 def test_each_reason_of_a_stalled_copy_has_its_advice() -> None:
     """The alert has the reason as a label."""
-    entry = (ROOT / RUNBOOK).read_text().partition("### RingholdCopyStalled")[2].partition("###")[0]
+    entry = (ROOT / RUNBOOK).read_text().partition("`RingholdCopyStalled`")[2].partition("###")[0]
     assert re.findall(r"^\| `(\w+)`", entry, re.MULTILINE) == list(HoldReason)
 
 

@@ -14,8 +14,8 @@ GUIDE = (ROOT / "docs" / "operate" / "kubernetes.md").read_text()
 KINDS = {"statefulset": "StatefulSet", "service": "Service", "svc": "Service"}
 
 
-def blocks(language: str) -> list[str]:
-    return re.findall(rf"^```{language}\n(.*?)^```$", GUIDE, re.DOTALL | re.MULTILINE)
+def blocks(language: str, text: str = GUIDE) -> list[str]:
+    return re.findall(rf"^```{language}\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
 
 
 def kubectl_lines() -> list[str]:
@@ -50,7 +50,7 @@ def test_image_is_that_of_this_version() -> None:
 
 def test_overlays_render(tmp_path: Path) -> None:
     """The guide's overlay and patch produce the names, the image and the domain that the guide describes."""
-    overlay, patch = [yaml.safe_load(block) for block in blocks("yaml")]
+    overlay, patch = [yaml.safe_load(block) for block in blocks("yaml", GUIDE.partition("### Overlays")[2])]
     (base,) = overlay.pop("resources")
     resources = render(write_overlay(tmp_path / "own", ROOT / base, **overlay, **patch))
     (container,) = of_kind(resources, "StatefulSet")[0]["spec"]["template"]["spec"]["containers"]
