@@ -718,7 +718,7 @@ def test_the_first_format_of_points_is_restored(tmp_path, number):
 @pytest.mark.long
 def test_the_page_on_following(tmp_path):
     with one_node(tmp_path / "old", 4, "sqlite") as node:
-        check_transcript(PAGES / "continuous-backup.md", node, tmp_path)
+        check_transcript(PAGES / "point-in-time-recovery.md", node, tmp_path)
 
 
 @pytest.mark.long
@@ -729,7 +729,9 @@ def test_the_runbook_of_a_move(tmp_path):
             fill(client, 300)
             before = list(client.scan(prefix="user/"))
             check_commands(
-                (PAGES / "standby.md").read_text(), tmp_path, {**os.environ, "OLD": old.grpc, "NEW": new.grpc}
+                (PAGES / "disaster-recovery.md").read_text(),
+                tmp_path,
+                {**os.environ, "OLD": old.grpc, "NEW": new.grpc},
             )
             after = list(client.scan(prefix="user/"))
         assert [(each.key, each.version) for each in after] == [(each.key, each.version) for each in before]

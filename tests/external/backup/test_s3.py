@@ -30,7 +30,7 @@ from ringhold.api.backup import s3 as s3_store
 from ringhold.api.backup.continuous.moments import time_text
 from ringhold.api.backup.destination import open_store
 
-PAGE = Path(__file__).parents[3] / "docs" / "operate" / "backup-destinations.md"
+PAGE = Path(__file__).parents[3] / "docs" / "operate" / "backup.md"
 USER, PASSWORD = "ringhold-test", "not-a-secret"
 
 

@@ -1,4 +1,4 @@
-"""The encoding of index values is that of docs/reference/index-values.md."""
+"""The encoding of index values is that of docs/internals/formats.md."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -13,7 +13,7 @@ import pytest
 from ringhold import InvalidRequest, decode_index_value, encode_index_value
 from ringhold.api._internal.indexes.index_values import encode_index_range
 
-PAGE = Path(__file__).resolve().parents[3] / "docs" / "reference" / "index-values.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "internals" / "formats.md"
 PARSERS: Mapping[str, Callable[[str], Any]] = {
     "text": str,
     "bool": lambda text: {"false": False, "true": True}[text],
