@@ -3,6 +3,8 @@
 Addresses are reused, for example by Kubernetes pods, and two clusters must never merge. So the server checks the
 headers of each request, and the client those of each answer, before it reads the body. Each side parses a body only
 after the other has proved that it knows the cluster secret. See docs/internals/network.md, "Gossip on the wire".
+
+aiohttp must be at least 3.14.4 because of CVE-2026-128131.
 """
 
 import asyncio

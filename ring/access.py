@@ -106,7 +106,7 @@ class Grant:
 
     def __post_init__(self) -> None:
         if self.prefix and self.right not in SCOPED_RIGHTS and self.right in KNOWN_RIGHTS:
-            raise InvalidAccessRules(f"the right {self.right} has no prefix")
+            raise InvalidAccessRules(f"the permission {self.right} takes no prefix")
         if len(self.prefix) > SCOPE_BYTES_MAX:
             raise InvalidAccessRules(f"a prefix has at most {SCOPE_BYTES_MAX} bytes, not {len(self.prefix)}")
 

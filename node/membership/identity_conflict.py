@@ -12,8 +12,8 @@ OLD_DISK_HELP = (
     "The data directory is a copy or an old state of the disk, perhaps a restored backup, or a copy of it has run in "
     "its place. Restarts do not change that. Delete nothing: first find out which directory has the current data. If "
     "it is this one, stop all copies and see: ringhold recover trust --data-dir DIR --generation {generation}. If the "
-    "node runs on another directory, leave this one stopped. Otherwise move the folder 'engine' out of this directory "
-    "and start the node again: it copies its data from the other nodes. Keep that folder until the cluster is healthy"
+    "node runs on another directory, leave this one stopped. Otherwise move 'engine/' out of this directory "
+    "and start the node again: it copies its data from the other nodes. Keep 'engine/' until the cluster is healthy"
 )
 """A node can't tell whether the others know the original or a copy, so no advice may destroy anything."""
 

@@ -1,7 +1,7 @@
 """Flow control for the entries that all groups of a node read from storage for one peer.
 
 A node that returns is behind in all its groups at once. With only a limit for each group, their messages overflow the
-queue of the session, which ends it before any arrives. See docs/internals/consensus.md, "Long logs".
+queue of the session, which ends it before any arrives. See docs/internals/consensus.md, "Log compaction".
 """
 
 from itertools import islice

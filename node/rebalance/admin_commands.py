@@ -187,7 +187,7 @@ def check_back(name: str, member: Member | None) -> None:
     """Raises ChangeRefused if a VACATED node is still dead: the moves to it would never end."""
     if member is None or not member.is_reachable:
         raise changes.TopologyChangeRefused(
-            f"node {name} is dead or its disk is stalled: it gets its share back when it works again"
+            f"node {name} is dead or its disk is stalled: it gets replicas again when it recovers"
         )
 
 

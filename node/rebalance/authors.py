@@ -24,5 +24,5 @@ def check_author(author: Author | None, right: Right, rules: AccessRules, subjec
         raise error_for(Reason.UNAUTHENTICATED, "the token has been revoked")
     if not permissions.allows(right, subject):
         raise error_for(
-            Reason.PERMISSION_DENIED, f"user {author.user} does not have the right {right}", {"right": right}
+            Reason.PERMISSION_DENIED, f"user {author.user} does not have the permission {right}", {"right": right}
         )

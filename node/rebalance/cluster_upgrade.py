@@ -77,7 +77,7 @@ class ClusterUpgrade:
             if unpinned := names_except(active_nodes(topology), pinned):
                 raise TopologyChangeRefused(
                     f"feature level {level} was not confirmed by {unpinned}: repeat the command. The other nodes can "
-                    "no longer go back to the previous release"
+                    "no longer be rolled back to the previous release"
                 )
             return with_feature_level(topology, level)
 

@@ -228,7 +228,7 @@ def in_maintenance(nodes: Sequence[NodeRecord]) -> Wait:
 
 
 def after_others(nodes: Sequence[NodeRecord]) -> Obstacle:
-    return Obstacle(WaitReason.OTHER_HOST_FIRST, f"those of {names(nodes)} are rebuilt first")
+    return Obstacle(WaitReason.OTHER_HOST_FIRST, f"the replicas of {names(nodes)} are rebuilt first")
 
 
 def merged(waits: Iterable[Wait]) -> list[Wait]:

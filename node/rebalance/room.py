@@ -1,7 +1,7 @@
 """Decides whether a node has the disk space for another replica, so that no move takes the room of clients (P22).
 
 Nothing is kept between two rounds: a learner stands for the space that its copy is going to take. Pure. See
-docs/internals/cluster.md, "Room for copies".
+docs/internals/cluster.md, "Disk space for moves".
 """
 
 from collections import Counter

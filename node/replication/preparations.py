@@ -2,6 +2,10 @@
 
 Most commands are prepared at once. Only when an iteration of the event loop has had its slice of that work, the rest
 waits in the queue of its group. See docs/internals/cost.md.
+
+Groups take turns. A light command may overtake the queue unless it has patches, names a recently patched key, must
+follow another command, or would lock a waiting command's key. A retry joins the waiting command, so that the work is
+done only once.
 """
 
 import asyncio

@@ -1,4 +1,8 @@
-"""How a command gets into the log of a group that this node leads, and why it may be rejected."""
+"""How a command gets into the log of a group that this node leads, and why it may be rejected.
+
+Commands from another node are checked in slices, but one request's commands are then proposed without a pause, which
+preserves their order. The steps of transactions never wait for a checking slice.
+"""
 
 import asyncio
 from collections.abc import Callable, Sequence

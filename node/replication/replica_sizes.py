@@ -1,7 +1,8 @@
 """Estimates the disk space that a copy of a replica takes, so that it can be reserved first (P22).
 
 A group's state counts its records, but not their index rows, which can be many times as large. A sample of the records
-supplies what the counters lack. It is drawn only when somebody asks. See docs/internals/cluster.md, "Room for copies".
+supplies what the counters lack. It is drawn only when somebody asks.
+See docs/internals/cluster.md, "Disk space for moves".
 """
 
 import asyncio

@@ -2,6 +2,14 @@
 
 Counted work ends a slice at the same place on every machine, and in the simulator. Elapsed time ends it where the count
 is too low, or the disk or the processor is slow. No result depends on either. See docs/internals/cost.md.
+
+Write a long computation as a `Sliced` generator, and run it with `await with_pauses(steps)` or with `yield from` in
+another such generator. In a plain loop, call `Slice.spend` for each item or use `in_portions`. Methods that return
+their result at once, such as `Filter.matches`, are for clients: tests/unit/runtime/test_slices.py fails if a node calls
+one or drives a generator by hand.
+
+Derive every slice size from WORK_PER_SLICE, using `per_slice(price)` for items that are handled in one call.
+tests/test_tidy.py enforces this. Messages, log entries and engine writes cannot pause, and have their own size limits.
 """
 
 import asyncio

@@ -113,7 +113,7 @@ class SnapshotSource:
         try:
             while not is_last:
                 if served.stream is not stream:
-                    raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "a newer stream reads the copy")
+                    raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "a newer stream has taken over the transfer")
                 began = self._clock.now()
                 chunk = self._next_chunk(served)
                 size = chunk.ByteSize()
@@ -165,14 +165,14 @@ class SnapshotSource:
                 held_bytes[served] = served.copy.changed.packed_bytes
         if sum(held_bytes.values()) > self._changed_bytes_max:
             largest = max(held_bytes, key=held_bytes.__getitem__)
-            self._close(largest, "more keys have changed while it stood still than the source can keep in memory")
+            self._close(largest, "more keys have changed during the interruption than the source can keep in memory")
 
     def _open(self, peer_id: str, request: SnapshotRequest) -> ServedCopy:
         """A new copy for a peer. Closes an earlier one of the same peer and group. Raises SnapshotRefused."""
         group, engine = request.group, self._replica_set.engine
         for earlier in list(self._copies.values()):
             if (earlier.peer_id, earlier.group) == (peer_id, group):
-                self._close(earlier, "the target has begun another copy")
+                self._close(earlier, "the target has started another transfer")
         if self._is_closed or not self._replica_set.is_healthy(group):
             raise SnapshotRefused(
                 SnapshotRefusal.NO_HEALTHY_REPLICA, f"this node has no healthy replica of group {group}"
@@ -181,7 +181,7 @@ class SnapshotSource:
         if len(self._copies) - len(waiting) >= STREAMS_MAX:
             raise SnapshotRefused(SnapshotRefusal.BUSY, f"{STREAMS_MAX} snapshots are already being sent")
         if len(self._copies) >= 2 * STREAMS_MAX:
-            self._close(min(waiting, key=lambda served: served.bytes_sent), "too many copies wait to be resumed")
+            self._close(min(waiting, key=lambda served: served.bytes_sent), "too many interrupted transfers")
         copy_id = self._rng.getrandbits(62) + 1  # random, so that an earlier process of this node has not used it
         copy: LiveCopy | ViewCopy
         if request.accepts_changes:
@@ -206,7 +206,7 @@ class SnapshotSource:
         """The copy that a peer has read a part of. Raises SnapshotRefused if it was closed."""
         served = self._copies.get(request.view)
         if served is None or (served.peer_id, served.group) != (peer_id, request.group):
-            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "the source has restarted, or has given the copy up")
+            raise SnapshotRefused(SnapshotRefusal.VIEW_CLOSED, "the source has restarted or abandoned the transfer")
         return served
 
     def _close(self, served: ServedCopy, reason: str) -> None:

@@ -1,4 +1,4 @@
-"""Index rows that are written after their records, on whole nodes (P4, P8). See docs/internals/cost.md."""
+"""Index rows that are written after their records, on whole nodes (P4, P8). See docs/internals/consensus.md."""
 
 import asyncio
 import json

@@ -4,6 +4,9 @@ It starts operations on the core and returns their events. Three mistakes make t
 an operation on a queue that was shut down, a port that is added to a destroyed server, and destroying a server whose
 calls are open. `CompletionQueue` rules them out. See docs/internals/reasons.md.
 Whatever is used here, queue_self_test.py must try.
+
+Invalid metadata makes the core lose a call or its status, so it is validated first. grpcio must be at least 1.86.1: in
+earlier versions, a path that is not UTF-8 can stop a `grpc.aio` server.
 """
 
 import re
