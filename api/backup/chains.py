@@ -52,7 +52,7 @@ class BackupChain:
         while (parent_id := self.links[-1].inventory.manifest.parent) is not None:
             parent, child_id = destination.backup(parent_id), self.links[-1].files.id
             if parent.manifest() is None:
-                raise BackupDamaged(f"backup {child_id} is an increment of {parent_id}, which is missing")
+                raise BackupDamaged(f"backup {child_id} is based on {parent_id}, which is missing")
             self.links.append(ChainLink(parent, parent.inventory()))
             if len(self.links[-1].inventory.segments) != len(self.inventory.segments):
                 raise BackupDamaged(f"backup {child_id} has other segments than its parent {parent_id}")
@@ -142,9 +142,9 @@ def differences(before: Iterator[ArchivedRecord], now: Iterable[ArchivedRecord])
 def verify_backup(
     destination: BackupDestination, backup_id: str | None = None, events: BackupEvents | None = None
 ) -> list[BackupInventory]:
-    """Read and check all that a restore of a backup would read, by default of the newest. It needs no cluster.
+    """Read and check every file needed to restore a backup, by default the newest. No cluster is required.
 
-    Returns the inventories of the backup and of those that it builds on. Raises BackupError.
+    Returns the inventories of the backup and its parents. Raises BackupError.
     """
     found = BackupChain(destination, destination.finished(backup_id))
     found.verify(b"", events or BackupEvents())

@@ -55,11 +55,11 @@ class BackupOrigin(msgspec.Struct, frozen=True):
 
 
 class BackupManifest(msgspec.Struct, frozen=True):
-    """What can be known of a backup without its key. A backup is finished when this file exists.
+    """The metadata of a backup, readable without its key. A backup is finished once this file exists.
 
-    The cluster had `records` at the instant. The chunks of this backup alone take `size` bytes. Version 0.2.0
-    recorded no `origin`, and ignores it, like the fields after it. `marker` orders the instants and points of one
-    cluster, and is 0 if unknown. `journal` names the journal that began with the instant, if any.
+    `records` counts the records in the snapshot, and `size` is the size of this backup's own chunks in bytes. `marker`
+    orders one cluster's backups and restore points, and is 0 if unknown. `journal` identifies the journal that began
+    with the snapshot, if any. Version 0.2.0 neither writes nor reads `origin` and the later fields.
     """
 
     id: BackupId
@@ -74,12 +74,12 @@ class BackupManifest(msgspec.Struct, frozen=True):
     instant: bytes = b""
     """The tag by which points witness it; empty below feature level 4. Version 0.3.0 omits the fields from here on."""
     after: PointName | None = None
-    """The newest point that the destination had when it began."""
+    """The newest restore point in the destination when the backup began."""
     key_id: bytes = b""
     unready: tuple[Amount, ...] = ()
     """The positions in the inventory of the indexes that were being built or had failed."""
     log_time_ms: Amount = 0
-    """The highest of all partitions; 0 if unknown."""
+    """The highest log time of any partition, or 0 if unknown."""
 
     def __post_init__(self) -> None:
         if self.parent is not None and self.parent >= self.id:  # so a chain has no circle

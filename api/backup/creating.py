@@ -77,12 +77,13 @@ HOW_TO_TAKE_OVER = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupOptions:
-    """With `incremental`, a backup has only the changes since the newest one, unless that has a chain of `chain_max`.
+    """Options for `create_backup`.
 
-    `resume` continues the newest backup if it is unfinished. `bytes_per_s_max` limits what is read from the nodes.
-    `new_cluster` allows a destination whose newest backup is of another cluster. `during_restore` allows a cluster in
-    which a restore is unfinished, or a standby with a part of a point.
-    With `begins_journal`, `follow_cluster` can continue from the backup.
+    `incremental` stores only the changes since the newest backup, unless its chain already has `chain_max` backups.
+    `resume` continues the newest backup if it is unfinished. `bytes_per_s_max` limits the rate of reading from the
+    nodes. `new_cluster` allows a destination whose newest backup belongs to another cluster. `during_restore` allows a
+    cluster with an unfinished restore or a partly applied restore point. `begins_journal` lets `follow_cluster`
+    continue from the backup.
     """
 
     incremental: bool = False
@@ -123,10 +124,10 @@ def create_backup(
     options: BackupOptions | None = None,
     events: BackupEvents | None = None,
 ) -> BackupManifest:
-    """Store the state of the whole cluster at one instant, while it serves. Returns when the backup is durable.
+    """Store a consistent snapshot of the running cluster, and return when the backup is durable.
 
-    Raises BackupError, and RingholdError if no instant could be begun. Later an error of the client becomes
-    BackupStopped, and Ctrl-C BackupInterrupted.
+    Raises BackupError, or RingholdError if the snapshot could not be started. After that, client errors are raised as
+    BackupStopped, and Ctrl-C as BackupInterrupted.
     """
     options, events = options or BackupOptions(), events or BackupEvents()
     workers = SegmentWorkers(options.bytes_per_s_max)
@@ -140,7 +141,7 @@ def create_backup(
         try:
             destination.backup(saved.inventory.manifest.id).remove()
         except DestinationFailed as failure:  # making backups needs no right to delete
-            events.note(f"the unfinished increment stays until it is pruned: {failure}")
+            events.note(f"the unfinished incremental backup stays until it is pruned: {failure}")
         return create_backup(client, destination, dataclasses.replace(options, incremental=False, resume=False), events)
     except RingholdError as error:
         if error.reason != Reason.INSTANT_LOST:
@@ -188,7 +189,7 @@ def resumable(client: Client, destination: BackupDestination, note: Callable[[st
     except RingholdError as error:
         if error.reason != Reason.INSTANT_LOST:
             raise
-        note(f"the cluster no longer keeps the instant of backup {newest.id}, so another one is begun")
+        note(f"the cluster no longer keeps the snapshot of backup {newest.id}, so a new one is started")
         return None
     note(f"resuming backup {newest.id} after {sum(each.records for each in saved.positions)} records")
     return saved
@@ -216,8 +217,10 @@ def begin_backup(
         origin = continued_origin(destination, cluster_id, begun)
         if origin is None:
             if not options.new_cluster:
-                raise DestinationTaken(f"the newest backup in {destination} is of another cluster; {HOW_TO_TAKE_OVER}")
-            note("making a full backup: the newest one is of another cluster")
+                raise DestinationTaken(
+                    f"the newest backup in {destination} belongs to another cluster; {HOW_TO_TAKE_OVER}"
+                )
+            note("making a full backup: the newest one belongs to another cluster")
             origin = BackupOrigin(cluster_id, took_over=True)
             parent = None
         if parent is not None and len(parent.segments) != len(begun.partitions):

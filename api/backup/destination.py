@@ -40,12 +40,16 @@ def open_store(place: str | os.PathLike[str], note: Callable[[str], object] = la
     """The store for a path or `s3://BUCKET/PREFIX`. Raises InvalidBackupOptions and DestinationFailed."""
     text = os.fspath(place)
     if not text or text == "-":
-        raise InvalidBackupOptions("the destination of backups is a folder or s3://BUCKET/PREFIX")
+        raise InvalidBackupOptions("the destination of backups is a directory or s3://BUCKET/PREFIX")
     if BACKUP_ID.fullmatch(last := Path(text).name):
-        raise InvalidBackupOptions(f"{text} is a single backup: name the folder above it, and choose it by --id {last}")
+        raise InvalidBackupOptions(
+            f"{text} is a single backup: name its parent directory, and choose it by --id {last}"
+        )
     url = URL.fullmatch(text)
     if url is None and MISTYPED_URL.match(text):
-        raise InvalidBackupOptions("a URL for backups is s3://BUCKET/PREFIX; for a folder of this name, begin with ./")
+        raise InvalidBackupOptions(
+            "a URL for backups is s3://BUCKET/PREFIX; for a directory of this name, begin with ./"
+        )
     if url is None:
         return FolderStore(Path(text))
     if url[1].lower() != "s3" or not re.fullmatch(r"[\w.-]+", url[2], re.ASCII):
@@ -59,9 +63,9 @@ def open_store(place: str | os.PathLike[str], note: Callable[[str], object] = la
 
 
 class BackupDestination:
-    """The backups in a folder or below `s3://BUCKET/PREFIX`, with the key that encrypts them, if any.
+    """A directory or `s3://BUCKET/PREFIX` that holds backups, with an optional encryption key.
 
-    `note` is told, in any thread, when a request waits for a server that fails.
+    `note` is called, from any thread, when a request is waiting for a failing server.
     """
 
     def __init__(
@@ -79,11 +83,11 @@ class BackupDestination:
 
     @property
     def key_id(self) -> bytes:
-        """Tells those who lack the key which folders have the same one."""
+        """An identifier that shows which backups share a key, without revealing the key."""
         return self.key.cipher_for("key id").key_check if self.key else NOT_ENCRYPTED
 
     def backups(self) -> list["BackupFiles"]:
-        """All, finished or not, the oldest first. A versioned bucket also lists removed ones, which have no file."""
+        """Return all backups, finished or not, oldest first. A versioned bucket also lists deleted, empty ones."""
         return [self.backup(name) for name in sorted(self.store.folders()) if BACKUP_ID.fullmatch(name)]
 
     def backup(self, backup_id: str) -> "BackupFiles":

@@ -22,7 +22,7 @@ HOW_TO_MAKE = "make one with `openssl rand -hex 32`"
 
 
 class BackupKey:
-    """32 random bytes. Passwords are not accepted, because a stolen backup allows any number of guesses."""
+    """An encryption key of 32 random bytes. Passwords are refused, since a stolen backup allows unlimited guesses."""
 
     def __init__(self, secret: bytes) -> None:
         if len(secret) != KEY_BYTES:

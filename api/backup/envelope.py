@@ -45,13 +45,13 @@ def unwrap(name: str, file: bytes, cipher: BackupCipher | None) -> bytes:
     if not MAGIC.startswith(file[: len(MAGIC)]):
         raise BackupDamaged(f"{name} is not a file of a Ringhold backup")
     if len(file) < HEADER.size + CHECKSUM_BYTES:
-        raise BackupDamaged(f"{name} is cut: it has only {len(file)} bytes")
+        raise BackupDamaged(f"{name} is truncated: it has only {len(file)} bytes")
     _, version, key_check, size = HEADER.unpack_from(file)
     checked, expected = file[:-CHECKSUM_BYTES], HEADER.size + size + CHECKSUM_BYTES
     # Every version ends with this checksum, so a flipped bit in the version is not taken for a later release.
     if checksum(name, checked) != file[-CHECKSUM_BYTES:]:
         if len(file) < expected:
-            raise BackupDamaged(f"{name} is cut: it has {len(file)} of {expected} bytes")
+            raise BackupDamaged(f"{name} is truncated: it has {len(file)} of {expected} bytes")
         raise BackupDamaged(f"{name} is damaged, or belongs to another backup or position: its checksum is wrong")
     if version != FORMAT_VERSION:
         raise BackupTooNew(f"{name} has backup format {version}, and this release reads format {FORMAT_VERSION}")

@@ -4,11 +4,11 @@ from ..errors import RingholdError
 
 
 class BackupError(Exception):
-    """The base of all errors of this package. Errors of the client are raised as they are, or as `BackupStopped`."""
+    """The base class of backup errors. Client errors are raised unchanged or wrapped in `BackupStopped`."""
 
 
 class InvalidBackupOptions(BackupError, ValueError):
-    """The options don't fit each other or the backup. Nothing was changed."""
+    """The options conflict with each other or with the backup. Nothing was changed."""
 
 
 class BackupNotFound(BackupError):
@@ -16,7 +16,7 @@ class BackupNotFound(BackupError):
 
 
 class BackupDamaged(BackupError):
-    """A file of a backup is missing, cut, changed, or belongs elsewhere."""
+    """A backup file is missing, truncated, modified or misplaced."""
 
 
 class BackupTooNew(BackupError):
@@ -24,15 +24,15 @@ class BackupTooNew(BackupError):
 
 
 class WrongBackupKey(BackupError):
-    """The key is not that of the backup, is missing, or was given for a backup that is not encrypted."""
+    """The encryption key is wrong or missing, or was given for an unencrypted backup."""
 
 
 class DestinationFailed(BackupError):
-    """The folder or the bucket could not be read or written."""
+    """The directory or bucket could not be read or written."""
 
 
 class DestinationTaken(BackupError):
-    """The newest backup in the destination is of another cluster. Nothing was written."""
+    """The newest backup in the destination belongs to another cluster. Nothing was written."""
 
 
 class RestoreRefused(BackupError):
@@ -40,7 +40,7 @@ class RestoreRefused(BackupError):
 
 
 class RestoreSuperseded(BackupError):
-    """A restore has stopped, because another one has taken over its position, or somebody has deleted it."""
+    """The restore stopped because its progress record was deleted or taken over by another restore."""
 
 
 class FollowerSuperseded(BackupError):
@@ -52,11 +52,11 @@ class WrongMode(BackupError):
 
 
 class RestoreUnfinished(BackupError):
-    """No backup was made, because the cluster has only a part of the records of a restore."""
+    """No backup was made, because a restore into the cluster is unfinished."""
 
 
 class BackupStopped(BackupError):
-    """A backup or a restore has ended early by the client's `error`. `advice` says how to continue."""
+    """A client `error` stopped a backup or restore. `advice` says how to continue."""
 
     def __init__(self, error: RingholdError, advice: str) -> None:
         super().__init__(error, advice)

@@ -45,7 +45,7 @@ def records_in_page(page: ReadInstantResponse) -> list[ArchivedRecord]:
             entries = decode_entry_pairs(row[HEAD_BYTES:start]) if size else ()
             records.append(ArchivedRecord(key, value, version, create_version, expires_ms, entries))
     except (ValueError, struct.error) as error:
-        raise error_for(Reason.INCOMPLETE, f"a record of the instant can't be read: {error}") from error
+        raise error_for(Reason.INCOMPLETE, f"a record of the snapshot can't be read: {error}") from error
     return records
 
 

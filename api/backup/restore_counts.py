@@ -21,28 +21,29 @@ class _Items(NamedTuple):
 
 
 class RestoreCounts(_Items):
-    """Of the `records`, those `renumbered` have a higher version, because the cluster may have used theirs before.
+    """The result of `run_restore`.
 
-    Not among them are those whose key `kept` a record of the cluster, those that had `expired`, and those that a
-    declared index has `rejected`. At least `vanished` of them were deleted again before the end of the restore.
+    `records` counts the restored records. Of these, `renumbered` got a higher version because the cluster may already
+    have used theirs, and at least `vanished` were deleted before the restore ended. It excludes records that already
+    existed (`kept`), had `expired`, or were `rejected` by a declared index.
 
-    As in `os.stat_result`, the attributes below are no items of the tuple.
+    As in `os.stat_result`, the attributes below are not items of the tuple.
     """
 
     with_ttl: int = 0
     expired: int = 0
     vanished: int = 0
     failed_indexes: Mapping[str, str] = MappingProxyType({})
-    """The names of the indexes that are not as they were, each with a sentence that says why."""
+    """The names of the indexes that were not restored correctly, each with the reason."""
 
     @property
     def is_complete(self) -> bool:
-        """Whether every record is there, and every index is as it was (P20)."""
+        """Whether every record and index was restored (P20)."""
         return not (self.rejected or self.vanished or self.failed_indexes)
 
 
 class RestoreIncomplete(BackupError):
-    """A restore has reached its end, but records have vanished or an index is not as it was. `counts` says more."""
+    """The restore ended, but records have vanished or an index was not restored. `counts` has the details."""
 
     def __init__(self, counts: RestoreCounts) -> None:
         super().__init__(counts)

@@ -12,17 +12,17 @@ from .errors import InvalidBackupOptions
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RestoreOptions:
-    """By default the newest backup is restored whole, and the cluster must have no records."""
+    """Options for `plan_restore`. By default, the entire newest backup is restored into an empty cluster."""
 
     backup_id: str | None = None
     at: datetime | Literal["latest"] | None = None
-    """Restores the last point or backup up to this time, which needs a zone. `backup_id` is then the base."""
+    """Restores the last restore point or backup up to this timezone-aware time. `backup_id` then selects the base."""
     prefix: Text = b""
     """Restores only these keys, and no users. The cluster may have other keys."""
     to_prefix: Text = b""
-    """Restores copies, in whose keys it replaces `prefix`, and neither users nor declared indexes."""
+    """Restores copies whose keys have this prefix in place of `prefix`, without users or declared indexes."""
     overwrite: bool = False
-    """First deletes all records of the cluster or under the prefix that is written, also those the backup lacks."""
+    """First deletes all records in the cluster or under the target prefix, including those not in the backup."""
     only_missing: bool = False
     """Keeps all records that the cluster has."""
     ttl: TtlMode | None = None
@@ -32,7 +32,7 @@ class RestoreOptions:
     """Continues an unfinished restore of the same prefixes, with the options that it had."""
     bytes_per_s_max: int | None = None
     retry_for_s: float = 300.0
-    """For so long a call is repeated while the cluster is overloaded or has a fault."""
+    """How long to retry each request while the cluster is overloaded or unavailable."""
 
 
 def check_options(options: RestoreOptions) -> None:

@@ -179,7 +179,7 @@ class RestorePlanner:
         """Returns the user of the client. The nodes check the same, but only after `overwrite` has deleted records."""
         caller = self._patience.call(self._client.whoami)
         if caller.user and all(grant.right is not Right.ADMIN for grant in caller.grants):
-            raise RestoreRefused(f"a restore needs the right admin, which user {caller.user} does not have")
+            raise RestoreRefused(f"a restore needs the admin permission, which user {caller.user} does not have")
         return caller.user
 
     def _check_cluster(self) -> int:

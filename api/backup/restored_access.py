@@ -24,7 +24,8 @@ def missing_access(client: Client, rules: AccessRules, caller: str) -> list[Acce
     different += [f"user {each.name}" for each in rules.users if {*users.get(each.name, each).roles} != {*each.roles}]
     if different:
         raise RestoreRefused(
-            f"{different[0]} has other rights in the cluster than in the backup: delete it there, or add --no-users"
+            f"{different[0]} has different permissions in the cluster than in the backup: "
+            "delete it there, or add --no-users"
         )
     tokens = {each.id for each in present.tokens}
     missing: list[AccessOperation] = [

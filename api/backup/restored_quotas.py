@@ -41,7 +41,7 @@ def change_quota(client: Client, prefix: bytes, bytes_max: int | None) -> str:
         else:
             client.admin.set_quota(prefix, bytes_max)
     except (ChangeRefused, InvalidRequest, Unsupported) as error:
-        return f"the quota of {format_key(prefix)} is not as in the source: {error.message}"
+        return f"the quota of {format_key(prefix)} differs from the source: {error.message}"
     return ""
 
 

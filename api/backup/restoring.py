@@ -36,11 +36,11 @@ HOW_TO_CONTINUE = "the restore is unfinished: add --resume to continue it"
 
 
 def run_restore(client: Client, plan: RestorePlan, events: BackupEvents | None = None) -> RestoreCounts:
-    """Carry out a plan. Returns when the records are committed and the indexes are built.
+    """Execute a restore plan, and return when the records are committed and the indexes are built.
 
-    Check `rejected` in the result. If anything else is missing at the end, the error is RestoreIncomplete.
+    Check `rejected` in the result. If anything else is missing at the end, RestoreIncomplete is raised.
 
-    Raises BackupError. An error of the client becomes BackupStopped, and Ctrl-C BackupInterrupted.
+    Raises BackupError. Client errors are raised as BackupStopped, and Ctrl-C as BackupInterrupted.
     """
     try:
         counts = BackupRestorer(client=client, plan=plan, events=events or BackupEvents()).run()

@@ -48,19 +48,19 @@ class ListedBackup:
     written_s: float
     problem: str = ""
     expired_s: float = 0.0
-    """Of one that can be pruned: pins up to this time no longer keep it."""
+    """For a prunable backup, the time up to which pins count as expired."""
     log_time_ms: int = 0
     """0 if unknown. Up to version 0.3.0 only the inventory has it, which may need the key."""
 
 
 def list_backups(destination: BackupDestination) -> list[ListedBackup]:
-    """All backups, the oldest first. Raises DestinationFailed."""
+    """Return all backups, oldest first. Raises DestinationFailed."""
     listed: dict[str, ListedBackup] = {}
     for backup in filter(None, side_by_side(describe_backup, destination.backups())):
         listed[backup.id] = backup
         parent = backup.manifest.parent if backup.manifest and backup.state is BackupState.COMPLETE else None
         if parent is not None and (parent not in listed or listed[parent].state is not BackupState.COMPLETE):
-            problem = f"backup {backup.id} is an increment of {parent}, which is missing or damaged"
+            problem = f"backup {backup.id} is based on {parent}, which is missing or damaged"
             listed[backup.id] = replace(backup, state=BackupState.DAMAGED, problem=problem)
     return list(listed.values())
 
@@ -120,14 +120,13 @@ def prunable_backups(
     events: BackupEvents | None = None,
     _reader: TimelineReader | None = None,
 ) -> list[ListedBackup]:
-    """The backups that `remove_backups` may remove, the newest first. Raises BackupError.
+    """Apply a retention policy, and return the backups that may be deleted, newest first. Raises BackupError.
 
-    These stay: the newest `keep` complete backups, of which those of `follow` displace no others; all states of the
-    last `keep_within` before the newest one; the bases of later points; those that a restore has pinned; unfinished
-    ones that were written within `abandoned_after`; links; and all that one of these builds on. So do those of other
-    clusters than that of the newest backup, unless `all_clusters` is set. A damaged backup stays until `keep` complete
-    ones are newer, because it may have the only copy of some records. If a finished backup is returned, a newer one
-    that stays was verified.
+    It keeps the newest `keep` complete backups (those made by `follow` displace no others), all states within
+    `keep_within` of the newest, the bases of later restore points, pinned backups, unfinished backups written within
+    `abandoned_after`, symbolic links, and everything that these depend on. Without `all_clusters`, it returns only
+    backups of the cluster that made the newest one. A damaged backup may have the only copy of some records, so it is
+    kept until `keep` complete ones are newer. A finished backup is returned only if a newer, kept one was verified.
     """
     if keep < 1:
         raise InvalidBackupOptions("--keep is at least 1")
@@ -324,9 +323,9 @@ def verify_with_any_key(destination: BackupDestination, backup_id: str, events: 
 
 
 def remove_backups(destination: BackupDestination, backups: Iterable[ListedBackup]) -> None:
-    """Remove what `prunable_backups` has returned. Increments go before their parents, so no chain breaks.
+    """Delete the backups returned by `prunable_backups`, children before parents so that no chain breaks.
 
-    Raises BackupError, also if a restore has pinned one of them since. Then its points must stay too.
+    Raises BackupError, including when a restore has since pinned one. Its restore points must then be kept too.
     """
     for backup in sorted(backups, key=attrgetter("id"), reverse=True):
         if not destination.backup(backup.id).remove(backup.expired_s):

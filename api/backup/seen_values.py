@@ -23,7 +23,7 @@ class SeenValues:
         try:
             return self._database.execute("INSERT OR IGNORE INTO seen VALUES (?)", (digest.digest(),)).rowcount == 1
         except sqlite3.Error as error:
-            raise BackupError(f"the temporary folder can't take the values of index {index!r}: {error}") from error
+            raise BackupError(f"the temporary directory can't take the values of index {index!r}: {error}") from error
 
     def close(self) -> None:
         self._database.close()

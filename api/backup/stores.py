@@ -131,6 +131,6 @@ def failing_as(verb: str, path: Path) -> Iterator[None]:
     try:
         yield
     except FileExistsError as error:
-        raise DestinationFailed(f"can't {verb} {path}: {error.filename} is not a folder") from error
+        raise DestinationFailed(f"can't {verb} {path}: {error.filename} is not a directory") from error
     except OSError as error:
         raise DestinationFailed(f"can't {verb} {path}: {error.strerror or error}") from error

@@ -26,7 +26,7 @@ Result = TypeVar("Result")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BackupEvents:
-    """Called in the thread of the caller. `progress` gets the step, and its records done and in all."""
+    """Callbacks that run in the caller's thread. `progress` receives the step, the records done and the total."""
 
     progress: Callable[[str, int, int], object] = lambda _step, _done, _total: None
     note: Callable[[str], object] = lambda _text: None

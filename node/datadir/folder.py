@@ -168,7 +168,7 @@ class DataFolder:
         if stored is not None and stored.cluster_id == cluster_id:
             return stored
         if stored is None or stored.cluster_id not in ("", previous_id):
-            raise FolderError(f"the data folder {self.path} does not belong to the cluster with id {previous_id}")
+            raise FolderError(f"the data directory {self.path} does not belong to the cluster with id {previous_id}")
         return self._store(replace(stored, cluster_id=cluster_id, formed=True))
 
     def mark_left(self) -> Identity:
@@ -209,13 +209,13 @@ class DataFolder:
         """An engine without an identity has votes and data of an unknown node id."""
         if self.engine_path.is_dir() and any(self.engine_path.iterdir()):
             raise FolderError(
-                f"the data folder {self.path} has an engine, but its {IDENTITY_FILE} is missing: restore it, or remove "
-                "the whole folder and start a new node, under another name"
+                f"the data directory {self.path} has an engine, but its {IDENTITY_FILE} is missing: restore it, or "
+                "remove the whole directory and start a new node, under another name"
             )
 
     def _check_same(self, what: str, stored: str, wanted: str) -> None:
         if stored != wanted:
-            raise FolderError(f"the data folder {self.path} belongs to {what} {stored!r}, not to {wanted!r}")
+            raise FolderError(f"the data directory {self.path} belongs to {what} {stored!r}, not to {wanted!r}")
 
     def _store(self, identity: Identity) -> Identity:
         try:
@@ -262,21 +262,21 @@ def other_format_error(folder: Path, version: int) -> FolderError:
     """The error for a folder whose storage format no node of this version can use."""
     if version == 1:
         return FolderError(
-            f"the data folder {folder} has storage format 1: stop all nodes of the cluster, and convert their folders "
-            "with `ringhold upgrade DIR...` (docs/operate/upgrade.md)"
+            f"the data directory {folder} has storage format 1: stop all nodes of the cluster, and convert "
+            "their directories with `ringhold upgrade DIR...` (docs/operate/upgrade.md)"
         )
     if version == UPGRADING_FORMAT:
-        return FolderError(f"`ringhold upgrade` was interrupted in the data folder {folder}: run that command again")
+        return FolderError(f"`ringhold upgrade` was interrupted in the data directory {folder}: run that command again")
     return FolderError(
-        f"the data folder {folder} has storage format {version}, and this release knows formats up to {FORMAT}: "
-        "after `ringhold cluster upgrade` a node can't go back. Start it with the newer release"
+        f"the data directory {folder} has storage format {version}, and this release knows formats up to {FORMAT}: "
+        "after `ringhold cluster upgrade` a node can't roll back. Start it with the newer release"
     )
 
 
 def cluster_id_mismatch(folder: Path, adopted_id: str, engine_id: str) -> FolderError:
     """The error for an engine of another cluster than its folder."""
     return FolderError(
-        f"the data folder {folder} belongs to the cluster with id {adopted_id}, but its engine to that with id "
+        f"the data directory {folder} belongs to the cluster with id {adopted_id}, but its engine to that with id "
         f"{engine_id}: if a recovery was interrupted here, apply the recovery plan again (ringhold recover). "
-        "Otherwise restore the engine that belongs to the folder"
+        "Otherwise restore the engine that belongs to the directory"
     )

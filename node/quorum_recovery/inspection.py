@@ -36,7 +36,7 @@ HEALTH = {
 
 NO_DATA_LEFT = (
     "The node has no data left: leave it out. If no other node has data, all data is lost; to start with an empty "
-    "cluster, delete the folder and start the node"
+    "cluster, delete the directory and start the node"
 )
 
 
@@ -61,7 +61,7 @@ class StoppedNode:
 def open_stopped_node(path: Path) -> Iterator[StoppedNode]:
     """Lock the folder and open its engine while the block runs. Raises UnusableFolder."""
     if not (path / IDENTITY_FILE).is_file():
-        raise UnusableFolder(f"{path} is not the data folder of a node: it has no {IDENTITY_FILE}")
+        raise UnusableFolder(f"{path} is not the data directory of a node: it has no {IDENTITY_FILE}")
     try:
         folder = DataFolder(path)
     except FolderError as error:

@@ -145,5 +145,5 @@ def explain_transactions(plan: RecoveryPlan) -> Iterator[str]:
     if names := sorted({name for each in best for name in each.unique_indexes}):
         yield (
             f"These unique indexes may lose claims, and then accept duplicates: {', '.join(names)}. Drop each and "
-            "create it again before programs write. The build lists any duplicates."
+            "create it again before applications write. The build lists any duplicates."
         )

@@ -40,7 +40,7 @@ class FolderLock:
         except BlockingIOError as error:
             holder = self._holder()
             self.release()
-            raise FolderError(f"the data folder {self._folder} is in use by {holder}") from error
+            raise FolderError(f"the data directory {self._folder} is in use by {holder}") from error
         except OSError as error:
             self.release()
             raise folder_error(self._folder, error) from error
@@ -57,14 +57,14 @@ class FolderLock:
 
 def folder_error(folder: Path, error: OSError) -> FolderError:
     """Describe a failed system call in `folder`."""
-    return FolderError(f"the data folder {folder} can't be used: {_REASONS.get(error.errno or 0, error.strerror)}")
+    return FolderError(f"the data directory {folder} can't be used: {_REASONS.get(error.errno or 0, error.strerror)}")
 
 
 _REASONS = {
     errno.EACCES: "permission denied",
     errno.EPERM: "permission denied",
     errno.EEXIST: "a file of that name exists",
-    errno.ENOTDIR: "a parent of the path is not a folder",
+    errno.ENOTDIR: "a parent of the path is not a directory",
     errno.ENOSPC: "no space is left on its device",
     errno.EROFS: "it is read-only",
 }

@@ -212,7 +212,7 @@ def is_exchange_due(folders: Sequence[UpgradeFolder]) -> bool:
         if missing := sorted(name for node_id, name in together.items() if node_id not in given):
             raise UpgradeRefused(
                 f"the interrupted upgrade of {folder.path} includes {', '.join(missing)}: give the same directories "
-                "as before, or go back with --revert"
+                "as before, or roll back with --revert"
             )
     changed = next((folder for folder in folders if not folder.is_unchanged), None)
     if changed is None:
@@ -220,7 +220,7 @@ def is_exchange_due(folders: Sequence[UpgradeFolder]) -> bool:
     old = next((folder for folder in folders if not folder.is_upgraded and folder.journal is None), None)
     if old is not None:
         raise UpgradeRefused(
-            f"{old.path} has format 1, but {changed.path} a later one. If they belong to one cluster, go back with "
+            f"{old.path} has format 1, but {changed.path} a later one. If they belong to one cluster, roll back with "
             f"--revert and upgrade all directories together, or empty {old.path}, so that it joins as a new node"
         )
     ids = {folder.journal.cluster_id if folder.journal else folder.identity.cluster_id for folder in folders}

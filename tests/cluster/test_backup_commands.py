@@ -119,7 +119,7 @@ def test_the_first_format_is_restored_with_its_users(run, target, tmp_path):
     restore += ("--token-file", str(tmp_path / "token"))
     with Client(target.grpc, token=token, timeout=60) as root:
         root.admin.create_user("shop", roles=["admin"])
-        assert "user shop has other rights" in run("backup", *restore).err
+        assert "user shop has different permissions" in run("backup", *restore).err
         assert root.count() == 0
         root.admin.change_access(DeleteUser("shop"))
 
@@ -166,7 +166,7 @@ def test_nothing_is_overwritten_unless_confirmed(client, run, tmp_path):
         ((place, "--prefix", "", "--overwrite", "--yes"), 2, "--prefix is empty"),
         ((place, "--id", "nonsense"), 3, "no backup nonsense"),
         ((place, "--key-file", place), 2, "key file"),
-        ((str(tmp_path / "cut"), "--overwrite", "--yes"), 1, "is cut"),
+        ((str(tmp_path / "cut"), "--overwrite", "--yes"), 1, "is truncated"),
     ]:
         ended = run("backup", "restore", *arguments)
         assert (ended.code, message in ended.err) == (code, True), ended.err
@@ -242,7 +242,7 @@ def test_no_increment_builds_on_damage(client, run, tmp_path, damaged):
     """The command says so, and makes a full backup."""
     (tmp_path / as_json(run, "create", tmp_path)["id"] / damaged).write_bytes(b"")
     ended = run("backup", "create", str(tmp_path), "--incremental", "--resume", "--timeout", "60")
-    assert (ended.code, f"{damaged} is cut" in ended.err) == (0, True)
+    assert (ended.code, f"{damaged} is truncated" in ended.err) == (0, True)
     assert [each["state"] for each in as_json(run, "list", tmp_path)["backups"]] == ["damaged", "complete"]
     assert as_json(run, "verify", tmp_path)["parent"] is None
 

@@ -223,7 +223,7 @@ def test_a_promotion_ends_at_a_whole_point(pair, monkeypatch):
     change_in_every_way(pair.source)
     pair.point()
     apply_half(pair, monkeypatch)
-    with pytest.raises(backup.RestoreRefused, match="only a part of a point"):
+    with pytest.raises(backup.RestoreRefused, match="a partly applied restore point"):
         backup.promote_standby(pair.target, None)
     assert backup.promote_standby(pair.target, pair.destination, at=moment(good)).point_ms == good.created_ms
     assert_same_records(before, pair.target)
@@ -324,7 +324,7 @@ def test_a_promotion_hides_no_loss(pair, monkeypatch):
         backup.plan_promotion(pair.target, pair.destination, at=moment(during))
     pair.target.drop_index("by_age")
     (problem,) = backup.promote_standby(pair.target, None).problems
-    assert "indexes are not those of the source" in problem
+    assert "indexes differ from the source" in problem
 
 
 @pytest.mark.long

@@ -66,9 +66,9 @@ def test_a_ticket_gets_all_writes_or_changes_nothing(pair, monkeypatch):
             backup.promote_standby(pair.target, destination, **{"ticket": ticket, "wait_s": 0} | options)
         assert calls.mode() == mode
 
-    refused(backup.BackupNotFound, "lacks the point of the ticket.*longer --wait")
+    refused(backup.BackupNotFound, "lacks the ticket's restore point.*longer --wait")
     of_copied_disks = Ticket.parse(stale)._replace(created_ms=Ticket.parse(ticket).created_ms)
-    refused(backup.BackupNotFound, "lacks the point of the ticket", ticket=str(of_copied_disks))
+    refused(backup.BackupNotFound, "lacks the ticket's restore point", ticket=str(of_copied_disks))
     refused(backup.BackupNotFound, "none shows that the source is still frozen.*--wait above the lag", ticket=stale)
     refused(backup.InvalidBackupOptions, "omit --at and --as-is", None)
     refused(backup.RestoreRefused, "was unfrozen", pair.destination, ticket=stale)
@@ -197,9 +197,9 @@ def test_exports_and_backups_of_a_standby_have_whole_transactions(pair, monkeypa
     apply_half(pair, monkeypatch)
     with monkeypatch.context() as patch:
         patch.setattr(whole_instants, "WAIT_S_MAX", 0)
-        with pytest.raises(Conflict, match="only a part of a point"):
+        with pytest.raises(Conflict, match="a partly applied restore point"):
             exported()
-        with pytest.raises(backup.RestoreUnfinished, match="only a part of a point"):
+        with pytest.raises(backup.RestoreUnfinished, match="a partly applied restore point"):
             backup.create_backup(target, other)
         assert backup.create_backup(target, other, backup.BackupOptions(during_restore=True)).records
     with ThreadPoolExecutor(2) as threads:
@@ -331,7 +331,7 @@ def test_a_standby_stays_one_without_its_system_group_and_a_partition(pair):
     with Client(node.grpc, timeout=60) as pair.target:
         assert all(isinstance(each, ReadOnly) for each in pair.target.batch([Set(str(key), "") for key in range(60)]))
         assert "STANDBY_INCOMPLETE" in [each.reason for each in pair.target.admin.status().problems]
-        with pytest.raises(Conflict, match="only a part"):
+        with pytest.raises(Conflict, match="a partly applied restore point"):
             export_file(pair.target, BytesIO(), consistent=True)
         with pytest.raises(backup.RestoreRefused, match="later than the last point"):
             backup.keep_standby(pair.target, lagging)

@@ -59,7 +59,9 @@ def plan_access(source: AccessRules, present: AccessList, copied: CopiedAccess, 
     spared = copied.spared_tokens.intersection(tokens)
     obsolete = sorted(each.id for each in tokens_beyond(source, present) if each.id in spared)
     problems = [f"token {each} is valid here, but no longer in the source: revoke it" for each in obsolete]
-    problems += [f"{each} is not copied, because it would have other rights in the standby" for each in left_out]
+    problems += [
+        f"{each} is not copied, because it would have different permissions in the standby" for each in left_out
+    ]
     now_copied = CopiedAccess(user_names - own_users, role_names - own_roles, token_ids - spared, spared)
     return AccessPlan(operations, now_copied, problems)
 

@@ -58,7 +58,7 @@ class CopiedIndexes:
         """A build claims the values of one index at a time, so it takes a record that is too much for a write."""
         for index in self._call(self._client.list_indexes):
             if index.unique and key.startswith(index.prefix):
-                self._note(f"building index {index.name!r} anew, because it rejects {format_key(key)}")
+                self._note(f"building index {index.name!r} again, because it rejects {format_key(key)}")
                 self._while_in_charge(partial(self._client.drop_index, index.name))
 
     def create_missing(self, wanted: Iterable[ArchivedIndex]) -> list[str]:
@@ -77,4 +77,4 @@ class CopiedIndexes:
     def create(self, index: ArchivedIndex, *, wait: bool) -> str:
         """Returns why the index can't be declared or built; empty if it can."""
         error = self._while_in_charge(partial(create_archived_index, self._client, index, rules=index.rules, wait=wait))
-        return "" if error is None else f"index {index.name!r} is not as in the source: {error.message}"
+        return "" if error is None else f"index {index.name!r} differs from the source: {error.message}"

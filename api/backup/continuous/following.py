@@ -66,9 +66,10 @@ class Stopped(Exception):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FollowOptions:
-    """A point is taken `every_s`. The nodes keep the changes for `lag_s_max` after the last one.
+    """Options for `follow_cluster`.
 
-    The other fields are those of BackupOptions, for the backups at the beginning and after a gap.
+    A restore point is created every `every_s` seconds, and the nodes keep changes for `lag_s_max` seconds after the
+    last one. The fields shared with BackupOptions apply to the backups made at the start and after a gap.
     """
 
     every_s: float = 10.0
@@ -105,9 +106,9 @@ def follow_cluster(
     events: BackupEvents | None = None,
     stop: Event | None = None,
 ) -> None:
-    """Store all changes of the cluster, until `stop` is set. It waits for a cluster with a fault, however long.
+    """Archive all changes for point-in-time recovery until `stop` is set.
 
-    Raises BackupError and RingholdError.
+    Waits indefinitely while the cluster is unavailable. Raises BackupError and RingholdError.
     """
     options = options or FollowOptions()
     if not 1 <= options.lag_s_max <= LAG_S_MAX:
@@ -279,7 +280,7 @@ class Archiver:
         except (BackupDamaged, WrongBackupKey) as error:
             if isinstance(error, WrongBackupKey) and self._destination.key is None:
                 raise  # a forgotten key must not lead to points that anybody can read
-            note(f"warning: the points can't be continued, which leaves a gap: {error}")
+            note(f"warning: the restore points can't be continued, which leaves a gap: {error}")
             stored = None
             is_unreadable = True
         if stored is not None:
@@ -371,7 +372,7 @@ class Archiver:
             if error.reason != Reason.JOURNAL_LOST:
                 raise
             self._events.note(
-                "warning: the cluster no longer has the changes since the last point, so a backup is made"
+                "warning: the cluster no longer has the changes since the last restore point, so a backup is made"
             )
         return None
 

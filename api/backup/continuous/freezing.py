@@ -32,15 +32,16 @@ HOW_TO_GO_ON = "the cluster may refuse writes now: freeze it again, or run `ring
 
 
 class FrozenPoint(int):
-    """The time of a point in ms since the Unix epoch. With its `ticket`, `promote_standby` loses no write."""
+    """The Unix time of a restore point in ms. Pass its `ticket` to `promote_standby` so that no write is lost."""
 
     ticket: str = ""
 
 
 def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float = 60.0) -> FrozenPoint:
-    """Make the cluster refuse writes, and wait until its archiver has stored all that it has acknowledged.
+    """Make the cluster read-only, and wait until its archiver has stored every acknowledged write.
 
-    That point also has the present indexes, users and quotas. Raises BackupError and RingholdError.
+    The returned restore point also contains the current indexes, users and quotas. Raises BackupError and
+    RingholdError.
     """
     mode = mode_unless_standby(client)
     # A repetition keeps the step, by which going back knows that the cluster has taken no write since.
@@ -49,7 +50,9 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
     cluster_id = client.admin.topology().cluster_id
     last = newest_point_of(cluster_id, destination)
     if now_ms() > last.created_ms + last.every_ms + OVERDUE_MS_MAX:
-        raise BackupError(f"the last point is from {time_text(last.created_ms)}: start `ringhold backup follow` first")
+        raise BackupError(
+            f"the last restore point is from {time_text(last.created_ms)}: start `ringhold backup follow` first"
+        )
     if not is_repeated:
         check_has_slot(client, cluster_id, destination, min(wait_s, SLOT_WAIT_S))
     check_no_rebuild(client.list_indexes(), b"", BackupError)  # no point has the new definition
@@ -112,7 +115,7 @@ def has_present_rules(point: BackupPoint, client: Client) -> bool:
 
 
 def unfreeze_cluster(client: Client, events: BackupEvents | None = None) -> None:
-    """Let a frozen cluster take writes again, which makes its tickets void. Raises WrongMode and RingholdError."""
+    """Let a frozen cluster accept writes again, invalidating its tickets. Raises WrongMode and RingholdError."""
     client.admin.backups.change_mode(next_mode(mode_unless_standby(client), ClusterMode.KIND_NORMAL))
     (events or BackupEvents()).note(
         "warning: if a `promote` of its standby has begun already, that lacks the writes from now on: stop it, and "

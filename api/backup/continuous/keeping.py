@@ -42,9 +42,10 @@ def keep_standby(
     events: BackupEvents | None = None,
     stop: Event | None = None,
 ) -> None:
-    """Apply each new point to the cluster, until it is promoted or `stop` is set. It stays a standby until promoted.
+    """Apply each new restore point to the cluster until it is promoted or `stop` is set.
 
-    It waits for a cluster with a fault, however long. Raises BackupError and RingholdError.
+    The cluster remains a standby until it is promoted. Waits indefinitely while it is unavailable. Raises BackupError
+    and RingholdError.
     """
     options = options or RestoreOptions()
     events = events or BackupEvents()
@@ -86,11 +87,13 @@ def first_point(destination: BackupDestination, events: BackupEvents, stop: Even
     if next(newest_points(destination), None) is None:
         manifests = (each.manifest(BEGUN) or each.manifest() for each in destination.backups()[-1:])
         if any(each and each.journal for each in manifests):
-            events.note(f"waiting for the first point of `ringhold backup follow {destination}`")
+            events.note(f"waiting for the first restore point of `ringhold backup follow {destination}`")
             while not stop.wait(POLL_S) and next(newest_points(destination), None) is None:
                 pass
     if (newest := next(newest_points(destination), None)) is None:
-        raise BackupNotFound(f"{destination} has no point yet: run `ringhold backup follow` for the source first")
+        raise BackupNotFound(
+            f"{destination} has no restore point yet: run `ringhold backup follow` for the source first"
+        )
     return newest.read()
 
 

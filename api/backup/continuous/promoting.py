@@ -32,9 +32,11 @@ HOW_TO_CONTINUE = "the promotion is unfinished: repeat the command"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Promotion:
-    """The cluster has the state that its source had at `point_ms`, or 0 if it was forced without a whole point.
+    """The result of `promote_standby`.
 
-    If the source `was_frozen` then, it had acknowledged no later write. `problems` say what is not as in the source.
+    The cluster has its source's state as of `point_ms`, which is 0 if the promotion was forced without a complete
+    restore point. If the source `was_frozen` then, it had acknowledged no later write. `problems` describes any
+    differences from the source.
     """
 
     point_ms: int
@@ -52,12 +54,12 @@ def promote_standby(
     ticket: str | None = None,
     wait_s: float = 60.0,
 ) -> Promotion:
-    """Apply the last point up to `at`, and let the cluster take writes. Check `problems` in the result.
+    """Apply the last restore point up to `at`, and enable writes. Check `problems` in the result.
 
-    With the `ticket` of `freeze_cluster`, it waits up to `wait_s` for that point, and for one that shows the source
-    still frozen after this call has begun. Otherwise it changes nothing.
-    Without a destination, it stays at its last point. With `force` it does so even if it has a part of the next.
-    `events` gets the warnings of `plan_promotion`. Raises BackupError and RingholdError.
+    With a `ticket` from `freeze_cluster`, waits up to `wait_s` for that restore point and for a new one that shows the
+    source still frozen, and otherwise changes nothing. Without a destination, the standby is promoted as it is, which
+    needs `force` if a restore point is partly applied. `events` receives the warnings from `plan_promotion`. Raises
+    BackupError and RingholdError.
     """
     events = events or BackupEvents()
     planner = PromotionPlanner(client=client, destination=destination, events=events, at=at, force=force, ticket=ticket)
@@ -128,10 +130,12 @@ def finish(
     problems = list(position.problems)
     whole = position.exact_point
     if whole is None:
-        problems.append("the cluster has no whole point: records may be missing, and transactions incomplete")
+        problems.append(
+            "the cluster has no complete restore point: records may be missing, and transactions incomplete"
+        )
     declared = [each for each in patience.call(client.list_indexes) if each.state != "DROPPING"]
     if whole is not None and digest_of(declared) != whole.indexes_digest:
-        problems.append("the declared indexes are not those of the source: see `ringhold index list`")
+        problems.append("the declared indexes differ from the source: see `ringhold index list`")
     building = {each.name for each in declared if each.state != "READY"}
     if point is not None and whole is not None and point.name == whole.name:
         if position.with_users:

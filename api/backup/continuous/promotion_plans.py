@@ -46,10 +46,11 @@ TICKET_POLL_S = 0.25
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PromotionPlan:
-    """The cluster would have the state of its source at `point_ms`, or 0 if it is forced without a whole point.
+    """The result of `plan_promotion`.
 
-    `age_s` is by the clock of this machine. `revived_tokens` has the user of each token that was revoked since, and
-    would work again, by its id.
+    The cluster would have its source's state as of `point_ms`, which is 0 if the promotion is forced without a complete
+    restore point. `age_s` uses this machine's clock. `revived_tokens` maps the ID of each revoked token that would
+    become valid again to its user.
     """
 
     point_ms: int
@@ -77,7 +78,7 @@ def plan_promotion(
     ticket: str | None = None,
     wait_s: float = 60.0,
 ) -> PromotionPlan:
-    """What `promote_standby` would do with these arguments. Raises BackupError and RingholdError."""
+    """Return what `promote_standby` would do with these arguments. Raises BackupError and RingholdError."""
     planner = PromotionPlanner(
         client=client, destination=destination, events=events or BackupEvents(), at=at, force=force, ticket=ticket
     )
@@ -126,7 +127,7 @@ class PromotionPlanner:
             done = f"this cluster takes writes already: it was promoted{as_of}, and gets no later point"
             raise WrongMode("; ".join([done, *position.problems]))
         if self._ticket is not None and not self._ticket.is_from(position.source_id):
-            raise RestoreRefused("the ticket is of another cluster than the source of this standby")
+            raise RestoreRefused("the ticket belongs to a different cluster than the source of this standby")
         return Standby(
             client=self._client,
             mode=mode,
@@ -150,7 +151,7 @@ class PromotionPlanner:
                     raise
                 if time.monotonic() >= give_up_at:
                     raise type(error)(f"nothing was changed, because after {wait_s:g} s {error}") from error
-            self._events.progress("waiting for the point of the ticket", 0, 0)
+            self._events.progress("waiting for the ticket's restore point", 0, 0)
             time.sleep(TICKET_POLL_S)
 
     def target_for(self, standby: Standby) -> Target | None:
@@ -159,7 +160,7 @@ class PromotionPlanner:
         if destination is None:
             if position.exact_point is None and not self._force:
                 raise RestoreRefused(
-                    "the standby has only a part of a point: name the destination, or add --force to take it as it is"
+                    "the standby has a partly applied restore point: name the destination, or add --force to accept it"
                 )
             return None
         if self._ticket is None:
@@ -169,7 +170,7 @@ class PromotionPlanner:
         assert newest is not None
         if self._ticket.earliest_ms_of(newest) < self._began_ms:
             raise BackupNotFound(
-                f"{destination} has the point of the ticket, but none shows that the source is still frozen. That "
+                f"{destination} has the ticket's restore point, but none shows that the source is still frozen. That "
                 "needs the source and its `ringhold backup follow`. If both run, repeat `freeze` on this machine for a "
                 "new ticket, and give a --wait above the lag of the destination. Omit --ticket only if the source is "
                 "gone and was never unfrozen"
@@ -187,7 +188,7 @@ class PromotionPlanner:
         # Markers and steps come again in a source that was put back to a copy of its disks.
         if point is None or point.marker < self._ticket.marker or point.created_ms < self._ticket.created_ms:
             raise BackupNotFound(
-                f"{self._destination} lacks the point of the ticket, from {when}: give a longer --wait, or name the "
+                f"{self._destination} lacks the ticket's restore point, from {when}: give a longer --wait, or name the "
                 "destination that `freeze` has read. Without --ticket, acknowledged writes may be lost"
             )
         if point.frozen_step != self._ticket.frozen_step:
@@ -243,7 +244,7 @@ class PromotionPlanner:
             )
         if not position.with_users and (target is None or target.point.access.users):
             warnings.append(
-                "the users and tokens are not those of the source, because `restore --follow` last ran with --no-users"
+                "the users and tokens differ from the source, because `restore --follow` last ran with --no-users"
             )
         if target is not None and (quotas := target.point.access.quotas) is not None:
             planned = plan_quotas(quotas, self.patience.call(present_quotas, self._client), position.quotas)
@@ -287,7 +288,7 @@ def readable_points(destination: BackupDestination, *passed_over: type[BackupErr
 def check_source(point: BackupPoint, position: StandbyPosition) -> BackupPoint:
     """`read_changes` has the advice for a standby that has lost the id of its source."""
     if position.source_id not in ("", point.cluster_id):
-        raise RestoreRefused(f"{point.name} is of another cluster than the source of this standby")
+        raise RestoreRefused(f"{point.name} belongs to a different cluster than the source of this standby")
     return point
 
 

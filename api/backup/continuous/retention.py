@@ -31,10 +31,10 @@ class PointRun(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListedSeries:
-    """A folder with `points` from `first_ms` to `last_ms`. `head` is None if it can't be read.
+    """A directory of restore points from `first_ms` to `last_ms`. `head` is None if its header is unreadable.
 
-    Its files take `size` bytes, and the last was written at `written_s`. `problem` names the first missing file.
-    Unless it `is_checked`, its files were not listed. Only the points in `restorable` have a backup that leads to them.
+    Its files total `size` bytes, and were last written at `written_s`. `problem` names the first missing file, but
+    files were listed only if `is_checked` is true. Only the restore points in `restorable` have a base backup.
     """
 
     id: str
@@ -52,9 +52,9 @@ class ListedSeries:
 def list_series(
     destination: BackupDestination, backups: Sequence[ListedBackup] | None = None, *, all_files: bool = True
 ) -> list[ListedSeries]:
-    """All series, the oldest first. `backups` saves a second `list_backups`. Raises DestinationFailed.
+    """Return all directories of restore points, oldest first. Raises DestinationFailed.
 
-    Without `all_files`, the older series are described as their writer has left them.
+    Pass `backups` to avoid another `list_backups`. Older series are checked for missing files only with `all_files`.
     """
     reader = TimelineReader(destination, complete_among(list_backups(destination) if backups is None else backups))
     ids = list(reader.series)
@@ -147,9 +147,9 @@ def prunable_series(
     abandoned_after: timedelta = ABANDONED_AFTER,
     _reader: TimelineReader | None = None,
 ) -> list[ListedSeries]:
-    """The series that end before every backup that stays when `pruned` are removed. Raises BackupError.
+    """Return the series that end before every backup that remains once `pruned` is removed. Raises BackupError.
 
-    One that was written within `abandoned_after` stays, because a standby may not have applied it yet.
+    A series written within `abandoned_after` is kept, because a standby may not have applied it yet.
     """
     reader = _reader or TimelineReader(destination, ())  # first, so that no series is seen without its base
     if not reader.series:
@@ -180,6 +180,6 @@ def prunable_series(
 
 
 def remove_series(destination: BackupDestination, series: Iterable[ListedSeries]) -> None:
-    """Remove what `prunable_series` has returned, after the backups that it was given."""
+    """Delete the series returned by `prunable_series`. Call `remove_backups` first."""
     for _ in side_by_side(lambda each: series_named(destination, each.id).remove(), series):
         pass

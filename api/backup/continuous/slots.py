@@ -53,7 +53,7 @@ def stop_following(
     slot: str | None = None,
     events: BackupEvents | None = None,
 ) -> None:
-    """Tell the cluster that nobody follows it to a destination, or by a slot. Raises BackupError and RingholdError."""
+    """Release a continuous backup's slot, given its destination or name. Raises BackupError and RingholdError."""
     calls = client.admin.backups
     slots = dict(calls.state().journals_by_slot)
     if slot is not None:

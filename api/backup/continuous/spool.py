@@ -75,4 +75,4 @@ class Spool:
             with self._lock, closing(self._database.cursor()) as cursor:
                 yield cursor
         except sqlite3.Error as error:
-            raise BackupError(f"the temporary folder (TMPDIR) can't take the changed records: {error}") from error
+            raise BackupError(f"the temporary directory (TMPDIR) can't take the changed records: {error}") from error

@@ -136,7 +136,7 @@ class Standby:
                 return changes
         chain = self._read_state(destination, point, observe)
         if whole is not None:
-            self._events.note(f"no intact points lead on from {time_text(whole.created_ms)}: comparing all records")
+            self._events.note(f"no intact restore points follow {time_text(whole.created_ms)}: comparing all records")
         return chain
 
     def _read_state(self, destination: BackupDestination, point: BackupPoint, observe: Observer) -> PointChain:
@@ -261,7 +261,7 @@ class Standby:
             for first in range(0, len(plan.operations), OPERATIONS_MAX):
                 self.while_in_charge(partial(admin.change_access, *plan.operations[first : first + OPERATIONS_MAX]))
         except (ChangeRefused, InvalidRequest) as error:
-            return [f"the users are not those of the source: {error.message}"]
+            return [f"the users differ from the source: {error.message}"]
         self.position = self.position.with_access(plan.copied, has_users=bool(caller and point.access.users))
         return plan.problems
 

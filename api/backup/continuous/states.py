@@ -186,7 +186,7 @@ def note_later_points(destination: BackupDestination, backup: BackupManifest, no
 
 
 class VerifiedPoints(NamedTuple):
-    """The `inventories` are as from `verify_backup`. `points` lead from the backup to the state of `last_ms`."""
+    """The `inventories` from `verify_backup`, and the restore `points` that lead from the backup to `last_ms`."""
 
     inventories: list[BackupInventory]
     points: int
@@ -196,7 +196,7 @@ class VerifiedPoints(NamedTuple):
 def verify_points(
     destination: BackupDestination, backup_id: str | None = None, events: BackupEvents | None = None
 ) -> VerifiedPoints:
-    """As `verify_backup`, and also for the points from that backup to the next one. Raises BackupError."""
+    """Verify a backup and the restore points between it and the next backup. Raises BackupError."""
     events = events or BackupEvents()
     chain = BackupChain(destination, destination.finished(backup_id))
     backup = chain.inventory.manifest

@@ -101,7 +101,7 @@ class Timeline:
         following = next((each for each in states[position + 1 :] if each.point and not each.is_aside), None)
         if state is None and only_points:
             before = "" if following is None else f" before {time_text(following.created_ms)}"
-            raise BackupNotFound(f"{self.place} has no point{before}")
+            raise BackupNotFound(f"{self.place} has no restore point{before}")
         if state is None or not (only_points or any(each.backup for each in states[: position + 1])):
             earliest = next((time_text(each.created_ms) for each in states if each.backup), "gone")
             raise BackupNotFound(
@@ -192,7 +192,7 @@ def is_suspect(base: Base, point: PointId) -> bool:
 
 def doubts_about(chosen: Base, bases: Sequence[Base], point: PointId) -> Iterator[str]:
     """The warnings for a restore of the point from `chosen`, which is the first of `bases` that could be read."""
-    if_copied = "If the source was put back to a copy of its disks"
+    if_copied = "If the source was rolled back to disk snapshots"
     if not chosen.is_proven:
         proven = next((each.manifest.id for each in bases if each.is_proven), None)
         advice = f"restore with --id {proven}" if proven else "restore a backup without --at"

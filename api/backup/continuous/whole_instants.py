@@ -27,7 +27,7 @@ WISH_MS = 5_000
 RENEWAL_S = 1.0
 
 NOT_WHOLE = (
-    "the cluster is a standby that has only a part of a point, and so half of some transactions: try again when "
+    "the cluster is a standby with a partly applied restore point, and so half of some transactions: try again when "
     "`ringhold backup restore --follow` has caught up"
 )
 

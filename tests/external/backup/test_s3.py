@@ -122,7 +122,7 @@ def test_every_command(bucket, node, run, tmp_path, monkeypatch, prefix):
 
     store, chunk = open_store(bucket + prefix), f"{newest['id']}/00000-000000.chunk"
     store.write(chunk, store.read(chunk, 100))
-    assert f"{chunk} is cut" in run("backup", "verify", bucket + prefix).err
+    assert f"{chunk} is truncated" in run("backup", "verify", bucket + prefix).err
 
 
 def test_a_listing_has_more_than_one_page(bucket):

@@ -40,7 +40,7 @@ def test_every_flipped_bit_and_every_cut_is_damage(cipher):
     file = envelope.wrap("id/x", b"content", cipher)
     assert envelope.unwrap("id/x", file, cipher) == b"content"
     for at in range(len(file)):
-        with pytest.raises(BackupDamaged, match="is cut"):
+        with pytest.raises(BackupDamaged, match="is truncated"):
             envelope.unwrap("id/x", file[:at], cipher)
         for bit in range(8):
             with pytest.raises(BackupDamaged):
@@ -89,7 +89,7 @@ def test_a_wrong_key_is_named(tmp_path, written, read, message):
         (lambda own, _: (own / "manifest").write_text("{}"), "not a file of a Ringhold backup"),
         (lambda own, _: shutil.copy(own / FIRST, own / SECOND), "another backup or position"),
         (lambda own, parent: shutil.copy(parent / FIRST, own / FIRST), "another backup or position"),
-        (lambda _, parent: (parent / FIRST).write_bytes(b""), "is cut"),
+        (lambda _, parent: (parent / FIRST).write_bytes(b""), "is truncated"),
         (lambda _, parent: shutil.rmtree(parent), "which is missing"),
     ],
 )

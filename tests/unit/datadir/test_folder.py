@@ -195,7 +195,7 @@ def test_a_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(FolderError, match="a file of that name exists"):
         DataFolder(tmp_path / "file")
-    with pytest.raises(FolderError, match=r"not a folder|file of that name"):
+    with pytest.raises(FolderError, match=r"not a directory|file of that name"):
         DataFolder(tmp_path / "file" / "node")
 
 

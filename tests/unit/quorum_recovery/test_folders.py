@@ -107,7 +107,7 @@ def test_a_plan_for_another_node_or_cluster_is_refused(tmp_path: Path) -> None:
 def test_unusable_folders_are_refused(tmp_path: Path) -> None:
     """A missing folder, one that is in use, one without an engine, and one of a node without a cluster."""
     with (
-        pytest.raises(UnusableFolder, match="is not the data folder of a node"),
+        pytest.raises(UnusableFolder, match="is not the data directory of a node"),
         open_stopped_node(tmp_path / "absent"),
     ):
         pass

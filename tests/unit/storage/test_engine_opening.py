@@ -29,7 +29,7 @@ def test_missing_library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
 def test_path_is_a_file(kind: str, tmp_path: Path) -> None:
     """The error has one sentence."""
     (tmp_path / "engine").write_text("")
-    with pytest.raises(FolderError, match=r"a file of that name exists|not a folder"):
+    with pytest.raises(FolderError, match=r"a file of that name exists|not a directory"):
         open_engine(kind, tmp_path / "engine")
 
 
