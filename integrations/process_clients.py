@@ -2,6 +2,8 @@
 
 A client belongs to one cluster for good (P10). A program replaces its own client when the cluster is created again, but
 it can't replace that of a framework's backend. So a backend has a `Connection`, which does that for it.
+
+The operation then restarts from its beginning, so a value read from the old cluster is never written to the new one.
 """
 
 import logging

@@ -1,7 +1,10 @@
 """Stores what is larger than a value in chunks, because Celery can't report a task whose record is refused.
 
 The record then holds a *reference* in place of its content: `MARK`, a random id and the number of chunks. Chunks are
-written before their reference, never change, and are removed after it. See docs/internals/integrations.md.
+written before their reference, never change, and are removed after it.
+
+Chunks are stored under `KEY/chunks/ID/NUMBER`. A reader that misses one reads the key again, because the reference has
+been replaced. The chunks of a failed write remain until they expire.
 """
 
 import re

@@ -35,7 +35,7 @@ logger = logging.getLogger(__name__)
 
 
 class RingholdCache(ConnectedBackend[Client], BaseCache):
-    """A cache in a cluster. LOCATION is a URL or the endpoints; without it, the environment says how to connect.
+    """A Django cache backend. LOCATION is a URL or the endpoints, and defaults to the settings in the environment.
 
     A value that is too large for the cluster is not cached, as in Memcached. Other errors of the client are raised.
     """
@@ -52,7 +52,7 @@ class RingholdCache(ConnectedBackend[Client], BaseCache):
         except (InvalidRequest, TypeError) as error:
             raise ImproperlyConfigured(f"RingholdCache: {error}") from error
         self.prefix: str = options["prefix"]
-        """The beginning of all keys in the cluster, also of those of sessions."""
+        """The prefix of all keys in the cluster, including session keys."""
         self._cache_prefix = f"{self.prefix}cache/".encode()
         serializer = options["serializer"]
         serializer = import_string(serializer) if isinstance(serializer, str) else serializer

@@ -24,7 +24,7 @@ class SessionRecords(ConnectedBackend[Client]):
         cache = caches[settings.SESSION_CACHE_ALIAS]
         if not isinstance(cache, RingholdCache):
             raise ImproperlyConfigured(
-                f"sessions in Ringhold connect like the cache {settings.SESSION_CACHE_ALIAS!r}, which is no "
+                f"sessions in Ringhold connect like the cache {settings.SESSION_CACHE_ALIAS!r}, which is not a "
                 "RingholdCache: let SESSION_CACHE_ALIAS name one"
             )
         self.connection = cache.connection

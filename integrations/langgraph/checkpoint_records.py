@@ -1,4 +1,19 @@
-"""How checkpoints are kept in records. Their content is opaque here. See docs/internals/integrations.md."""
+"""How checkpoints are kept in records. Their content is opaque here.
+
+Keys begin with `PREFIX{thread:THREAD}/NAMESPACE/ID/`, where each name is escaped or replaced by its digest:
+
+    checkpoint            MessagePack with the real names, the parent, the run and the content;
+                          indexed in `langgraph.checkpoints` and `langgraph.runs`
+    tasks/TASK            the same, with the task's writes as content; indexed in `langgraph.checkpoints`
+    chunks/DIGEST/NUMBER  a piece of large content, which its record names by digest; indexed in `langgraph.chunks`
+
+The index value is the thread, the namespace and the unescaped id, so one query of one partition returns a checkpoint
+with its tasks. Each run of a subgraph has its own namespace, so listing a whole thread must sort its entries.
+
+Chunks are written before their record, never change, and are deleted after it. Writing the record is therefore the
+commit, and a missing chunk means that the checkpoint is gone. The chunks of a failed write remain until their thread is
+deleted or pruned past them. Further writes of a task are merged with `if_version`.
+"""
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator

@@ -38,7 +38,7 @@ def comparison(name: str, operand: Any) -> Test:
     if name not in ORDERS:
         raise ValueError(f"a filter has the operators {', '.join(EQUALITIES | ORDERS)}, not {name!r}")
     if not isinstance(operand, str | int | float):
-        raise ValueError(f"{name} takes a number or a text, not {type(operand).__name__}")
+        raise ValueError(f"{name} takes a number or a string, not {type(operand).__name__}")
     kinds = str if isinstance(operand, str) else (int, float)
     return lambda value: isinstance(value, kinds) and bool(ORDERS[name](value, operand))
 

@@ -91,7 +91,7 @@ class RingholdSaver(BaseCheckpointSaver[str]):
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
-        """Stores a checkpoint with the values of all its channels, as the child of that in `config`."""
+        """Stores a checkpoint with the values of all its channels, as a child of the checkpoint in `config`."""
         address = Address(*scope_of(config), checkpoint["id"])
         metadata = get_checkpoint_metadata(config, metadata)
         run = metadata.get("run_id")

@@ -3,6 +3,10 @@
 A transaction that reads, decides and writes loses whenever another one commits in between, and the one that has lost
 most often has no better chance than a new one. Here they wait in the order of their tickets instead. Nothing is logged,
 and no command waits for a turn, so a queue that is lost with its node costs only repeated runs.
+
+A ticket joins a key's queue only if its user may read and write that key, so a reader cannot delay writers. A shard's
+key stands for the queries in that shard. Transactions of one client first wait for each other locally. One that loses
+three times in its turn, to writers that take no turns, backs off and draws a new ticket.
 """
 
 import asyncio

@@ -1,6 +1,13 @@
-"""Keeps the build of an index within the quotas. See docs/internals/usage.md.
+"""Keeps the build of an index within the quotas.
 
 The entries of a build can take many times the space of their records, and come faster than the sums follow.
+
+Each node therefore counts what its builds add, and refreshes the sums when that reaches its share: the remaining quota
+divided by the number of nodes. Builds exceed a quota by at most one record's entries per node, plus the shares that
+other nodes still hold.
+
+Under a full quota, a step reports its next record as a failure. Once that is applied, the next such step ends the
+partition's build. Waiting for space instead would block the builds and drops of all other users.
 """
 
 from collections import Counter

@@ -2,6 +2,8 @@
 
 A step is made from the leader's rows, which may be outdated: the replicas check its position and each record's version.
 A partition that has nothing to build takes the steps of its survey (survey.py).
+
+Followers apply each step as soon as it is committed, because applying many at once would delay client commands.
 """
 
 from ...api._internal.indexes.index_derivation import NotIndexable, check_total, deriver_of

@@ -70,14 +70,16 @@ def check_room_for_index(user: Permissions | None, wanted: IndexDefinition, cata
 def check_may_constrain(user: Permissions | None, prefix: bytes) -> None:
     """Raises AccessDenied unless the user may write the prefix."""
     if user is not None and not user.allows(Right.WRITE, prefix):
-        message = f"an index can refuse writes, so user {user.user} needs the right {Right.WRITE} {format_key(prefix)}"
+        message = (
+            f"an index can refuse writes, so user {user.user} needs the permission {Right.WRITE} {format_key(prefix)}"
+        )
         raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.WRITE})
 
 
 def check_reads_all(user: Permissions | None, prefix: bytes) -> None:
     """Raises AccessDenied. The message does not show the prefix of an index to somebody who may not see it."""
     if user is not None and not user.allows(Right.READ, prefix):
-        message = f"user {user.user} does not have the right {Right.READ} for all keys of the index"
+        message = f"user {user.user} does not have the permission {Right.READ} for all keys of the index"
         raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.READ})
 
 
@@ -100,7 +102,7 @@ def check_drop(user: Permissions, name: str, entry: CatalogEntry | None, everybo
     if entry is not None and _is_imposed_on(user, entry, everybody):
         return
     if not user.allows(Right.INDEX, name.encode()):
-        message = f"user {user.user} does not have the right {Right.INDEX} {format_key(name.encode())}"
+        message = f"user {user.user} does not have the permission {Right.INDEX} {format_key(name.encode())}"
         raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.INDEX})
     if entry is not None and not entry.is_dropped:
         check_reads_all(user, entry.prefix)

@@ -2,6 +2,10 @@
 
 The system group has the original. Each partition has a copy, and the state of each index in its own rows. See
 docs/internals/declared-indexes.md.
+
+Looping over a large catalog in every partition would stall the node. An *outline* is a copy without the positions and
+counters of builds, so it is identical in all partitions whose indexes have the same states. A node checks each outline
+once and derives its lookup tables from it. A write finds its indexes by a binary search among the prefixes.
 """
 
 from collections.abc import Container, Mapping

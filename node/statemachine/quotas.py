@@ -1,7 +1,10 @@
-"""Decides which operations a leader refuses because their prefix has used up its quota. See docs/internals/usage.md.
+"""Decides which operations a leader refuses because their prefix has used up its quota.
 
 The leader logs the refusal in the place of the operation, as it does for a record that can't be indexed. So replicas
 know no quota, the other operations of a batch go on, and a request that has an outcome already keeps it (P3).
+
+A gateway could not decide this: it knows neither whether the record would grow nor whether an earlier attempt was
+applied. For a patch, the refusal is its computed result. A transaction fails only if it takes the refused branch.
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -1,6 +1,11 @@
 """Compares the ranges that the queries of a transaction have examined with their digests, at its commit point (P16).
 
 A replica reads only keys and versions, and locks nothing. See docs/internals/transactions.md.
+
+Postponed index rows are written first, including those of expired records that the command has removed. The comparison
+may pause, but nothing else is applied to the partition meanwhile. It changes nothing, so it can start again after a
+restart. A leader cannot predict it, and computes the patches of both branches. If claims were taken for the wrong
+branch, the next attempt treats the comparison as failed.
 """
 
 from collections.abc import Iterator, Sequence

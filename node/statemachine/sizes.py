@@ -1,4 +1,4 @@
-"""The size of a record, as `ringhold du` and quotas count it. See docs/internals/usage.md."""
+"""The size of a record, as `ringhold du` and quotas count it. See node/gateway/usage/."""
 
 from struct import Struct
 

@@ -168,7 +168,7 @@ async def test_a_token_keeps_all_its_indexes_and_each_is_checked():
         assert (await query().explain()).indexes == ("a", "better", "mail")
         assert await keys_of(query(page_token=first.next_page_token)) == whole[3:]
         await client.drop_index("mail")
-        with pytest.raises(InvalidRequest, match="begin the query again"):
+        with pytest.raises(InvalidRequest, match="restart the query"):
             await keys_of(query(page_token=first.next_page_token))
         with pytest.raises(InvalidRequest, match=r"the one on mail has none.* --field mail$"):
             await keys_of(query())

@@ -237,7 +237,7 @@ async def test_a_token_keeps_its_index_also_through_a_rebuild():
         with pytest.raises(InvalidRequest, match="another query"):
             client.query({"city": "Rome"}, page_token=first.next_page_token)
         await client.drop_index("city")
-        with pytest.raises(InvalidRequest, match="begin the query again"):
+        with pytest.raises(InvalidRequest, match="restart the query"):
             await keys_of(rest())
 
 

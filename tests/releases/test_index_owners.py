@@ -73,7 +73,7 @@ def test_a_program_of_release_0_2_keeps_its_indexes_and_its_names(tmp_path):
 
         analyst, owner, writer = (Client([node.grpc], token=token, timeout=60) for token in tokens.values())
         with analyst, owner, writer:
-            with pytest.raises(AccessDenied, match="right write"):
+            with pytest.raises(AccessDenied, match="permission write"):
                 analyst.create_index("an_new", prefix="b/", fields=["a"])
             with pytest.raises(AccessDenied, match="belongs to another user"):
                 writer.set("w/1", "", {"b_new": "x"})

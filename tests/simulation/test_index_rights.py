@@ -61,7 +61,7 @@ async def test_a_reader_creates_no_index_but_keeps_the_one_that_it_has():
     async with cluster(1) as made:
         node = await with_users(made)
         for unique in (False, True):
-            with pytest.raises(AccessDenied, match="needs the right write 'b/'"):
+            with pytest.raises(AccessDenied, match="needs the permission write 'b/'"):
                 await create(node, "analyst", "an_a", b"b/", unique)
         await store(node, {b"b/1": {}})
         await create(node, "root", "an_a", b"b/")
@@ -82,7 +82,7 @@ async def test_an_owner_sees_the_indexes_on_its_keys_and_drops_that_of_a_reader(
             await create(node, "root", name, prefix)
         assert await seen_by(node, "owner") == ["an_all", "an_b", "rule"]
         for name in ("an_all", "an_c", "rule", "missing"):
-            with pytest.raises(AccessDenied, match=f"right index '{name}'"):
+            with pytest.raises(AccessDenied, match=f"permission index '{name}'"):
                 await drop(node, "owner", name)
         assert await drop(node, "owner", "an_b")
         assert [each.definition.name for each in await settled(node)] == ["an_all", "an_c", "rule"]

@@ -2,6 +2,10 @@
 
 Replicas parse no JSON, so they can't find these records as they do those of a plain range (delete_range.py). The tokens
 and commands are those of key_pages.py. The walk misses no record that matches all the time.
+
+Meeting a record twice is harmless here, so a delete first follows the index order, and the walk finds only what has
+moved. If a command is too much work, the leader refuses it and the gateway deletes each record separately. The refusal
+is a stored outcome, so a repeated page sends the same commands and reports the same count.
 """
 
 from functools import partial

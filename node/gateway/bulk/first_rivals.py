@@ -1,6 +1,13 @@
 """Lets the PatchFirst calls at one gateway wait for each other, instead of all trying the same record.
 
 That only saves work: the conditions of a patch keep it correct. See docs/internals/patches.md.
+
+Clients send all calls for one home to one gateway. A call skips a record only if another call's result has a later
+version and fails its own filter, which proves that the record stopped matching during the call. Calls with the same
+query and user share a read, but never join one that has begun.
+
+A collection must load an object before writing it (P18), so its client instead sets the first match conditionally on
+its version. It tries another record only after a definite refusal, and takes turns on the prefix after a conflict.
 """
 
 import asyncio

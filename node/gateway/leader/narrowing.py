@@ -2,6 +2,11 @@
 
 The gateway's ranges allow for arrays. Only entries whose records can't match are left out here, so the answer and its
 page token stay the same, and the first array may arrive between any two pages. See docs/internals/pages.md.
+
+The first field that varies within the ranges cuts them. Later fields are tested on the entry before the record is read.
+The record is still tested, because `[[5]]` has the entry 5 but does not match 5. Conditions on values that leave no
+entry narrow nothing: a null in the first field, as in `[null, 1]`, or a later field in an element that lacks the first,
+like the 2 in `[{"x": 1, "y": 1}, {"y": 2}]`.
 """
 
 from bisect import bisect_right

@@ -2,6 +2,9 @@
 
 Unlike a count, an aggregate advances in all nodes at once. So its page token has the partitions that are done, and the
 last key of each that is begun. It does not name the index: every plan covers a partition in the order of its keys.
+
+Carrying the groups in the token would spare clients the merge, but admission would treat it as a large request and make
+other queries wait.
 """
 
 from collections.abc import Iterable, Sequence

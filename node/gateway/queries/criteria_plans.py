@@ -308,7 +308,7 @@ def choose(
     if awaited := (yield from _awaited(wanted, catalog, unready)):
         return still_unready(awaited, unready[awaited.id], wanted.user)
     if wanted.choice not in (None, SCAN):
-        return invalid_token("the index of the page token has been dropped or changed: begin the query again")
+        return invalid_token("the index of the page token has been dropped or changed: restart the query")
     return (yield from needs_index(_unserved(wanted, catalog)))
 
 

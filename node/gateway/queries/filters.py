@@ -1,4 +1,8 @@
-"""What a gateway does with the filter of a request. Leaders evaluate it (reading/filtered_queries.py)."""
+"""What a gateway does with the filter of a request. Leaders evaluate it (reading/filtered_queries.py).
+
+Version 0.2.0 would ignore the field `filter`. A filtered request therefore uses a new case of its `oneof`, which that
+version rejects, and gateways pass filters to leaders only from feature level 3.
+"""
 
 from collections.abc import Sequence
 

@@ -3,6 +3,9 @@
 The gateway reads all records of the shard in the ranges of the plan, and tests and sorts them itself. So the result is
 a function of just the keys and versions in the digest, whatever the plan is and whenever each was read. See
 docs/internals/transactions.md.
+
+Index entries of other shards are skipped, but count toward the limit. If there are more than a few, the gateway also
+tries the shard's key range and uses the smaller source.
 """
 
 from collections.abc import Sequence

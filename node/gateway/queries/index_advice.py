@@ -26,7 +26,7 @@ SUGGESTED_FROM_MAX = 16
 """So many fields of a filter are considered for an index."""
 
 ALL_VALUES = {
-    None: '{"$gte": ""} for texts, or {"$gte": 0} for numbers',
+    None: '{"$gte": ""} for strings, or {"$gte": 0} for numbers',
     Conversion.DATETIME: '{"$gte": {"$date": "1970-01-01T00:00:00Z"}}',
     Conversion.DATE: '{"$gte": {"$date": "1970-01-01"}}',
     Conversion.NUMBER: '{"$gte": {"$numberDecimal": "-Infinity"}}',

@@ -1,6 +1,14 @@
 """Joins the concurrent equalities that arrive at a gateway, so that callers without Ringhold's client gain too.
 
 Each has passed the admission, the rights and the rate limit by itself. See docs/internals/pages.md.
+
+Only linearizable first pages are coalesced, and only without `where`, `fields`, `order_by`, a hash tag or a filter on a
+`find`. A `find` must have one value for the first field, and a `query` must compare one top-level field with a string
+or an integer. The index must not be unique or partial, or convert its first field. The user must be allowed to read all
+keys. Clients leave the coalescing to the gateway if the user has a rate limit.
+
+Each caller repeats its request alone if the response is incomplete, the field holds an array, the first caller is
+cancelled, or the request fails with anything but OVERLOADED. api/_internal/wire/joining.py has the timing.
 """
 
 import asyncio

@@ -1,4 +1,8 @@
-"""Skips the first matches of a query. No leader knows which of its own are among them, so the gateway counts them."""
+"""Skips the first matches of a query. No leader knows which of its own are among them, so the gateway counts them.
+
+If they exceed a page, it fetches only their pairs. After a second it returns an empty page whose token holds the rest
+of the offset. A collection that rechecks objects skips them in the client instead.
+"""
 
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
@@ -25,7 +29,7 @@ class Skipped(NamedTuple):
 def check_offset(offset: int, feature_level: int) -> None:
     """Raises InvalidRequest, and Unsupported while some gateway would ignore the offset in a page token."""
     if offset > OFFSET_MAX:
-        raise invalid(f"the offset is {offset:,}, at most {OFFSET_MAX:,} are allowed: go on with page tokens")
+        raise invalid(f"the offset is {offset:,}, at most {OFFSET_MAX:,} are allowed: continue with page tokens")
     if feature_level < SORT_LEVEL:
         raise not_enabled(SORT_LEVEL, feature_level)
 

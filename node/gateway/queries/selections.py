@@ -104,7 +104,7 @@ def _equal_fields(value: bytes, definition: IndexDefinition | None) -> list[kv_p
         try:
             values = split_fields(value)
         except ValueError:
-            raise invalid("the value begins like a compound value, but is none") from None
+            raise invalid("the value begins like a compound value, but is not one") from None
     return [kv_pb2.FieldSelection(any_of={"values": [{"value": each}]}) for each in values[: FIELDS_MAX + 1]]
 
 
@@ -223,7 +223,7 @@ def _check_can_match(values: Sequence[bytes | None], field: IndexField | None) -
     if field is None or field.is_typed or not values or not all(each and each[0] in CONVERTED_TAGS for each in values):
         return
     kind = IndexValueType((values[0] or b"")[0]).name.lower()
-    raise invalid(f"the field {field} never has a {kind}: give the stored text, or index {field.path}:{kind}")
+    raise invalid(f"the field {field} never has a {kind}: give the stored string, or index {field.path}:{kind}")
 
 
 def _meanings(value: bytes | None, field: IndexField | None, infers: bool, limits: Limits) -> list[bytes | None]:
@@ -247,7 +247,7 @@ def _value_ranges(
         limits.check_index_value(selection.prefix)
         prefix = _folded(selection.prefix, field)
         if field and field.is_typed and prefix:
-            raise invalid(f"the field {field} has no texts, so it has no prefix: give a range")
+            raise invalid(f"the field {field} has no strings, so it has no prefix: give a range")
         return [(prefix, prefix_end(prefix) or None)]
     if not selection.HasField("range_after"):
         return _ranges_from(selection.range, field, infers, limits)

@@ -1,4 +1,12 @@
-"""Plans the sort of a query whose order no index gives. Leaders carry it out (leader/sorting.py)."""
+"""Plans the sort of a query whose order no index gives. Leaders carry it out (leader/sorting.py).
+
+A field takes the conversion and the default of the indexes on the prefix, if they agree. The token names that index, so
+a new index does not disturb a running query. An array sorts by its first value within the filter's bounds. Fields that
+run against the direction of the first have their bytes inverted.
+
+The gateway itself sorts the records of several unique values, because only a claim reliably finds a moving value. If
+that takes several reads, it starts again when it meets a record twice or a key walk finds one that it lacks (P4).
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -35,7 +43,7 @@ class PlannedSort(NamedTuple):
     def with_remedy(self, error: RingholdError) -> RingholdError:
         """For the error of a sort that is beyond its limits."""
         if self.refusal is None:
-            message = f"{error.message}. An index gives the order by now: begin the query again"
+            message = f"{error.message}. An index now provides the order: restart the query"
             return error_for(error.reason, message, error.details)
         message = f"{error.message}: {self.refusal.message}"
         return error_for(self.refusal.reason, message, {**self.refusal.details, **error.details})
@@ -53,7 +61,7 @@ def planned_sort(
     Raises InvalidRequest.
     """
     if options.read_by and len(options.read_by) != len(order.fields):
-        raise invalid_token("the page token is of another order")
+        raise invalid_token("the page token belongs to a different sort order")
     read_by = []
     fields: dict[IndexField, bool] = {}  # two spellings of a field may turn out to be the same
     for place, written in enumerate(order.fields):
@@ -63,7 +71,7 @@ def planned_sort(
         else:
             chosen = min(known) if len(set(known.values())) == 1 else AS_WRITTEN
         if chosen != AS_WRITTEN and chosen not in known:
-            return invalid_token("an index of the page token has been dropped or changed: begin the query again")
+            return invalid_token("an index of the page token has been dropped or changed: restart the query")
         read_by.append(chosen)
         field = options.fields[place] if options.fields else known.get(chosen, written)
         fields.setdefault(field, place in order.inverted)

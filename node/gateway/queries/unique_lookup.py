@@ -2,6 +2,9 @@
 
 The leader of the claim finds the record (leader/local_claims.py). This module decides whether a query may go there, and
 makes of the record the page that all partitions would have given. See docs/internals/pages.md.
+
+Responses name the stored index, and for `query` its paths, so that clients can compute the claim's partition and send
+later lookups straight to its leader.
 """
 
 import asyncio

@@ -1,6 +1,10 @@
 """Locks the claims of unique values for an attempt, and finds out which records have these values (P16).
 
 See docs/internals/transactions.md.
+
+The verdict NEEDS_CLAIMS changes and promises nothing. A leader therefore gives it without a log entry if the command is
+small, is not a transaction, has no stored outcome and involves no patch. The leader also predicts which operations will
+be refused as duplicates, so that it computes later patches from the record that remains.
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence

@@ -2,6 +2,9 @@
 
 All that it keeps in memory only saves work: if this node fails, resolver.py of the others completes what it has begun.
 See docs/internals/transactions.md.
+
+Users take turns for the LARGE_COMMANDS_MAX slots, and commands that share an attempt use one. A command that has waited
+for half of its time gets OVERLOADED, so that none starts too late to finish.
 """
 
 import asyncio

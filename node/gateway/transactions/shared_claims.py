@@ -2,6 +2,9 @@
 
 That attempt commits before the commands do. Meanwhile each command keeps its own records locked, so no probe can find
 that they lack their values. See docs/internals/transactions.md.
+
+A command runs alone if an earlier one in the request wants one of its values, if its first attempt has failed, or if it
+must keep its order within its partition. Sharing uses only the steps of feature level 2.
 """
 
 import asyncio

@@ -168,7 +168,7 @@ def readable_scopes(root: bytes, user: Permissions | None) -> tuple[bytes, ...]:
         if not scopes or not prefix.startswith(scopes[-1]):
             scopes.append(prefix)
     if not scopes:
-        message = f"user {user.user} does not have the right {Right.READ} for any key under {format_key(root)}"
+        message = f"user {user.user} does not have the permission {Right.READ} for any key under {format_key(root)}"
         raise error_for(Reason.PERMISSION_DENIED, message, {"right": Right.READ})
     return tuple(scopes)
 
@@ -177,6 +177,6 @@ def unfinished_error(count: Count) -> RingholdError:
     if count.missing:
         return incomplete_error(count.missing)
     message = (
-        f"the count has reached {count.records} records and goes on: ask this node again, and accept an older count"
+        f"the count has reached {count.records} records and continues: ask this node again, and accept an older count"
     )
     return Incomplete(Reason.INCOMPLETE, message, {"counted": str(count.records)})

@@ -138,7 +138,7 @@ class WatchStream:
         turns, now = self._turns, self._clock.now
         while not self._watches.is_closed:
             if self._feed.is_cut_off(self.watchers.values()):
-                raise isolated_error("continue at another one from the last token")
+                raise isolated_error("continue at another node from the last token")
             while self._ending:
                 watcher, error = self._ending.popleft()
                 if turns.is_running(watcher):
@@ -165,7 +165,7 @@ class WatchStream:
                         timer.cancel()
             if response is not None:
                 return response
-        raise Unavailable(Reason.DRAINING, "this node is stopping; continue at another one from the last token")
+        raise Unavailable(Reason.DRAINING, "this node is stopping; continue at another node from the last token")
 
     def _enqueue(self, watcher: Watcher) -> None:
         self._turns.wake(watcher)
