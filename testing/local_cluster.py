@@ -32,15 +32,20 @@ OWN_SETTINGS = ("name", "data_dir", "grpc", "http", "seeds", "bootstrap_expect",
 
 
 class NodeNotReady(RuntimeError):
-    """A node of a `LocalCluster` has exited, or does not serve in time. The message ends with its log."""
+    """A node of a `LocalCluster` exited or did not become ready in time. The message ends with the node's log."""
 
 
 class LocalCluster:
-    """Runs `nodes` nodes as child processes, on free ports and with temporary data, during a `with` block.
+    """A temporary cluster of child processes on free ports. A `with` block starts and stops it.
 
-    `settings` are those of docs/reference/configuration.md, such as `{"limits.value_bytes_max": 100}`. The nodes ignore
-    the `RINGHOLD_` variables of this process, and stop when it ends, also by `kill -9`. Their data and logs are in a
-    new folder below `parent_dir`, by default the system's folder for temporary files.
+    Create it with `LocalCluster(nodes, settings=…, parent_dir=…)`:
+
+    * `nodes`: the number of nodes, from 1 to 9.
+    * `settings`: node settings from docs/reference/configuration.md, such as `{"limits.value_bytes_max": 100}`. The
+      cluster has 4 partitions by default.
+    * `parent_dir`: where to create the directory for data and logs. The default is the system's temporary directory.
+
+    The nodes ignore this process's `RINGHOLD_` environment variables, and stop when it exits, even after `kill -9`.
     """
 
     def __init__(
@@ -88,11 +93,11 @@ class LocalCluster:
 
     @property
     def http_endpoints(self) -> list[str]:
-        """The addresses of the REST API, the console and the metrics of the nodes."""
+        """The HTTP addresses of the nodes, which serve the REST API, the console and metrics."""
         return [node.http for node in self._started_nodes()]
 
     def client(self, **options: Any) -> "Client":
-        """Returns a new client of the cluster, which the caller closes. `options` are those of `Client`."""
+        """Returns a new client for this cluster, which you must close. `options` are passed to `Client`."""
         from ..api.client import Client
 
         return Client(self.endpoints, **options)
@@ -104,7 +109,10 @@ class LocalCluster:
         return AsyncClient(self.endpoints, **options)
 
     def start(self) -> None:
-        """Starts an empty cluster, and returns when all nodes serve. Raises NodeNotReady, and then leaves nothing."""
+        """Starts an empty cluster and waits until all nodes are ready.
+
+        On failure, cleans up and raises NodeNotReady.
+        """
         if not IS_POSIX:
             raise NodeNotReady("nodes need Linux or macOS. On Windows, use WSL")
         if self._nodes:
@@ -119,7 +127,7 @@ class LocalCluster:
             on_failure.pop_all()
 
     def stop(self) -> None:
-        """Ends all nodes, and deletes their data and logs."""
+        """Stops all nodes, and deletes their data and logs."""
         for name in list(self._processes):
             self.kill(name)
         while self._reservations:
@@ -129,15 +137,16 @@ class LocalCluster:
             shutil.rmtree(folder)
 
     def kill(self, name: str) -> None:
-        """Ends a node as `kill -9` does, unless it has ended. It keeps its data."""
+        """Kills a node as `kill -9` does, if it is running. Its data is kept."""
         if (process := self._processes.pop(self._node(name).name, None)) is not None:
             with process:  # closes its stdin, and waits
                 process.kill()
 
     def restart(self, *names: str) -> None:
-        """Starts nodes again, by default all, and returns when they serve. Those that are running are killed first.
+        """Restarts the named nodes, or all nodes, with their data and addresses, and waits until they are ready.
 
-        A node serves only together with a majority, so name all that are needed for it. Raises NodeNotReady.
+        Running nodes are killed first. A node becomes ready only when a majority is running, so name enough nodes to
+        form one. Raises NodeNotReady on failure.
         """
         nodes = [self._node(name) for name in dict.fromkeys(names or self.names)]
         for node in nodes:
@@ -145,11 +154,13 @@ class LocalCluster:
         self._run(nodes)
 
     def reset(self, *, keep_indexes: "bool | Sequence[DeclaredIndex]" = False) -> None:
-        """Starts the nodes that have ended, and removes all records, quotas and declared indexes.
+        """Restarts any stopped nodes, and deletes all records, quotas and declared indexes.
 
-        With `keep_indexes=True` the indexes stay. With an earlier result of `list_indexes`, exactly those remain.
-        If the cluster has got users or roles, was frozen or a standby, or its nodes or replication factor were changed,
-        a new cluster takes its place at the same addresses, which needs new clients.
+        Pass `keep_indexes=True` to keep the indexes, or an earlier result of `list_indexes` to end up with exactly
+        those indexes.
+
+        The cluster is replaced with a new one at the same addresses if it has users or roles, was frozen or a standby,
+        or had its membership or replication factor changed. You then need new clients.
         """
         if keep_indexes is not True:
             self._kept_indexes = keep_indexes or ()
@@ -177,7 +188,7 @@ class LocalCluster:
             declare_only(client, [index for index in self._kept_indexes if index.state != "DROPPING"])
 
     def log(self, name: str) -> str:
-        """Returns what a node has logged, in all its starts."""
+        """Returns a node's complete log, across restarts."""
         return log_file(self._node(name)).read_text(errors="replace")
 
     def _started_nodes(self) -> list[LocalNode]:

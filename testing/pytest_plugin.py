@@ -54,7 +54,7 @@ def pytest_fixture_setup(fixturedef: pytest.FixtureDef[object]) -> Generator[Non
 def ringhold_session_cluster(
     pytestconfig: pytest.Config, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[LocalCluster]:
-    """The LocalCluster that the tests of this process share. Define a fixture of this name to give it settings."""
+    """The LocalCluster shared by all tests in this process. Override this fixture to change its settings."""
     from .local_cluster import LocalCluster
 
     nodes = str(pytestconfig.getini("ringhold_nodes"))
@@ -80,7 +80,7 @@ def ringhold_cluster(
     pytestconfig: pytest.Config,
     _ringhold_test: ExitStack,
 ) -> LocalCluster:
-    """A running LocalCluster without records, but with the indexes of wider fixtures. A Client() connects to it."""
+    """An empty LocalCluster that keeps the indexes created by wider-scoped fixtures. Client() connects to it."""
     from ..api.errors import AccessDenied
 
     cluster = ringhold_session_cluster
@@ -95,7 +95,7 @@ def ringhold_cluster(
 
 @pytest.fixture
 def ringhold_client(ringhold_cluster: LocalCluster) -> Iterator[Client]:
-    """A Client of ringhold_cluster, which is closed after the test."""
+    """A Client connected to ringhold_cluster. It is closed after the test."""
     with ringhold_cluster.client() as client:
         yield client
 

@@ -106,7 +106,7 @@ class Get(Generic[Named_co]):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Conditional:
-    """The condition of a mutation: at most one of the three. If it is not met, the result is ConditionNotMet."""
+    """The conditions of a write, of which you can set at most one. If it fails, the result is ConditionNotMet."""
 
     if_absent: bool = False
     """Takes effect only if there is no record."""
@@ -118,10 +118,10 @@ class Conditional:
 
 @dataclass(frozen=True, slots=True)
 class Set(Conditional, Generic[Written_co, Named_co]):
-    """Creates a record, or replaces its value and all index entries. The result is the new version.
+    """Creates or replaces a record in a batch or a transaction. The result is the new version.
 
-    `request_id` and `anchor` are needed only to retry a mutation that failed with InDoubt. Without them the mutation
-    uses the request_id of the batch. See `Client.set` for the conditions, `ttl` and `keep_ttl`.
+    You need `request_id` and `anchor` only to retry a write that failed with InDoubt. By default, the write uses the
+    batch's request ID. See `Client.set` for the other arguments.
     """
 
     _request_type: ClassVar = kv_pb2.SetRequest
@@ -140,7 +140,7 @@ class Set(Conditional, Generic[Written_co, Named_co]):
 
 @dataclass(frozen=True, slots=True)
 class Delete(Conditional, Generic[Named_co]):
-    """Removes a key. The result is the version of the removal, 0 if the key did not exist. See `Set` for the rest."""
+    """Deletes a key. The result is the version of the deletion, or 0 if the key did not exist. See also `Set`."""
 
     _request_type: ClassVar = kv_pb2.DeleteRequest
 
@@ -192,7 +192,7 @@ class Touch(Conditional, Generic[Named_co]):
 
 @dataclass(frozen=True, slots=True)
 class Patch(Conditional):
-    """Changes some fields of a JSON record. The result is the new version. See `Client.patch`."""
+    """Updates fields of a JSON record. The result is the new version. See `Client.patch`."""
 
     _request_type: ClassVar = kv_pb2.PatchRequest
 
@@ -246,7 +246,7 @@ class Patch(Conditional):
 
 @dataclass(frozen=True, slots=True)
 class Compare(Generic[Written_co]):
-    """What a transaction expects of a record: exactly one of whether it `exists`, its `version` and its `value`."""
+    """A transaction condition on a record. Specify exactly one of `exists`, `version` and `value`."""
 
     key: Text
     _: KW_ONLY
@@ -257,9 +257,10 @@ class Compare(Generic[Written_co]):
 
 @dataclass(frozen=True, slots=True)
 class CompareNumber:
-    """Expects that the value of a record is a number in this relation, as in `CompareNumber("stock", ">=", 5)`.
+    """A transaction condition on a record's numeric value, such as `CompareNumber("stock", ">=", 5)`.
 
-    The digits are compared exactly. It does not hold, not even with "!=", without a record or for another value.
+    The operator is `<`, `<=`, `>`, `>=`, `==` or `!=`, and the comparison is exact. A missing record or a non-numeric
+    value fails every operator, even `!=`.
     """
 
     key: Text
@@ -269,13 +270,15 @@ class CompareNumber:
 
 @dataclass(frozen=True, slots=True)
 class CompareField:
-    """The same for the field at a dotted path of a JSON record, as in `CompareField("ann", "balance", ">=", 5)`.
+    """A transaction condition on a JSON field, such as `CompareField("ann", "balance", ">=", 5)`.
 
-    It holds only if the field has the type of the operand, except that any field differs from None unless it is null.
-    Texts are ordered by their code points. True, False and None take only "==" and "!=".
+    `field` is a dotted path, and the operators are the same as for `CompareNumber`. The field must exist and have the
+    operand's type, except that `!= None` holds for any field that is not null. Strings are ordered by code point. True,
+    False and None support only `==` and `!=`, and a NaN field satisfies only `!=`.
 
-    As in a filter, a Decimal, a datetime, a date or a UUID is compared with the value that a text stands for, and a
-    Decimal also with a number. Texts are read so from feature level 3 on.
+    As in a filter, a Decimal, datetime, date or UUID operand converts a stored string before comparing, so
+    `Decimal("9.5")` is less than `"10.00"`. This conversion needs feature level 3. A Decimal is also compared with
+    stored numbers, whereas an int or a float is compared only with numbers.
     """
 
     key: Text
@@ -484,9 +487,9 @@ def consistency_of(consistency: Consistency) -> kv_pb2.Consistency:
 
 @dataclass(frozen=True, slots=True)
 class Between:
-    """Selects the index values with start <= value < end, or <= end with `include_end`. None means unbounded.
+    """Selects the index values in the range `start <= value < end`. A bound of None leaves that side open.
 
-    With include_start=False it selects start < value.
+    Pass `include_end=True` to include `end`, or `include_start=False` to exclude `start`.
     """
 
     start: IndexValue | None = None
@@ -497,14 +500,14 @@ class Between:
 
 @dataclass(frozen=True, slots=True)
 class StartsWith:
-    """Selects the index values with a prefix."""
+    """Selects the index values that start with `prefix`."""
 
     prefix: Text
 
 
 @dataclass(frozen=True, slots=True, init=False)
 class AnyOf:
-    """Selects each of several index values. Without values it selects nothing."""
+    """Selects any of the given index values. An empty `AnyOf` selects nothing."""
 
     values: tuple[IndexValue | None, ...]
 
@@ -569,9 +572,9 @@ class PatchOptions(IncrementOptions, EditOptions, total=False):
 
 @dataclass(frozen=True, slots=True)
 class PatchProgress:
-    """The numbers of records that a call of `patch_matches` has `patched`, and that have `refused` the patch.
+    """The progress of a bulk patch: how many records were `patched`, and how many were `refused`.
 
-    `resume_token` continues after them, also in another process, within five minutes. It is None at the end.
+    `resume_token` continues from this point, in any process, within five minutes. It is None once the call is complete.
     """
 
     patched: int

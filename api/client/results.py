@@ -23,16 +23,14 @@ Key = TypeVar("Key", default=bytes, covariant=True)  # noqa: PLC0105 (programs s
 
 @dataclass(frozen=True, slots=True)
 class Record(Generic[Value, Key]):
-    """A key with its value and index entries.
+    """A key with its value, index entries and metadata.
 
-    `version` and `create_version` are the revisions of the partition at the last change and at the creation of the key.
-    `indexes` maps the name of each index to the record's values, in the order in which they were set.
-
-    `stale` is true if the record comes from a read with consistency="stale". Then it includes every write that was
-    acknowledged at least `behind_ms` before the call. `behind_ms` is None if the replica does not know how far it is
-    behind, and 0 if `stale` is false.
-
-    `ttl_s` is the time from the read until the record expires, None if it does not.
+    * `version`, `create_version`: the partition's revision when the record was last changed, and when it was created.
+    * `indexes`: maps each index name to the record's values, in the order in which they were set.
+    * `stale`: whether the record was read with `consistency="stale"`.
+    * `behind_ms`: the replication lag. The record includes every write acknowledged at least this long before the call.
+      It is None if the replica does not know its lag, and 0 if `stale` is false.
+    * `ttl_s`: the seconds from the read until the record expires, or None if it has no TTL.
     """
 
     key: Key
@@ -46,7 +44,7 @@ class Record(Generic[Value, Key]):
 
     @property
     def decoded_indexes(self) -> dict[str, list[IndexValue | CompoundValue]]:
-        """`indexes` with the values that `decode_index_value` returns."""
+        """`indexes`, with each value decoded by `decode_index_value`."""
         return {name: list(map(decode_index_value, values)) for name, values in self.indexes.items()}
 
 
@@ -56,9 +54,9 @@ Found = TypeVar("Found", bound=Record[Any] | None, default=Record, covariant=Tru
 
 @dataclass(frozen=True, slots=True)
 class Match(Generic[Found]):
-    """A key that a query found under `index_value`. `record` is None if the query was made with with_records=False.
+    """An index entry returned by `find`. `record` is None if you passed `with_records=False`.
 
-    `stale` and `behind_ms` are those of the page; see `Record`.
+    `stale` and `behind_ms` describe the page that contained the match; see `Record`.
     """
 
     key: bytes
@@ -69,19 +67,19 @@ class Match(Generic[Found]):
 
     @property
     def decoded_index_value(self) -> IndexValue | CompoundValue:
-        """The value that `decode_index_value` returns, such as a number."""
+        """`index_value`, decoded by `decode_index_value` into a Python value such as a number."""
         return decode_index_value(self.index_value)
 
 
 class ValueCount(NamedTuple):
-    """A decoded index value, None for null, and the number of matches that have it."""
+    """A decoded index value (None for null) and its number of matches."""
 
     value: IndexValue | CompoundValue | None
     matches: int
 
 
 class WithPrevious(NamedTuple):
-    """The result of a mutation with return_previous=True: what it returns otherwise, and the record before it."""
+    """The result of a write with `return_previous=True`: its usual result, and the previous record or None."""
 
     result: int
     previous: Record | None
@@ -104,9 +102,9 @@ class ChangeKind(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Change(Generic[Value, Key]):
-    """What a watch reports. `version` is the revision of the `partition`.
+    """An event reported by a watch. `version` is the partition's revision at the change.
 
-    `record` is None unless the kind is SET. `previous` is None if there was no record, or if it was not requested.
+    `record` is None unless `kind` is SET. `previous` is None if the record is new or you did not pass `with_previous`.
     """
 
     kind: ChangeKind
@@ -127,7 +125,7 @@ class IndexSize:
 
 @dataclass(frozen=True, slots=True)
 class NodeWork:
-    """One answer of a node to a query, and the time from the gateway's request to it."""
+    """The work behind one node's response to a query. `elapsed_ms` is measured from the gateway's request."""
 
     node: str
     partitions: int
@@ -138,17 +136,19 @@ class NodeWork:
 
 @dataclass(frozen=True, slots=True)
 class QueryExplanation:
-    """How the first page of a query was found.
+    """The plan and execution statistics for the first page of a query.
 
-    `route` is CLAIM for a lookup of a unique value, ONE_PARTITION for a hash tag, or ALL_PARTITIONS.
+    * `route`: CLAIM for a lookup of a unique value, ONE_PARTITION for a hash tag, or ALL_PARTITIONS.
+    * `index`: the index that `query` chose, or empty for a scan. If the branches of an `$or` use their own indexes,
+      `indexes` lists them all.
+    * `fields`: the fields of a declared index.
+    * `partitions`, `ranges`: how many partitions were read, and how many ranges of index values in each.
+    * `gather_ms`, `merge_ms`: how long the gateway waited for the `nodes`, and how long it took to build the page.
+    * `advice`: may explain how the query could read less, or why it uses no index.
+    * `sorted_by`: the sort order, if the nodes had to sort.
+    * `skipped`: the number of matches skipped by the offset.
 
-    `fields` are those of a declared index. Each of `partitions` has read `ranges` of index values. The gateway has
-    waited `gather_ms` for the `nodes`, and built the page in `merge_ms`. For a user who may not read all keys, `nodes`
-    is empty, and `examined` and the times are 0.
-
-    `index` is the one that `query` has chosen, and empty if it scans. If the branches of an `$or` have their own,
-    `indexes` has all of them. `advice` may say how it could read less, and why it uses no index.
-    `sorted_by` is the order if the nodes have sorted, and `skipped` the number of matches before the offset.
+    For a user without permission to read all keys, `nodes` is empty, and `examined` and the timings are 0.
     """
 
     fields: tuple[str, ...]
@@ -182,11 +182,11 @@ class RequestOutcome(Enum):
 
 @dataclass(frozen=True, slots=True)
 class MutationResult:
-    """The result of one mutation.
+    """The result of one write.
 
-    `version` is the version that it created, 0 for a Delete of a key that did not exist. `existed` says whether the key
-    existed before. `number` is the new number after an Increment. `error` says why the mutation changed nothing, for
-    example ConditionNotMet.
+    `version` is the version that it created, or 0 for a Delete of a missing key. `existed` tells whether the key
+    existed before, and `number` is the result of an Increment. If the write failed and changed nothing, `error` is the
+    cause, such as ConditionNotMet.
     """
 
     version: int
@@ -197,13 +197,14 @@ class MutationResult:
 
 @dataclass(frozen=True, slots=True)
 class Resolution:
-    """The answer of `Client.resolve`. `results` is empty unless the outcome is APPLIED.
+    """The result of `Client.resolve`. `results` is empty unless the outcome is APPLIED.
 
-    For a single mutation it has one result. For a mutation of a batch it has the results of the whole command: all
-    mutations in the same partition that use the request_id of the batch, at most 96.
+    A single write has one result. In a batch, writes to the same partition that have no `request_id` of their own are
+    applied together, up to 96 at a time, and share an outcome. Resolving one of them returns the results of all.
 
-    For a transaction, `succeeded` says whether its comparisons held. If its last result has an error, it has changed
-    nothing.
+    For a transaction, `succeeded` tells whether its comparisons held. If the last result has an error, the transaction
+    changed nothing. For a transaction across partitions, `results` may be empty near the end of the five minutes for
+    which outcomes are stored.
     """
 
     outcome: RequestOutcome
@@ -215,7 +216,7 @@ class Resolution:
 class TransactionResult(Generic[Value]):
     """Whether all comparisons held, and the result of each operation that was executed.
 
-    That of a Get is a Record or None, that of an Increment the new number, that of other mutations a version.
+    A Get returns a Record or None, an Increment returns the new number, and other writes return a version.
     """
 
     succeeded: bool
@@ -224,11 +225,13 @@ class TransactionResult(Generic[Value]):
 
 @dataclass(frozen=True, slots=True)
 class Node(NodeDescriptor):
-    """A node of the cluster, as the answering node knows it.
+    """A member of the cluster, as known to the responding node.
 
-    `state` comes from the topology: JOINING, NORMAL, LEAVING or REMOVED. `liveness` comes from gossip: ALIVE, SUSPECT,
-    DEAD or LEFT. Either is UNSPECIFIED if it is unknown. A `cordoned` node keeps its replicas and gets no new ones.
-    A `vacated` one was dead for so long that its replicas were given to others. One `in_maintenance` is never vacated.
+    * `state`: JOINING, NORMAL, LEAVING or REMOVED according to the topology, or UNSPECIFIED if unknown.
+    * `liveness`: ALIVE, SUSPECT, DEAD or LEFT according to gossip, or UNSPECIFIED if unknown.
+    * `cordoned`: the node keeps its replicas but receives no new ones.
+    * `vacated`: the node was dead for so long that its replicas were reassigned.
+    * `in_maintenance`: the node will not be vacated.
     """
 
     state: str
@@ -281,7 +284,10 @@ class UnhealthyReplica:
 
 @dataclass(frozen=True, slots=True)
 class UnreachableNode:
-    """A node that another node is not connected to. `error` is empty if the other node is the one that dials."""
+    """A peer to which the reporting node has no connection.
+
+    `error` is empty if the peer is responsible for opening the connection.
+    """
 
     name: str
     address: str
@@ -290,10 +296,11 @@ class UnreachableNode:
 
 @dataclass(frozen=True, slots=True)
 class OutcomeTables:
-    """The stored outcomes of recent requests in the partitions of a node. `bytes` counts from feature level 2 on.
+    """The size of the tables in which a node's partitions store recent request outcomes to deduplicate retries.
 
-    The table of `fullest_partition` uses `fullest_ratio` of its limits; from 0.5 on, requests may fail with
-    DEDUPE_FULL. `largest_user` holds most of it. The name is empty if less than a quarter is used.
+    The table of `fullest_partition` is at `fullest_ratio` of its limits. At 0.5 or above, requests may fail with
+    DEDUPE_FULL. `largest_user` is the user with the largest share of that table, or empty if it is less than a quarter
+    full. `bytes` needs feature level 2.
     """
 
     count: int = 0
@@ -305,11 +312,13 @@ class OutcomeTables:
 
 @dataclass(frozen=True, slots=True)
 class WaitingTransactions:
-    """What transactions hold in the partitions that a node leads, and what waits for their locks.
+    """Transaction locks and waiting requests in the partitions that a node leads.
 
-    `overdue_parts` are those of the `prepared_parts` that have locked their keys for five seconds. If there is a part,
-    the oldest is in `oldest_partition`, and the partition `oldest_home` decides it. `decisions` are those whose parts
-    are not known to be finished. `claims` counts the values of unique indexes.
+    * `prepared_parts`: the transaction parts that hold locks. `overdue_parts` have held them for five seconds or more.
+    * `oldest_partition`, `oldest_home`: the partition with the oldest part, if any, and the partition that decides it.
+    * `waiting_commands`, `waiting_reads`: the requests that are waiting for locks.
+    * `decisions`: the decided transactions whose parts are not yet known to have finished.
+    * `claims`: the number of values claimed in unique indexes.
     """
 
     prepared_parts: int = 0
@@ -325,15 +334,18 @@ class WaitingTransactions:
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """The health and the load of a node. If it is not `reachable`, the other fields have no meaning.
+    """The health and load of a node. If `reachable` is false, the other fields are meaningless.
 
-    `keys` and `bytes` count the records of the partitions that the node leads. `leadership_blockers` has the reasons
-    why the node does not accept leaderships, such as "disk full". `scrub_age_s` is the time since the last complete
-    scrub, None if there was none; `damage_found` counts the damaged records since the process started.
-    `unreachable` has the nodes that this node is not connected to. `certificate_expires_in_s` is None without TLS;
-    `insecure` is true if other machines can connect without TLS. `feature_level_max` is the highest feature level that
-    its release supports, 0 if the node that was asked does not report levels. `outcomes` and `transactions` are
-    None if either node has a release that does not report them.
+    * `keys`, `bytes`: the records in the partitions that the node leads.
+    * `leadership_blockers`: the reasons why the node declines leadership, such as "disk full".
+    * `scrub_age_s`: the time since the last complete scrub, or None if there has been none.
+    * `damage_found`: the number of damaged records found since the process started.
+    * `unreachable`: the nodes to which this node has no connection.
+    * `certificate_expires_in_s`: the time until the certificate expires, or None without TLS.
+    * `insecure`: whether other machines can connect without TLS.
+    * `feature_level_max`: the highest feature level that the node supports, or 0 if the responding node does not report
+      levels.
+    * `outcomes`, `transactions`: None if this node or the responding node is too old to report them.
     """
 
     node: Node
@@ -376,11 +388,11 @@ class Move:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaCopy:
-    """A snapshot that the node `target` receives from `source`, or waits for. `partition` is None for the system group.
+    """A running or queued snapshot transfer from `source` to `target`. `partition` is None for the system group.
 
-    `bytes_total` and `remaining_s` are estimates; the time is None unless the copy is moving. It `is_stalled` after a
-    minute without progress, and from the third of its `attempts` on. `reason` says for programs what holds it up, such
-    as "NO_ROOM", and `message` for people. Both are empty if nothing does.
+    `bytes_total` and `remaining_s` are estimates, and `remaining_s` is None unless the transfer is making progress.
+    `is_stalled` is true after a minute without progress, or once `attempts` reaches three. If something is blocking the
+    transfer, `reason` is a code such as "NO_ROOM" and `message` explains it. Otherwise both are empty.
     """
 
     partition: int | None
@@ -399,7 +411,7 @@ class ReplicaCopy:
 
 @dataclass(frozen=True, slots=True)
 class HealthProblem:
-    """A reason why the cluster is not healthy. `reason` is for programs, such as "NODE_DOWN", `message` for people."""
+    """A reason why the cluster is not healthy. `reason` is a code such as "NODE_DOWN", and `message` explains it."""
 
     reason: str
     message: str
@@ -407,10 +419,11 @@ class HealthProblem:
 
 @dataclass(frozen=True, slots=True)
 class HealingWait:
-    """Why `nodes` keep their replicas although they are dead, or have none although they are back.
+    """Why healing has not yet moved replicas off dead `nodes`, or back onto nodes that have returned.
 
-    `reason` is for programs, such as "NOT_DUE" or "NO_ROOM"; docs/operate/healing.md lists them. `remaining_s` is None
-    if no time is running. If `is_blocked`, the time is over, and the cluster can't act until the reason is gone.
+    `reason` is a code such as "NOT_DUE" or "NO_ROOM"; docs/operate/scale.md lists them. `remaining_s` is None if no
+    timer is running. If `is_blocked` is true, the delay has passed, but the cluster cannot act until the cause is
+    fixed.
     """
 
     nodes: tuple[str, ...]
@@ -422,7 +435,7 @@ class HealingWait:
 
 @dataclass(frozen=True, slots=True)
 class Healing:
-    """The replicas of a node that has been dead for `after_s` are rebuilt on others. 0 means never."""
+    """The state of automatic healing. A dead node's replicas are rebuilt after `after_s`, or never if it is 0."""
 
     after_s: int = 0
     waits: tuple[HealingWait, ...] = ()
@@ -430,7 +443,7 @@ class Healing:
 
 @dataclass(frozen=True, slots=True)
 class CompletedBackup:
-    """A backup as its client has reported it. `completed_at_ms` counts from the Unix epoch, by that client's clock."""
+    """A backup, as reported by the client that made it. `completed_at_ms` is Unix time on that client's clock."""
 
     name: str
     completed_at_ms: int
@@ -440,7 +453,7 @@ class CompletedBackup:
 
 @dataclass(frozen=True, slots=True)
 class BackupSlot:
-    """One destination of a continuous backup. The nodes keep at most `bytes` of changes for it, in each replica."""
+    """One destination of a continuous backup. Each replica retains at most `bytes` of changes for it."""
 
     name: str
     last_point_ms: int
@@ -449,10 +462,10 @@ class BackupSlot:
 
 @dataclass(frozen=True, slots=True)
 class ContinuousBackup:
-    """The times of points since the Unix epoch, by the clock of `ringhold backup follow`.
+    """The latest restore points, as Unix time on the clock of `ringhold backup follow`.
 
-    `last_point_ms` is the last point of this cluster that was stored, or 0 if it is not followed. `standby_point_ms` is
-    the last one that a standby has received whole, or 0 while it is being filled.
+    `last_point_ms` is this cluster's latest stored restore point, or 0 if it has no continuous backup.
+    `standby_point_ms` is the latest restore point that a standby has fully received, or 0 during its initial copy.
     """
 
     last_point_ms: int = 0
@@ -463,19 +476,20 @@ class ContinuousBackup:
 
 @dataclass(frozen=True, slots=True)
 class ClusterStatus:
-    """The health and the load of the cluster and its nodes.
+    """The health and load of the cluster and its nodes.
 
-    `unavailable_partitions` have no reachable leader. `lost_partitions` are those of them that have no healthy replica
-    on any node. `is_settled` is true if all replicas are on their target nodes and no node is JOINING or LEAVING;
-    otherwise `moves` has the groups that are still moving. `copies` has the snapshots of moves, repairs and returning
-    nodes: the stalled ones first, then the running ones.
-
-    `health` is HEALTHY, DEGRADED (all keys can be read and written, but the cluster tolerates fewer failures than
-    configured), NOT_SERVING (some keys can't be read or written) or UNSPECIFIED. `problems` has the reasons, the most
-    severe first. `effective_replication_factor` is the number of working replicas of the partition that has the fewest.
-    `feature_level` determines which features the cluster uses; 0 if the node that was asked does not report it.
-    `last_backup` is None if none is known, and `healing` if the node that was asked has a release without it.
-    `continuous_backup` is None if the cluster is neither followed nor a standby.
+    * `health`: HEALTHY, DEGRADED (all keys are available, but the cluster tolerates fewer failures than configured),
+      NOT_SERVING (some keys cannot be read or written) or UNSPECIFIED. `problems` lists the reasons, most severe first.
+    * `unavailable_partitions`: the partitions without a reachable leader.
+    * `lost_partitions`: the unavailable partitions that have no healthy replica on any node.
+    * `is_settled`: whether all replicas are on their target nodes and no node is JOINING or LEAVING. If not, `moves`
+      lists the groups that are still moving.
+    * `copies`: the snapshot transfers for moves, repairs and returning nodes, stalled ones first and then running ones.
+    * `effective_replication_factor`: the lowest number of working replicas of any partition.
+    * `feature_level`: determines which features the cluster uses. It is 0 if the responding node does not report it.
+    * `last_backup`: the latest known backup, or None.
+    * `healing`: what automatic healing is waiting for, or None if the responding node is too old to report it.
+    * `continuous_backup`: None unless the cluster has a continuous backup or is a standby.
     """
 
     cluster_name: str
@@ -529,10 +543,12 @@ class NodeLoad:
 class ClusterChange:
     """The effect of a cluster change.
 
-    `epoch` is that of the changed topology; in a dry run, the current one. `bytes` are copied in total, which takes at
-    least `seconds` at the configured snapshot rate (0 if it is unlimited). `warnings` are for people: goals that the
-    new topology does not reach. `effective_replication_factor` is the number of replicas of the partition that has the
-    fewest after the change, and `feature_level` the level after it.
+    * `epoch`: the epoch of the new topology, or the current epoch in a dry run.
+    * `bytes`: the total amount of data to copy.
+    * `seconds`: the minimum time for copying it at the configured snapshot rate, or 0 if the rate is unlimited.
+    * `warnings`: messages about goals that the new topology does not meet.
+    * `effective_replication_factor`: the lowest number of replicas of any partition after the change.
+    * `feature_level`: the feature level after the change.
     """
 
     epoch: int
@@ -548,10 +564,11 @@ class ClusterChange:
 
 @dataclass(frozen=True, slots=True)
 class NodeActivity:
-    """What a node has served since its process started. A batch counts once for each of its `operations`.
+    """A node's counters since its process started. `operations` counts each operation in a batch separately.
 
-    `latency_counts` has the requests up to each of `latency_bounds_s` and above the one before, then the longer ones.
-    `keys` and `stored_bytes` count the partitions that it leads. `sync_s` is the median of its latest syncs.
+    `latency_counts` is a non-cumulative histogram with the upper bounds `latency_bounds_s` and a final bucket for
+    slower requests. `keys` and `stored_bytes` cover the partitions that the node leads. `sync_s` is the median duration
+    of its recent disk syncs.
     """
 
     name: str
@@ -572,7 +589,7 @@ class NodeActivity:
 
 @dataclass(frozen=True, slots=True)
 class SilentNode:
-    """A node that has not reported its activity. If it `is_outdated`, its release can't."""
+    """A node that did not report its activity. `is_outdated` means that its release is too old to do so."""
 
     name: str
     is_outdated: bool
@@ -592,7 +609,10 @@ class RequestStages:
 
 @dataclass(frozen=True, slots=True)
 class SlowRequest:
-    """A request that ended `age_s` ago at the gateway `node`. `key` is empty if it has none, or `is_key_hidden`."""
+    """A slow request that finished `age_s` seconds ago at the gateway `node`.
+
+    `key` is empty if the request has no key or `is_key_hidden` is true.
+    """
 
     node: str
     age_s: float
@@ -608,7 +628,7 @@ class SlowRequest:
 
 @dataclass(frozen=True, slots=True)
 class HotKey:
-    """The first 256 bytes of a key with many operations."""
+    """A frequently accessed key, truncated to 256 bytes, with its read and write rates."""
 
     key: bytes
     reads_per_s: float
@@ -617,7 +637,7 @@ class HotKey:
 
 @dataclass(frozen=True, slots=True)
 class HeavyCaller:
-    """A user with many operations, or a host if there are no users."""
+    """A user with a high request rate, or a host if the cluster has no users."""
 
     caller: str
     operations_per_s: float
@@ -625,7 +645,7 @@ class HeavyCaller:
 
 @dataclass(frozen=True, slots=True)
 class ClusterActivity:
-    """What the nodes are busy with. The newest or the busiest come first. All lists lack the `silent_nodes`."""
+    """The cluster's current activity. Lists start with the newest or busiest entry, and omit the `silent_nodes`."""
 
     nodes: tuple[NodeActivity, ...]
     silent_nodes: tuple[SilentNode, ...]

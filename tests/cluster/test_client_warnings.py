@@ -72,7 +72,7 @@ def test_a_condition_on_a_name_that_is_no_index(client, method):
         result = getattr(client, method)("warned", where=where, **{"whole_index": True} if "delete" in method else {})
         return list(result) if method == "find" else result
 
-    with pytest.warns(UserWarning, match="'email' in its conditions is no declared index"):
+    with pytest.warns(UserWarning, match="'email' in its conditions is not a declared index"):
         assert not ask(email="a")
     client.create_index("warned.age", prefix=PREFIX, fields=["missing"])
     assert not any([ask(email="a"), ask(warned=2), ask(**{"warned.age": 1})])
@@ -96,7 +96,7 @@ def test_the_command_line_prints_a_note(shared_one):
 def test_a_dotted_name_that_hides_a_nested_field(client):
     """Other names with dots are ordinary ones."""
     for merge, name in (({"home.city": 1}, "home.city"), ({"home": {"place.x": 1}}, "place.x")):
-        with pytest.warns(UserWarning, match=f"takes '{name}' for one name"):
+        with pytest.warns(UserWarning, match=f"treats '{name}' as a literal name"):
             client.patch(PREFIX + "1", merge)
     client.patch(PREFIX + "1", {"example.com": 1, "email.old": 1, "home": {"a.b": 2}})
     client.patch(PREFIX + "2", {"other.name": 1}, upsert=True)
@@ -160,7 +160,7 @@ def test_a_value_of_the_wrong_type_and_a_mistyped_name(client, method):
     client.set(PREFIX + "2", "{}", {"warned_year": "1927"})
     client.create_index("warned.age", prefix=PREFIX, fields=["age:number"])
     assert not any([ask("warned", 2), ask("warned_year", "1928"), ask("warned.age", "5"), ask("unused so far", 1)])
-    mistakes = [("warned", "1", "by a text"), ("warned_year", 1927, "by a number"), ("warned.aeg", 0, "'warned.age'")]
+    mistakes = [("warned", "1", "by a string"), ("warned_year", 1927, "by a number"), ("warned.aeg", 0, "'warned.age'")]
     for name, value, said in mistakes:
         with pytest.warns(UserWarning, match=said):
             assert not ask(name, value)
@@ -169,7 +169,7 @@ def test_a_value_of_the_wrong_type_and_a_mistyped_name(client, method):
 
 @pytest.mark.parametrize("selection", [{"start": "1"}, {"value": Between("1", "5")}, {"value": AnyOf("1", "2")}])
 def test_a_range_or_several_values_of_the_wrong_type(client, selection):
-    with pytest.warns(UserWarning, match="by a text"):
+    with pytest.warns(UserWarning, match="by a string"):
         assert not client.find("warned", **selection)
 
 
@@ -177,6 +177,6 @@ def test_the_wrong_type_in_a_compound_index(client):
     client.set(PREFIX + "2", '{"zip": "89073", "size": 3, "year": "1927", "price": "1.50"}')
     client.create_index("warned.age", prefix=PREFIX, fields=["zip", "size", "year", "price:number"])
     assert not client.find("warned.age", ("10115", 4, "1928", "2.50"))
-    for value, start, said in [(89073, None, "number"), (("1", "3"), None, "text"), (("89073", 3), 1900, "number")]:
+    for value, start, said in [(89073, None, "number"), (("1", "3"), None, "string"), (("89073", 3), 1900, "number")]:
         with pytest.warns(UserWarning, match=f"by a {said}"):
             assert not client.find("warned.age", value, start=start)

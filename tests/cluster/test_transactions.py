@@ -113,9 +113,9 @@ def test_a_consistent_read_has_a_result_for_each_key(client: Client) -> None:
     assert values(client, "b", "missing", *["a"] * 100) == [b"10", None, *[b"10"] * 100]
     assert values(client) == []
     assert values(client, *map(str, range(96))) == [None] * 96
-    with pytest.raises(InvalidRequest, match="at most 96 keys can be read at one instant, these are 97"):
+    with pytest.raises(InvalidRequest, match="at most 96 keys can be read atomically, not 97"):
         values(client, *map(str, range(97)))
-    with pytest.raises(InvalidRequest, match="stale reads are not of one instant"):
+    with pytest.raises(InvalidRequest, match="stale reads are not a consistent snapshot"):
         client.get_many(["a"], atomic=True, consistency="stale")
 
 

@@ -35,7 +35,7 @@ class AsyncResults(AsyncIterator[Item]):
         raise TypeError("the results are not fetched yet: write `if await results.exists()`, or `is not None`")
 
     async def exists(self) -> bool:
-        """Whether there is any result, including those already returned. It fetches up to the first, and keeps that."""
+        """Returns whether there are any results, including ones already returned. It does not consume a result."""
         return await self._read_ahead()
 
     async def _read_ahead(self) -> bool:
@@ -58,19 +58,19 @@ class AsyncResults(AsyncIterator[Item]):
 
     @property
     def behind_ms(self) -> int | None:
-        """The maximum of `Record.behind_ms` over the pages so far. None if it is unknown for one of them."""
+        """The highest `Record.behind_ms` among the pages fetched so far, or None if it is unknown for any page."""
         return self._pages.behind_ms
 
     @property
     def examined(self) -> int:
-        """The number of index entries that the nodes have read so far, or of the records that a filter has tested."""
+        """The number of index entries that the nodes have read so far, or the number of records tested by a filter."""
         return self._pages.examined
 
     @property
     def next_page_token(self) -> str | None:
-        """The `page_token` that continues after the last result that was returned. None if no result can follow.
+        """The `page_token` that continues after the last result returned, or None if no more results can follow.
 
-        It is text that needs no escapes in a URL. It is not secret: it may reveal the key of a neighbouring record.
+        The token is a URL-safe string. It is not encrypted, and may reveal the key of a neighbouring record.
         """
         if self._ahead:
             return self._token_of_ahead
@@ -78,9 +78,9 @@ class AsyncResults(AsyncIterator[Item]):
 
     @property
     def previous_page_token(self) -> str | None:
-        """The `page_token` for the `limit` results that precede the first of this iterator. None if there can be none.
+        """The `page_token` for the `limit` results before this iterator's first, or None if there cannot be any.
 
-        It is known once the iterator has been read.
+        It is available once you have read from the iterator.
         """
         return self._pages.token_of_previous()
 

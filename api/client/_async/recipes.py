@@ -43,15 +43,18 @@ PATIENCE_S = 5.0
 
 
 class AsyncLock:
-    """A lease with a fencing token (Kleppmann, "How to do distributed locking"). It is not reentrant.
+    """A distributed lock: a lease with a fencing token (Kleppmann, "How to do distributed locking").
 
-    Those who wait get it in the order in which they have come. It is renewed as long as the program refers to it.
+    Waiters acquire the lock in arrival order. It is renewed as long as the application keeps a reference to it, and it
+    is not reentrant.
 
-    Safety: the record is created only if there is none, so there is at most one. Its version is the token, and the
-    versions of a partition only grow. It is renewed only with this version, and deleted only with its random id.
+    The lock is safe because its record is created only if none exists. The record's version is the fencing `token`, and
+    versions within a partition only increase. Renewing the record requires this version, and deleting it requires its
+    random ID.
 
-    A holder that pauses for longer than the TTL loses the lock, and may still act before it notices. So the protected
-    resource must refuse a token that is lower than one that it has seen, or be changed in a transaction with `guard`.
+    A holder that pauses for longer than the TTL loses the lock, and may keep working before it notices. The protected
+    resource must therefore reject tokens lower than the highest it has seen, or be changed only in transactions that
+    check `guard`.
     """
 
     def __init__(self, *, client: "AsyncClient", name: Text, ttl: Duration) -> None:
@@ -70,27 +73,27 @@ class AsyncLock:
 
     @property
     def is_held(self) -> bool:
-        """Whether the record can't have expired yet. It is counted from the sending of the last successful renewal."""
+        """Whether the lease is certainly still valid, timed from when the last successful renewal was sent."""
         return now_s() < self._held_until
 
     @property
     def guard(self) -> Compare:
-        """Holds in a transaction exactly as long as this acquisition has the lock."""
+        """A comparison for `transact().when(…)` that holds exactly as long as this acquisition owns the lock."""
         return Compare(self.key, value=self._value)
 
     async def holder(self) -> Holder | None:
-        """Returns the present holder, None if there is none."""
+        """Returns the current holder, or None if the lock is free."""
         record = await self._client.get(self.key, default=None)
         return None if record is None else Holder(record.value.partition(b" ")[2], record.version)
 
     async def acquire(self, wait: Duration | None = None, *, name: Text = b"") -> bool:
-        """Takes the lock, and renews it until `release`. Returns False if it is not free within `wait`.
+        """Acquires the lock and keeps renewing it until `release`. Returns False if `wait` elapses first.
 
-        Without `wait` there is no limit. `holder` reports the `name`. Raises an error if the cluster does not answer
-        within the timeout of the client.
+        By default, it waits indefinitely. `name` is the name that `holder` reports. Raises an error if the cluster does
+        not respond within the client's timeout.
         """
         if self._renewals is not None:
-            raise RuntimeError("this lock is acquired already: release it first, or create one for each holder")
+            raise RuntimeError("this lock is already acquired: release it first, or create one for each holder")
         deadline = inf if wait is None else now_s() + check_seconds("wait", wait)
         value = os.urandom(16).hex().encode() + b" " + to_bytes("name", name)
         waiter, is_settled = AsyncWaiter(self._client, self.key), False
@@ -109,9 +112,9 @@ class AsyncLock:
         return is_taken
 
     async def release(self) -> bool:
-        """Frees the lock, even if the caller is cancelled. Returns False if it was lost before.
+        """Releases the lock, even if the caller is cancelled. Returns False if the lock had already been lost.
 
-        If this raises an error, the lock expires.
+        If this call fails, the lock expires after its TTL.
         """
         renewals, self._renewals, value = self._renewals, None, self._value
         if renewals is None:
@@ -193,34 +196,37 @@ async def renew_unless_dropped(method: "WeakMethod[Callable[[], Awaitable[float 
 
 
 class AsyncElection:
-    """The leader is the holder of a lock, and its term is the fencing token. See `AsyncLock` for pauses."""
+    """A leader election. The leader holds `lock`, whose fencing token serves as the leader's term.
+
+    See `AsyncLock` for what happens when a leader pauses.
+    """
 
     def __init__(self, lock: AsyncLock) -> None:
         self.lock = lock
 
     @property
     def is_leader(self) -> bool:
-        """Whether this candidate leads. One that has lost its leadership resigns before it campaigns again."""
+        """Whether this candidate is the leader. After losing leadership, call `resign` before campaigning again."""
         return self.lock.is_held
 
     async def campaign(self, name: Text, wait: Duration | None = None) -> Holder | None:
-        """Returns this candidate when it is the leader, None if it is not within `wait`."""
+        """Waits to become the leader under `name`. Returns the new `Holder`, or None if `wait` elapses first."""
         is_elected = await self.lock.acquire(wait, name=name)
         return Holder(to_bytes("name", name), self.lock.token) if is_elected else None
 
     async def resign(self) -> bool:
-        """Lets another candidate lead. Returns False if the leadership was lost before."""
+        """Gives up leadership. Returns False if it had already been lost."""
         return await self.lock.release()
 
     async def leader(self) -> Holder | None:
-        """Returns the present leader, None if there is none."""
+        """Returns the current leader, or None if there is none."""
         return await self.lock.holder()
 
 
 class AsyncCounter:
-    """A number of 64 bits. Each addition is one command, which counts once even if it is retried.
+    """An atomic 64-bit counter. Each addition is a single write that counts once, even if it is retried.
 
-    It has no holder, so a client that pauses affects no other.
+    It takes no lock, so a paused client does not affect other clients.
     """
 
     def __init__(self, client: "AsyncClient", name: Text) -> None:
@@ -228,21 +234,21 @@ class AsyncCounter:
         self._client = client
 
     async def add(self, by: int = 1) -> int:
-        """Returns the new number. Raises the errors of `AsyncClient.increment`."""
+        """Adds `by` and returns the new value. Raises the same errors as `AsyncClient.increment`."""
         return await self._client.increment(self.key, by)
 
     async def value(self) -> int:
-        """Returns the number, 0 if nothing was added."""
+        """Returns the current value, which starts at 0."""
         record = await self._client.get(self.key, default=None)
         return 0 if record is None else int(record.value)
 
 
 class AsyncRateLimiter:
-    """Grants `limit` permits in each window of `per`. A window begins with its first request.
+    """A fixed-window rate limiter that grants `limit` permits every `per`. A window starts with its first request.
 
-    Safety: one transaction either creates the record of a window or increments it, so each request gets its own number.
-    A TTL never ends early, so a failure can only lengthen a window. Around the end of a window there can be twice as
-    many permits. A client that pauses may use its permit in a later window.
+    A single transaction either creates or increments the window's record, so each request gets a distinct number. TTLs
+    never expire early, so a failure can only lengthen a window. Up to twice the limit can pass around a window
+    boundary, and a paused client may use its permit in a later window.
     """
 
     def __init__(self, *, client: "AsyncClient", name: Text, limit: int, per: Duration) -> None:
@@ -254,7 +260,7 @@ class AsyncRateLimiter:
         self._window_s = to_ttl_ms(check_seconds("per", per)) / 1000
 
     async def acquire(self, wait: Duration | None = None) -> bool:
-        """Takes a permit. Returns False if there is none within `wait`. Without `wait` there is no limit."""
+        """Takes a permit. Returns False if none is available within `wait`. By default, it waits indefinitely."""
         deadline = inf if wait is None else now_s() + check_seconds("wait", wait)
         request = self._client.transact().when(Compare(self.key, exists=False))
         request.then(Set(self.key, b"1", ttl=self._window_s), Get(self.key)).otherwise(
@@ -267,7 +273,7 @@ class AsyncRateLimiter:
                 return True
             if window.ttl_s is None:
                 raise InvalidRequest(
-                    Reason.ARGUMENT_INVALID, f"{format_key(self.key)} has no TTL, so it is no rate limiter"
+                    Reason.ARGUMENT_INVALID, f"{format_key(self.key)} has no TTL, so it is not a rate limiter"
                 )
             if now_s() + window.ttl_s > deadline:
                 return False

@@ -22,7 +22,7 @@ from .run import AsyncRun
 
 
 class AsyncTransaction:
-    """Comparisons, and the operations to execute if all of them hold and if not, in one atomic step."""
+    """A conditional transaction, which atomically checks comparisons and executes one of two lists of operations."""
 
     def __init__(self, core: ClientCore, run: AsyncRun) -> None:
         self._core = core
@@ -30,25 +30,25 @@ class AsyncTransaction:
         self._parts = TransactRequest()
 
     def when(self, *comparisons: Comparison) -> Self:
-        """Adds comparisons, all of which must hold for the operations of `then`."""
+        """Adds comparisons, all of which must hold for the `then` operations to run."""
         self._parts.when.extend([comparison_of(each) for each in comparisons])
         return self
 
     def then(self, *operations: Operation) -> Self:
-        """Adds operations for the case that all comparisons hold. Each observes those before it."""
+        """Adds operations to execute if all comparisons hold. Each one sees the effects of earlier ones."""
         self._parts.then.extend(branch_of(operations))
         return self
 
     def otherwise(self, *operations: Operation) -> Self:
-        """Adds operations for the case that a comparison does not hold."""
+        """Adds operations to execute if any comparison fails."""
         self._parts.otherwise.extend(branch_of(operations))
         return self
 
     async def commit(
         self, *, request_id: bytes | None = None, anchor: int | None = None, timeout: Duration | None = None
     ) -> TransactionResult:
-        """Executes the transaction. If an operation is refused, raises its error, and nothing changes.
+        """Executes the transaction. If an operation fails, its error is raised and nothing changes.
 
-        Keys of several partitions need feature level 2. See `AsyncClient.set` for InDoubt.
+        Transactions across partitions need feature level 2. See `AsyncClient.set` for InDoubt.
         """
         return await self._run(self._core.transact(self._parts, request_id, anchor, timeout))

@@ -79,10 +79,11 @@ class AsyncKeySpace(Protocol[Decoded, Key]):
 
 
 class AsyncTransactionScope(Generic[Decoded, Key]):
-    """The records as the function of `AsyncClient.transaction` sees them, with the keys and values of its caller.
+    """The `txn` argument through which a transaction function reads and writes. See `AsyncClient.transaction`.
 
-    A key is read once in a run, and later reads return the same record, or what the run has written. Writes send
-    nothing: they take effect together after the function has returned. Any later use raises ValueError.
+    It converts keys and values like the client, view or collection that started the transaction. Each key is fetched
+    once per run, and later reads return the same record or the function's own write. Writes are buffered and committed
+    together when the function returns. Using the scope after that raises ValueError.
     """
 
     def __init__(self, *, space: AsyncKeySpace[Decoded, Key], reads: ReadSet, timeout: Duration | None) -> None:
@@ -92,12 +93,12 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         note_awaited_writes(self, reads)
 
     def of(self, records: AsyncKeySpace[Other, OtherKey]) -> "AsyncTransactionScope[Other, OtherKey]":
-        """Returns the same transaction with the keys and values of a view or a collection of the same client."""
+        """Returns a scope for another view or collection of the same client, within the same transaction."""
         self._reads.check_open()
         if not hasattr(records, "codec"):
             raise wrong_type("records", "a view or a collection", records)
         if records.client is not self._space.client:
-            raise ValueError("the view or the collection belongs to another client than the transaction")
+            raise ValueError("the view or collection belongs to another client, not to the transaction's")
         return AsyncTransactionScope(space=records, reads=self._reads, timeout=self._timeout)
 
     @overload
@@ -107,9 +108,9 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
     async def get(self, key: AnyKey, *, default: Other) -> Record[Decoded, Key] | Other: ...
 
     async def get(self, key: AnyKey, *, default: Any = NoDefault.NO_DEFAULT) -> Any:
-        """Returns the record of `key`. Without one, returns `default` or raises KeyNotFound.
+        """Returns the record under `key`. If it is missing, returns `default` or raises KeyNotFound.
 
-        The versions of a record that the transaction has written are 0.
+        A record that this transaction has written has a `version` and `create_version` of 0.
         """
         if default is NoDefault.NO_DEFAULT:
             (whole_key,) = await self._fetch([key])
@@ -118,11 +119,11 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         return record or default
 
     async def exists(self, key: AnyKey) -> bool:
-        """Returns whether `key` has a record."""
+        """Returns whether `key` exists."""
         return await self._whole_records([key]) != [None]
 
     async def get_many(self, keys: Iterable[AnyKey]) -> list[Record[Decoded, Key] | None]:
-        """Returns the record of each key, or None, in the order of the keys. They are fetched side by side."""
+        """Fetches `keys` concurrently, and returns their records in the same order, with None for missing keys."""
         return [self._space.decoded(each) if each else None for each in await self._whole_records(check_keys(keys))]
 
     def query(
@@ -134,13 +135,16 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         prefix: Text = b"",
         hash_tag: Text | None = None,
     ) -> AsyncTransactionQuery[Record[Decoded, Key]]:
-        """Returns the records of one shard that match `filter`, with what the run has written. See `AsyncClient.query`.
+        """Returns the records in one shard that match `filter`, including this transaction's own writes.
 
-        The function runs again if the result has changed by the commit, also by a record that has begun to match.
+        The function runs again if the result changes before the commit, including when a new record starts to match.
+        See `AsyncClient.query` for `order_by` and `limit`.
 
-        A collection has its shard from `shard`, or from one value for the shard key in the filter. Otherwise give a
-        `prefix` with a whole hash tag, or a `hash_tag`. All queries of a run are of one shard, and examine at most
-        5,000 records together. Beyond either they raise InvalidRequest.
+        In a collection, select the shard with `shard` or with an equality filter on the shard key. Elsewhere, pass
+        `hash_tag`, or a `prefix` that contains a complete hash tag.
+
+        All queries in a run must use the same shard and examine at most 5,000 records in total, or they raise
+        InvalidRequest. They are also limited to examining 8 MiB in total, and to returning 3 MiB each.
         """
         selection = self._space._in_shard(filter, order_by, prefix, hash_tag, self._timeout)
         return AsyncTransactionQuery(
@@ -178,9 +182,10 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         ttl: Duration | None = None,
         keep_ttl: bool = False,
     ) -> None:
-        """Stores `value` at the commit. Like `AsyncClient.set`, it replaces the explicit index entries and the TTL.
+        """Stores `value` on commit. Like `AsyncClient.set`, it replaces the explicit index entries and the TTL.
 
-        In a collection, a record that the run has read keeps the fields that the model does not know.
+        In a collection, a record that the function has read keeps any stored fields that the model does not define. To
+        drop them, `delete` the key first.
         """
         whole_key = self._space.key(key)
         with self._reads.lock_of(whole_key):
@@ -190,7 +195,7 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
             self._reads.write(whole_key, write, self._space._before_write)
 
     def delete(self, key: AnyKey) -> None:
-        """Removes `key` at the commit, if it has a record."""
+        """Deletes `key` on commit, if it exists."""
         whole_key = self._space.key(key)
         with self._reads.lock_of(whole_key):
             self._reads.write(whole_key, Delete(whole_key))
@@ -204,10 +209,10 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
         keep_ttl: bool = True,
         **edits: Unpack[EditOptions],
     ) -> None:
-        """Reads the record, and changes it at the commit as the `patch` of the client, view or collection would.
+        """Reads the record and updates it on commit, following the `patch` rules of the client, view or collection.
 
-        Raises KeyNotFound without a record. The record keeps its explicit index entries, and its TTL unless `keep_ttl`
-        is false.
+        Raises KeyNotFound if the record is missing. The record keeps its explicit index entries, and its TTL unless
+        `keep_ttl` is false.
         """
         check_edit_names(edits)
         check_patch_ttl(ttl, keep_ttl)
@@ -220,7 +225,7 @@ class AsyncTransactionScope(Generic[Decoded, Key]):
             self._reads.write(whole_key, write, self._space._before_write)
 
     async def increment(self, key: AnyKey, by: int = 1, *, ttl: Duration | None = None) -> int:
-        """Reads the number under `key`, and adds `by` at the commit like `AsyncClient.increment`. Returns the sum."""
+        """Reads the number under `key`, adds `by` on commit like `AsyncClient.increment`, and returns the sum."""
         whole_key = self._space.key(key)
         Increment(whole_key, by, ttl=ttl)._fill(IncrementRequest())  # checks the arguments
         await self._fetch([key])
@@ -297,7 +302,7 @@ async def run_transaction(
     raise TransactionConflict(
         Reason.TRANSACTION_CONFLICT,
         f"the transaction has changed nothing: in each of its {runs} runs within {timeout_s:g} s, "
-        f"somebody else was changing a record that it had read or queried ({keys})",
+        f"another writer was changing a record that it had read or queried ({keys})",
         {"runs": str(runs)},
     )
 
@@ -305,7 +310,7 @@ async def run_transaction(
 def check_has_run(result: object) -> None:
     if isinstance(result, Coroutine | Generator):
         result.close()
-        raise TypeError(f"the function of the transaction has returned a {type(result).__name__} instead of running")
+        raise TypeError(f"the transaction function returned a {type(result).__name__} instead of running")
 
 
 async def commit(client: "AsyncClient", reads: ReadSet, timeout: Duration | None) -> Records | None:

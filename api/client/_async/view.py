@@ -70,9 +70,12 @@ Other = TypeVar("Other")
 
 
 class AsyncView(Generic[Decoded]):
-    """The records under a `prefix`, with values that a `codec` converts. The methods are those of `AsyncClient`.
+    """The records under a key `prefix`, with values serialized by a `codec`. Its methods mirror `AsyncClient`.
 
-    Keys in arguments and results are without the prefix. Errors have the whole key, which `resolve` needs.
+    Keys in arguments and results omit the prefix. Errors contain the full key, because `resolve` needs it.
+
+    Views do not support `return_previous`. To use it, call the client with `view.key(key)` and
+    `view.codec.encode(value)`.
     """
 
     def __init__(self, *, client: "AsyncClient", prefix: bytes, codec: Codec[Decoded]) -> None:
@@ -84,7 +87,7 @@ class AsyncView(Generic[Decoded]):
         return f"<AsyncView of {format_key(self.prefix)} in {self.client!r}>"
 
     def namespace(self, prefix: Text) -> "AsyncView[Decoded]":
-        """Returns the view of the keys in this one that begin with `prefix`, with the same codec."""
+        """Returns a nested view that appends `prefix` to this view's prefix and uses the same codec."""
         return AsyncView(client=self.client, prefix=self.prefix + to_bytes("prefix", prefix), codec=self.codec)
 
     @overload
@@ -156,11 +159,11 @@ class AsyncView(Generic[Decoded]):
         )
 
     def key(self, key: Text) -> bytes:
-        """Returns `key` with the prefix of the view, for methods that only the client has."""
+        """Returns the full key, including the view's prefix, for use with the client's own methods."""
         return self.prefix + to_bytes("key", key)
 
     def decoded(self, record: Record[Any]) -> Record[Decoded]:
-        """Returns a record that the client has read under `key(…)` as the view would."""
+        """Converts a record read through the client by removing the view's prefix and decoding the value."""
         return replace(record, key=record.key.removeprefix(self.prefix), value=self._decode(record.key, record.value))
 
     def _encoded(self, whole_key: bytes, value: Decoded, stored: bytes | None) -> bytes:
@@ -194,7 +197,7 @@ class AsyncView(Generic[Decoded]):
     async def get(self, key: Text, *, default: Other, **options: Unpack[ReadOptions]) -> Record[Decoded] | Other: ...
 
     async def get(self, key: Text, *, default: Any = NoDefault.NO_DEFAULT, **options: Unpack[ReadOptions]) -> Any:
-        """Returns the record of `key` with its decoded value. Without one, returns `default` or raises KeyNotFound."""
+        """Returns the decoded record under `key`. If it is missing, returns `default` or raises KeyNotFound."""
         found = await self.client.get(self.key(key), default=default, **options)
         return default if found is default else self.decoded(found)
 
@@ -210,7 +213,7 @@ class AsyncView(Generic[Decoded]):
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
-        """Declares an index on the records of the view under `prefix`. Its name is that of the whole cluster."""
+        """Declares an index on the view's records under `prefix`. Index names are shared by the whole cluster."""
         whole = self.key(prefix)
         later: dict[str, Any] = {"rules": rules, "filter": filter}  # a subclass written for 0.2.0 lacks them
         optional = {option: value for option, value in later.items() if value is not None}
@@ -242,7 +245,7 @@ class AsyncView(Generic[Decoded]):
         )
 
     async def cancel_rebuild(self, name: str, *, timeout: Duration | None = None) -> bool:
-        """Drops the successor of an index whose prefix is within the view, and returns whether there was one."""
+        """Cancels the rebuild of an index whose prefix is within the view. Returns whether there was a rebuild."""
         return await self._has_index(name, timeout) and await self.client.cancel_rebuild(name, timeout=timeout)
 
     async def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
@@ -270,11 +273,11 @@ class AsyncView(Generic[Decoded]):
         )
 
     async def exists(self, key: Text, **options: Unpack[ReadOptions]) -> bool:
-        """Returns whether `key` has a record in the view."""
+        """Returns whether `key` exists in the view."""
         return await self.client.exists(self.key(key), **options)
 
     async def get_many(self, keys: Iterable[Text], **options: Unpack[GetManyOptions]) -> list[Record[Decoded] | None]:
-        """Returns the record of each key with its decoded value, or None, in the order of the keys."""
+        """Returns the decoded records for `keys` in the same order, with None for each key that does not exist."""
         records = await self.client.get_many(map(self.key, check_keys(keys)), **options)
         return [None if each is None else self.decoded(each) for each in records]
 
@@ -285,7 +288,7 @@ class AsyncView(Generic[Decoded]):
         return await self.client.set(self.key(key), self.codec.encode(value), indexes, **options)
 
     async def delete(self, key: Text, **options: Unpack[DeleteOptions]) -> int:
-        """Removes `key`. Returns the version of the removal, or 0 if the key did not exist."""
+        """Deletes `key`. Returns the version of the deletion, or 0 if the key did not exist."""
         return await self.client.delete(self.key(key), **options)
 
     async def increment(self, key: Text, by: int = 1, **options: Unpack[IncrementOptions]) -> int:
@@ -310,7 +313,7 @@ class AsyncView(Generic[Decoded]):
     async def patch(
         self, key: Text, merge: Fields | None = None, *, return_record: bool = False, **options: Unpack[PatchOptions]
     ) -> int | Record[Decoded]:
-        """Changes some fields of the JSON object under `key`. The codec only decodes the record that is returned."""
+        """Updates JSON fields like `AsyncClient.patch`. The codec is used only to decode a returned record."""
         if not check_bool("return_record", return_record):
             return await self.client.patch(self.key(key), merge, **options)
         record = await self.client.patch(self.key(key), merge, return_record=True, **options)
@@ -321,7 +324,7 @@ class AsyncView(Generic[Decoded]):
             raise
 
     async def touch(self, key: Text, ttl: Duration | None, **options: Unpack[MutationOptions]) -> int:
-        """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its version."""
+        """Makes `key` expire `ttl` from now, or never if `ttl` is None. Returns the record's version."""
         return await self.client.touch(self.key(key), ttl, **options)
 
     @overload
@@ -354,9 +357,9 @@ class AsyncView(Generic[Decoded]):
         indexes: Indexes | Callable[[Decoded], Indexes] | None = None,
         **options: Unpack[UpdateOptions],
     ) -> Decoded:
-        """Replaces the decoded value of `key` by `function(value)` like `AsyncClient.update`, and returns the new one.
+        """Replaces the decoded value with `function(value)` like `AsyncClient.update`, and returns the new value.
 
-        `function` may change its argument, and return it: each call gets an object of its own.
+        Each call of `function` receives a fresh object, which it may modify and return.
         """
         whole_key = self.key(key)
         new: Any = None
@@ -378,15 +381,15 @@ class AsyncView(Generic[Decoded]):
         request_id: bytes | None = None,
         timeout: Duration | None = None,
     ) -> list[Record[Decoded] | int | RingholdError]:
-        """Executes operations with the keys and values of the view, and returns one result for each.
+        """Like `AsyncClient.batch`, using the view's prefix and codec.
 
-        A value that can't be decoded gives InvalidRequest as its result, so that the other results are not lost.
+        A value that cannot be decoded yields an InvalidRequest result, so that the other results are not lost.
         """
         whole = [whole_operation(self, each) for each in operations]
         return decoded_results(await self.client.batch(whole, request_id=request_id, timeout=timeout), self.decoded)
 
     def transact(self) -> "AsyncViewTransaction[Decoded]":
-        """Begins a transaction on keys of the view."""
+        """Like `AsyncClient.transact`, using the view's prefix and codec."""
         return AsyncViewTransaction(self, self.decoded)
 
     async def transaction(
@@ -395,28 +398,28 @@ class AsyncView(Generic[Decoded]):
         *,
         timeout: Duration | None = None,
     ) -> Other:
-        """Runs `function` like `AsyncClient.transaction`, with the keys and values of the view."""
+        """Like `AsyncClient.transaction`, using the view's prefix and codec."""
         from .transactions import run_transaction
 
         return await run_transaction(self, function, timeout)
 
     def scan(self, **options: Unpack[ScanOptions]) -> AsyncResults[Record[Decoded]]:
-        """Returns the records of the view in the order of their keys. See `AsyncClient.scan` for options."""
+        """Returns the view's records, sorted by key. See `AsyncClient.scan` for options."""
         self._select(options)
         return self.client.scan(keys_only=False, **options)._converted(self.decoded)
 
     def keys(self, **options: Unpack[ScanOptions]) -> AsyncResults[bytes]:
-        """Returns the keys of the view in their order. It takes the options of `scan`."""
+        """Returns the view's keys in sorted order. Accepts the same options as `scan`."""
         self._select(options)
         return self.client.scan(keys_only=True, **options)._converted(lambda key: key.removeprefix(self.prefix))
 
     async def count(self, **options: Unpack[RangeOptions]) -> int:
-        """Returns the number of records in the view, or in a `prefix` or a range of it."""
+        """Counts the view's records, optionally restricted to a `prefix` or a key range."""
         self._select(options)
         return await self.client.count(**options)
 
     async def delete_range(self, *, dry_run: bool = False, **options: Unpack[RangeOptions]) -> int:
-        """Removes the records in a `prefix` or a range of the view, and returns their number. prefix="" is all."""
+        """Deletes a `prefix` or key range within the view, and returns the count. `prefix=""` empties the view."""
         start, end = options.get("start"), options.get("end")
         delete_range_request(options.get("prefix"), start, end, dry_run)  # checks it before the namespace fills it in
         self._select(options)
@@ -425,16 +428,17 @@ class AsyncView(Generic[Decoded]):
     def find(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[FindOptions]
     ) -> AsyncMatches[Record[Decoded]]:
-        """Finds the records of the view in index `name`, like `AsyncClient.find`.
+        """Looks up the view's records in the index `name`, like `AsyncClient.find`.
 
-        All namespaces share the indexes. The matches of others are fetched, too, and are left out here.
+        Indexes are shared between namespaces, so the client also fetches matches from other namespaces and discards
+        them.
         """
         self._check_filter(options)
         token = options.pop("page_token", None)
         return self.client.find(name, value, with_records=True, **options)._within(self.prefix, token, self._match)
 
     async def aggregate(self, measures: "Measures", **options: Unpack[AggregateOptions]) -> "Aggregate":
-        """Like `AsyncClient.aggregate`, for the records of the view. The nodes read them as JSON, not by the codec."""
+        """Like `AsyncClient.aggregate`, within the view. The nodes parse values as JSON, regardless of the codec."""
         options["prefix"] = self.prefix + to_bytes("prefix", options.get("prefix", b""))
         return await self.client.aggregate(measures, **options)
 
@@ -450,7 +454,7 @@ class AsyncView(Generic[Decoded]):
     async def count_matches(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
     ) -> int:
-        """Returns the number of matches that `find` has."""
+        """Returns the number of matches that `find` would return."""
         self._check_filter(options)
         if not self.prefix:
             return await self.client.count_matches(name, value, **options)
@@ -541,7 +545,7 @@ class AsyncView(Generic[Decoded]):
         dry_run: bool = False,
         **options: Unpack[MatchOptions],
     ) -> int:
-        """Removes the records of the view that `find` has, and returns their number."""
+        """Deletes the records that the view's `find` would return, and returns the count."""
         self._check_filter(options)
         return await self.client.delete_matches(
             name, value, key_prefix=self.prefix, whole_index=whole_index, dry_run=dry_run, **options
@@ -567,7 +571,7 @@ class AsyncView(Generic[Decoded]):
         prefix: Text | None = None,
         **options: Unpack[WatchOptions],
     ) -> AsyncWatch[Decoded]:
-        """Watches a `key`, a `prefix` or an `index` entry within the view, or all of it. See `AsyncClient.watch`."""
+        """Watches the whole view, or a `key`, `prefix` or `index` value within it. See `AsyncClient.watch`."""
         only = selector("key", key, prefix, options.get("index"))
         if prefix is not None or (only is None and options.get("index") is None):
             prefix = self.key(b"" if prefix is None else prefix)
@@ -610,7 +614,7 @@ class AsyncView(Generic[Decoded]):
 
 
 class AsyncViewTransaction(Generic[Decoded]):
-    """A transaction with the keys and values of a view. The methods are those of `AsyncTransaction`."""
+    """A conditional transaction that uses a view's prefix and codec. Its methods mirror `AsyncTransaction`."""
 
     def __init__(self, view: AsyncView[Decoded], decode: Callable[[Record], Record[Decoded]]) -> None:
         self._view = view
@@ -618,17 +622,17 @@ class AsyncViewTransaction(Generic[Decoded]):
         self._whole = view.client.transact()
 
     def when(self, *comparisons: Comparison[Any]) -> Self:
-        """Adds comparisons. A value is compared as the bytes that the codec makes of it."""
+        """Adds comparisons. Values are encoded with the codec and compared as bytes."""
         self._whole.when(*[whole_operation(self._view, each) for each in comparisons])
         return self
 
     def then(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch | Patch) -> Self:
-        """Adds operations for the case that all comparisons hold."""
+        """Adds operations to execute if all comparisons hold."""
         self._whole.then(*[whole_operation(self._view, each) for each in operations])
         return self
 
     def otherwise(self, *operations: Get | Set[Decoded] | Delete | Increment | Touch | Patch) -> Self:
-        """Adds operations for the case that a comparison does not hold."""
+        """Adds operations to execute if any comparison fails."""
         self._whole.otherwise(*[whole_operation(self._view, each) for each in operations])
         return self
 

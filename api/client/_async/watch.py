@@ -26,10 +26,10 @@ PresentPage: TypeAlias = list[Record] | None
 
 
 class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
-    """The changes of selected records, each once, and those of a key in order. It has one reader at a time.
+    """An iterator that reports each change once, in order for each key. It supports one reader at a time.
 
-    It ends on the node within a second after it is closed or dropped. Reading raises Compacted if it has fallen too far
-    behind.
+    The node ends the watch within a second after it is closed or garbage collected. Reading raises Compacted if the
+    watch has fallen too far behind.
     """
 
     def __init__(
@@ -62,9 +62,9 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
 
     @property
     def token(self) -> bytes:
-        """The position after the last change that was returned. A new watch with it continues exactly there.
+        """The position after the last change returned. Pass it to `watch` to resume exactly there.
 
-        With `with_present` it is empty until the watch has passed the present records. They can only be read again.
+        With `with_present`, the token is empty until the initial load is complete, because that load cannot be resumed.
         """
         token = self._connections.watches.token_of(self._state)
         is_exact = self._present is None or (self._read_present is None and self._present.are_before(token))
@@ -89,7 +89,7 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
         return self
 
     def close(self) -> None:
-        """Ends the iteration, also for a reader that is waiting."""
+        """Ends the iteration, including for a reader that is currently waiting."""
         self._state.is_closed = True
         self._signal.set()
 
@@ -100,9 +100,10 @@ class AsyncWatch(AsyncIterator[Change[Value, Key]], Generic[Value, Key]):
         self.close()
 
     async def poll(self, wait: Duration = 0) -> Change[Value, Key] | None:
-        """Returns the next change, or None if none arrives within `wait`. Never None before a present record.
+        """Returns the next change, or None if none arrives within `wait`.
 
-        Raises Unavailable, Incomplete or Overloaded if the cluster does not answer in time. The watch stays usable.
+        It never returns None during the initial load of `with_present`. Raises Unavailable, Incomplete or Overloaded if
+        the cluster does not respond in time; the watch remains usable.
         """
         return await self._read(now_s() + check_seconds("wait", wait), self._timeout_s)
 

@@ -41,9 +41,9 @@ if TYPE_CHECKING:
 
 
 class Admin:
-    """Shows and changes the nodes of a cluster, and its users, roles and tokens. Programs get it as `client.admin`.
+    """Inspects and manages a cluster's nodes, quotas, users, roles and tokens. Available as `client.admin`.
 
-    It uses the connections, the token and the timeout of its client.
+    It shares the client's connections, token and timeout.
     """
 
     def __init__(self, core: ClientCore, run: Run) -> None:
@@ -52,13 +52,13 @@ class Admin:
 
     @property
     def backups(self) -> "BackupCalls":
-        """The calls on which `ringhold backup` is built. They have the messages of backups.proto."""
+        """The low-level calls behind `ringhold backup`. They use the messages defined in backups.proto."""
         from .backups import BackupCalls
 
         return BackupCalls(self._core, self._run)
 
     def topology(self, *, timeout: Duration | None = None) -> ClusterTopology:
-        """Returns the nodes, and the replicas and the leader of each partition, as one of the nodes knows them."""
+        """Returns the nodes and each partition's replicas and leader, as known to the responding node."""
         return wire.topology_of(self._run(self._core.bulk_read(TopologyRequest(), timeout)))
 
     def status(self, *, timeout: Duration | None = None) -> ClusterStatus:
@@ -66,19 +66,22 @@ class Admin:
         return wire.result_of(ClusterStatus, self._run(self._core.bulk_read(StatusRequest(), timeout)))
 
     def activity(self, *, limit: int = 20, timeout: Duration | None = None) -> ClusterActivity:
-        """Returns the counts of each node, and up to `limit` slow requests, hot keys and heavy callers, at most 100."""
+        """Returns each node's counters, and up to `limit` (at most 100) slow requests, hot keys and heavy callers."""
         request = ActivityRequest(limit=max(1, min(check_int("limit", limit), 100)))
         return self._run(self._core.activity(request, timeout))
 
     def change(
         self, *operations: ClusterOperation, dry_run: bool = False, timeout: Duration | None = None
     ) -> ClusterChange:
-        """Applies all of the operations to the cluster, or none of them. Returns the replicas that will move.
+        """Atomically applies operations such as `CordonNode` to the cluster, and returns the planned replica moves.
 
-        The call returns when the change is committed. Replicas move after that; `status` reports the progress. With
-        `dry_run` the cluster is not changed. Operations are idempotent. Raises InvalidRequest if an operation is
-        invalid or names an unknown node, ChangeRefused if the cluster does not allow the change in its present state,
-        and InDoubt if there was no answer: then the call can be repeated safely.
+        The call returns once the change is committed. Replicas move afterwards, and `status` reports their progress.
+        With `dry_run`, nothing changes. Placing thousands of partitions takes seconds, so use a longer `timeout` for a
+        large cluster.
+
+        Raises InvalidRequest if an operation is invalid or names an unknown node, ChangeRefused if the cluster's
+        current state does not allow the change, and InDoubt if there was no response. Operations are idempotent, so it
+        is safe to retry after InDoubt.
         """
         return self._run(self._core.change(operations, dry_run, timeout))
 
@@ -93,7 +96,8 @@ class Admin:
     ) -> ClusterChange:
         """Returns what `change` would do, without changing the cluster.
 
-        `add` is a number of new nodes. `remove` and `decommission` are names of nodes; `remove` may name live ones.
+        `add` is the number of nodes to add. `remove` and `decommission` take node names, and `remove` may include live
+        nodes.
         """
         operations: list[ClusterOperation] = [AddNodes(add)] if check_int("add", add) else []
         operations += map(RemoveNode, node_names("remove", remove))
@@ -106,7 +110,7 @@ class Admin:
         return self.change(DecommissionNode(node), timeout=timeout)
 
     def recommission(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
-        """Cancels the decommissioning of a node that is not removed yet, or gives a vacated one its share back."""
+        """Cancels a decommission that has not finished, or moves replicas back to a vacated node."""
         return self.change(RecommissionNode(node), timeout=timeout)
 
     def remove_node(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
@@ -114,7 +118,7 @@ class Admin:
         return self.change(RemoveNode(node), timeout=timeout)
 
     def cordon(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
-        """Stops placing new replicas on a node. It keeps the ones that it has."""
+        """Stops placing new replicas on a node. Its existing replicas stay."""
         return self.change(CordonNode(node), timeout=timeout)
 
     def uncordon(self, node: str, *, timeout: Duration | None = None) -> ClusterChange:
@@ -122,21 +126,24 @@ class Admin:
         return self.change(UncordonNode(node), timeout=timeout)
 
     def set_replication_factor(self, number: int, *, timeout: Duration | None = None) -> ClusterChange:
-        """Sets the number of replicas of each partition. With fewer nodes there is one replica per node."""
+        """Sets the number of replicas per partition. A cluster with fewer nodes keeps one replica on each node."""
         return self.change(SetReplicationFactor(number), timeout=timeout)
 
     def set_heal_after(self, duration: Duration | None, *, timeout: Duration | None = None) -> ClusterChange:
-        """Sets how long a node must be dead before its replicas are rebuilt on others. None turns that off."""
+        """Sets how long a node must be dead before its replicas are rebuilt elsewhere. None disables healing."""
         return self.change(SetHealAfter(duration), timeout=timeout)
 
     def set_maintenance(
         self, node: str | None = None, *, host: str | None = None, on: bool, timeout: Duration | None = None
     ) -> ClusterChange:
-        """Begins or ends the maintenance of a node, or of all nodes of a host. They keep their replicas while dead."""
+        """Turns maintenance mode on or off for a `node`, or for all nodes on a `host`.
+
+        A node in maintenance keeps its replicas while it is down.
+        """
         return self.change(SetMaintenance(node, host=host, on=on), timeout=timeout)
 
     def explain(self, key: Text, *, timeout: Duration | None = None) -> Explanation:
-        """Returns where `key` is stored and the size of its record. Succeeds if the key does not exist."""
+        """Returns where `key` is stored and the size of its record. The key does not have to exist."""
         request = ExplainRequest(key=to_bytes("key", key))
         return wire.explanation_of(request.key, self._run(self._core.bulk_read(request, timeout)))
 
@@ -151,11 +158,13 @@ class Admin:
         max_age: Duration = 0,
         timeout: Duration | None = None,
     ) -> Usage:
-        """Returns records, bytes and index bytes under `prefix` as a tree, for the keys that the user may read.
+        """Returns a tree of record counts and sizes under `prefix`, covering the keys that the user may read.
 
-        Each byte of `separators` ends a prefix. The tree has `depth` levels, and the `limit` largest children of each
-        prefix, by default 20. The cluster reads all these records, unless the node has a count that is younger than
-        `max_age`. `timeout` holds for each stretch without progress. Raises Incomplete if a partition does not answer.
+        Keys are split at any byte in `separators`. The tree has `depth` levels and shows the `limit` largest children
+        of each prefix (20 by default). `partition` restricts the count to one partition.
+
+        The cluster reads all selected records, unless the node has a cached result newer than `max_age`. `timeout`
+        restarts whenever the count makes progress. Raises Incomplete if a partition does not respond.
         """
         request = count_request(
             prefix, depth=depth, limit=limit, separators=separators, partition=partition, max_age=max_age
@@ -163,9 +172,10 @@ class Admin:
         return self._run(self._core.usage(request, timeout))
 
     def set_quota(self, prefix: Text, bytes_max: int, *, timeout: Duration | None = None) -> None:
-        """Limits the bytes and index bytes under a prefix. Then writes that make a record larger raise QuotaExceeded.
+        """Limits the total size of the records and index entries under `prefix` to `bytes_max`.
 
-        It may take effect some seconds late. See `change` for errors.
+        Once the quota is reached, writes that make a record larger raise QuotaExceeded. Enforcement can lag by a few
+        seconds. See `change` for errors.
         """
         self._run(self._core.repeatable_change(quota_request(prefix, bytes_max), timeout))
 
@@ -175,7 +185,7 @@ class Admin:
         self._run(self._core.repeatable_change(request, timeout))
 
     def quotas(self, *, timeout: Duration | None = None) -> list[QuotaUsage]:
-        """Returns the quotas of the prefixes that the user may read or limit, and how much of each is used."""
+        """Returns the quota and usage of each prefix that the user may read or set a quota for."""
         return quotas_of(self._run(self._core.bulk_read(ListQuotasRequest(), timeout)))
 
     def list_access(self, *, timeout: Duration | None = None) -> AccessList:
@@ -183,11 +193,12 @@ class Admin:
         return access_list_of(self._run(self._core.bulk_read(ListAccessRequest(), timeout)))
 
     def change_access(self, *operations: AccessOperation, timeout: Duration | None = None) -> AccessChange:
-        """Creates, replaces and deletes users, roles and tokens: all of the operations or none of them.
+        """Atomically creates, replaces and deletes users, roles and tokens.
 
-        See `change` for errors. The call returns when the nodes use the new rules. As long as there are no users,
-        everybody may do everything. The first user must have the role `admin`, and must be created on the machine of a
-        node.
+        The call returns once the nodes enforce the new rules. See `change` for errors.
+
+        A cluster without users allows every request. The first user must have the `admin` role, and must be created
+        from a machine that runs a node.
         """
         return self._run(self._core.change_access(change_access_request(operations), timeout))
 
@@ -206,7 +217,7 @@ class Admin:
         description: str = "",
         timeout: Duration | None = None,
     ) -> str:
-        """Creates a token of a user and returns it. Nodes know only its hash, so it can't be shown again."""
+        """Creates and returns a token for `user`. Nodes store only its hash, so it cannot be shown again."""
         token = new_token()
         self.change_access(token_operation(token, user, expires_in_s, description), timeout=timeout)
         return token

@@ -146,19 +146,24 @@ PAUSE_S_MAX = 1.0
 
 
 class Client:
-    """A client for programs with threads. Threads can share one client, and should keep it while they run.
+    """A client for programs with threads. Threads can share one client, so create it once and reuse it.
 
-    `endpoints` are the gRPC addresses (host:port) of two or more nodes. The client learns the others from the cluster.
-    A URL like "ringhold://:TOKEN@a:50051,b:50051?tls_ca_file=ca.crt" can take their place.
-    Without them, environment variables and the user's configuration file say how to connect; see
-    docs/reference/python.md. It connects at the first call. Each call returns a result or raises an error of
-    `ringhold.api.errors` within `timeout`, in seconds or as a timedelta.
+    * `endpoints`: the gRPC addresses of two or more nodes (`host:port` or `[v6]:port`), as a list or separated by
+      commas. The client discovers the other nodes. You can also pass a URL such as
+      `ringhold://:TOKEN@a:50051,b:50051?tls_ca_file=ca.crt`. By default, the connection settings come from environment
+      variables and your configuration file; see docs/reference/python.md.
+    * `tls`: a `Tls` that names the certificate files, or True to use TLS with the system's CAs.
+    * `token`: the user's token, required if the cluster has users. If you pass a function that returns the token, it is
+      called again after a minute and whenever a node rejects the token.
+    * `timeout`: the time limit for each call, including retries, in seconds or as a timedelta. The default is 10 s, and
+      each method's `timeout` argument overrides it.
+    * `config`: a `ClientConfig` with all other timeouts and limits.
 
-    Keys and values are bytes, or str, which is encoded as UTF-8. Index values are bytes, str, numbers,
-    bools, dates, datetimes or UUIDs. Results are always bytes; `Match.decoded_index_value` is the value itself.
+    The client connects on the first call. A failed call raises a subclass of `RingholdError`. Before anything is sent,
+    an argument of the wrong type raises TypeError, and an invalid value raises InvalidRequest.
 
-    `tls` turns on TLS: a `Tls` names the files, True means the CAs of the system. `token` is needed if the cluster has
-    users. It may be a function, which is called again after a minute and when a node refuses its token.
+    Keys and values can be bytes or strings, which are encoded as UTF-8. Index values can also be numbers, bools, dates,
+    datetimes or UUIDs. All three are returned as bytes; `Match.decoded_index_value` decodes an index value.
     """
 
     def __init__(
@@ -188,7 +193,7 @@ class Client:
 
     @property
     def default_timeout_s(self) -> float:
-        """The deadline of a call without a `timeout` of its own."""
+        """The timeout, in seconds, of calls that do not specify one."""
         return self._core.call_timeout_s(None)
 
     @property
@@ -224,7 +229,10 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Closes all connections. Later calls raise ValueError. A forked process closes only its own."""
+        """Closes all connections. A `with` block calls this automatically.
+
+        Later calls, and readers of open watches, get ValueError. A forked process closes only its own connections.
+        """
         self._connections.close()
 
     @overload
@@ -250,11 +258,12 @@ class Client:
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
     ) -> Any:
-        """Returns the record of `key`. If there is none, returns `default`, or raises KeyNotFound if it is not given.
+        """Returns the record stored under `key`.
 
-        The read includes every write that was acknowledged before the call. With consistency="stale" any replica may
-        answer, even if there is no leader. Then `stale` is true, and the answer includes every write that was
-        acknowledged at least `behind_ms` before the call; this holds for the record and for KeyNotFound.
+        If the key does not exist, returns `default`, or raises KeyNotFound if you gave no default.
+
+        The read sees every write that was acknowledged before the call. With `consistency="stale"`, any replica can
+        answer, even without a leader. The record or the KeyNotFound error then reports the lag in `behind_ms`.
         """
         try:
             return self._run(self._core.get(key, timeout, consistency))
@@ -264,7 +273,7 @@ class Client:
             return default
 
     def exists(self, key: Text, *, consistency: Consistency = "linearizable", timeout: Duration | None = None) -> bool:
-        """Returns whether `key` has a record. The node sends the whole record, so this costs as much as `get`."""
+        """Returns whether `key` exists. The node sends the whole record, so this costs as much as `get`."""
         return self.get(key, default=None, consistency=consistency, timeout=timeout) is not None
 
     def get_many(
@@ -275,11 +284,13 @@ class Client:
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
     ) -> list[Record | None]:
-        """Returns the record of each key, in the order of the keys. It is None if the key does not exist.
+        """Returns the records for `keys` in the same order, with None for each key that does not exist.
 
-        The keys are read in batches, each within `timeout`. Raises an error if one of the keys can't be read.
-        With `atomic` all records are of one instant, so they show all of a transaction or nothing of it. That is a
-        transaction itself: it reads at most 96 keys and 2 MiB.
+        The keys are read in batches, and `timeout` applies to each batch. The call fails if any key cannot be read. See
+        `get` for `consistency`.
+
+        With `atomic=True`, the result is a consistent snapshot, which never contains part of a transaction. Such a read
+        is itself a transaction, and is limited to 96 keys and 2 MiB.
         """
         whole_keys = [to_bytes("a key", key) for key in check_keys(keys)]
         if check_bool("atomic", atomic) and (distinct := list(dict.fromkeys(whole_keys))):
@@ -340,19 +351,19 @@ class Client:
         anchor: int | None = None,
         timeout: Duration | None = None,
     ) -> int | WithPrevious:
-        """Creates the record of `key`, or replaces its value and all index entries. Returns the new version.
+        """Creates or replaces the record under `key`, and returns its new version.
 
-        `indexes` maps the name of an index to one value or to several. With `if_absent`, `if_present` or `if_version`
-        nothing changes unless there is no record, there is one, or it has this version; then ConditionNotMet is raised,
-        which has the `current_version`.
+        * `indexes`: the explicit index entries, as a mapping from index names to one or more values. They replace all
+          existing explicit entries.
+        * `ttl`: the time until the record expires, in seconds or as a timedelta. Omitting it removes any existing TTL.
+        * `keep_ttl`: keeps the expiration time of an existing record, so that `ttl` applies only to a new one.
+        * `if_absent`, `if_present`, `if_version`: writes only if the record is missing, exists, or has this version.
+          Otherwise the call raises ConditionNotMet, which reports the `current_version`. Pass at most one of them.
+        * `return_previous`: returns a pair of the version and the previous record, which is None for a new key.
+        * `request_id`, `anchor`: identify the write so that it is applied at most once; see docs/guide/retries.md.
 
-        The record expires after `ttl`, in seconds or as a timedelta. Without it, it does not, even if it had a TTL.
-        With `keep_ttl` a record that exists expires when it would have, and `ttl` is only for a new one.
-
-        With `return_previous` the result is a pair of the version and the record before, None if there was none.
-
-        Raises InDoubt if the outcome is unknown. Then either call `set` again with the `request_id` and `anchor` of the
-        error, which takes effect at most once, or call `resolve`.
+        Raises InDoubt if the outcome is unknown. In that case, either repeat the call with the error's `request_id` and
+        `anchor`, or call `resolve`.
         """
         request = SetRequest()  # without a `Set`: creating a frozen dataclass would add an eighth to the whole call
         fill_set(request, key, value, indexes, ttl, keep_ttl)
@@ -380,7 +391,7 @@ class Client:
         anchor: int | None = None,
         timeout: Duration | None = None,
     ) -> int | WithPrevious:
-        """Removes `key`. Returns the version of the removal, or 0 if the key did not exist.
+        """Deletes `key`. Returns the version of the deletion, or 0 if the key did not exist.
 
         See `set` for the conditions, `return_previous` and InDoubt.
         """
@@ -411,11 +422,13 @@ class Client:
         anchor: int | None = None,
         timeout: Duration | None = None,
     ) -> int | WithPrevious:
-        """Adds `by`, which may be negative, to the number in the record of `key`. Returns the new number.
+        """Atomically adds `by`, which may be negative, to the integer stored under `key`, and returns the sum.
 
-        The value is the number in decimal digits. A key without a record counts from 0, and expires after `ttl`. A
-        record that exists keeps its index entries and its TTL. Raises Conflict if the value is not a number, or if the
-        sum does not fit into 64 bits. See `set` for the conditions, `return_previous` and InDoubt.
+        The integer is stored as decimal digits. A missing record starts from 0 and expires after `ttl`. An existing
+        record keeps its index entries and its TTL.
+
+        Raises Conflict if the value is not an integer or the sum does not fit in 64 bits. See `set` for the conditions,
+        `return_previous` and InDoubt.
         """
         mutation = Increment(
             key, by, request_id, anchor, ttl=ttl, if_absent=if_absent, if_present=if_present, if_version=if_version
@@ -453,17 +466,18 @@ class Client:
         ttl: Duration | None = None,
         timeout: Duration | None = None,
     ) -> bytes:
-        """Replaces the value of `key` by `function(value)`, without losing a change of others. Returns the new value.
+        """Replaces the value of `key` with `function(value)` using optimistic locking, and returns the new value.
 
-        The record keeps its TTL. It keeps its index entries, unless `indexes` has others, or is a function that makes
-        them of the new value. If there is no record, `function` gets `default`, and the new one expires after `ttl`.
-        Without `default` that raises KeyNotFound.
+        The record keeps its TTL. It also keeps its explicit index entries unless you pass `indexes`, either as a
+        mapping or as a function of the new value. If the record is missing, `function` receives `default` and the new
+        record expires after `ttl`. Without a default, the call raises KeyNotFound.
 
-        If somebody else changes the record first, `function` is called again. ConditionNotMet is raised if that still
-        happens after `timeout`. After InDoubt, use `resolve`: another `update` might apply the function twice.
+        If another client changes the record first, `function` is called again, so it must have no side effects. Raises
+        ConditionNotMet if conflicts persist until `timeout`. After InDoubt, use `resolve`, because another `update`
+        might apply the function twice.
         """
         if not callable(function):
-            raise wrong_type("function", "a function of the present value", function)
+            raise wrong_type("function", "a function of the current value", function)
         checked = SetRequest()  # before the function runs; it also keeps values that can be iterated only once
         fill_set(checked, key, b"", None if callable(indexes) else indexes, ttl, keep_ttl=False)
 
@@ -521,21 +535,24 @@ class Client:
         anchor: int | None = None,
         timeout: Duration | None = None,
     ) -> int | Record:
-        """Changes some fields of the JSON object under `key`. Returns the new version, or with `return_record` all.
+        """Atomically updates fields of the JSON object under `key`. See docs/guide/patches.md.
 
-        `merge` is a JSON Merge Patch, as a mapping or as JSON: None removes a field. A dot is a part of a name there,
-        and the first such name that hides a nested field gets a warning. The other changes name fields by dotted paths,
-        and follow in this order:
+        Returns the new version, or the new record if `return_record` is true.
 
-        * `add` adds numbers, also to texts that spell one.
-        * `remove` takes a list of values out of a list, and `remove_where` the elements that match a filter.
-        * `append` appends a list of values, and `add_missing` those that the list lacks.
-        * `minimum` and `maximum` store a number, text, datetime or date if it is less, or greater, than the field.
+        `merge` is a JSON Merge Patch, given as a mapping or as JSON, in which None removes a field. Dots in its names
+        are literal, and the client warns the first time that such a name hides a nested field. The other edits take
+        dotted paths, and are applied afterwards in this order:
 
-        The record keeps its explicit index entries and its TTL. With `keep_ttl=False` it gets `ttl`, or none.
+        * `add` adds to numbers, including numbers stored as strings.
+        * `remove` removes the listed values from a list, and `remove_where` removes the elements that match a filter.
+        * `append` appends the listed values, and `add_missing` appends only the ones that are not already present.
+        * `minimum` and `maximum` store a number, string, datetime or date if it is lower, or higher, than the field.
 
-        Raises KeyNotFound if there is no record, unless `upsert` creates one, which expires after `ttl`. Raises
-        Conflict if the patch does not fit the value. See `set` for the conditions and InDoubt.
+        The record keeps its explicit index entries and its TTL. With `keep_ttl=False`, it expires after `ttl` instead,
+        or never if you give no `ttl`.
+
+        A missing record raises KeyNotFound, unless `upsert` is true; the new record then expires after `ttl`. Raises
+        Conflict if the patch cannot be applied to the value. See `set` for the conditions and InDoubt.
         """
         mutation = Patch(
             key,
@@ -576,7 +593,7 @@ class Client:
             if hints.hides_nested_field(document, path):
                 parent, _, rest = path[-1].partition(".")
                 hints.warn_program(
-                    f"the patch takes {path[-1]!r} for one name with a dot, and does not change the object {parent!r}. "
+                    f"the patch treats {path[-1]!r} as a literal name, and does not change the object {parent!r}. "
                     f"To change a nested field, write {{{parent!r}: {{{rest!r}: …}}}}"
                 )
 
@@ -590,9 +607,9 @@ class Client:
         anchor: int | None = None,
         timeout: Duration | None = None,
     ) -> int:
-        """Lets the record of `key` expire after `ttl` from now, or never if it is None. Returns its unchanged version.
+        """Makes `key` expire `ttl` from now, or never if `ttl` is None. Returns the version, which does not change.
 
-        Raises KeyNotFound if there is no record. See `set` for the condition and for InDoubt.
+        Raises KeyNotFound if the key does not exist. See `set` for `if_version` and InDoubt.
         """
         mutation = Touch(key, ttl, request_id, anchor, if_version=if_version)
         return cast("int", self._run(self._core.mutate(mutation, timeout)))
@@ -603,19 +620,25 @@ class Client:
         *,
         timeout: Duration | None = None,
     ) -> Result:
-        """Runs `function`, which reads and writes through its argument, as one atomic step. Returns its result.
+        """Runs `function` as a strictly serializable transaction, and returns its result.
 
-        If somebody else changes a record that it has read, it runs again, so it should have no other effects. A run may
-        see records of different instants, but then neither its writes nor its result nor its exception count. If it
-        raises an exception, nothing is written. Calls of the client are no part of it, and its queries get a warning.
+        The function must read and write through the `TransactionScope` that it receives. If it raises an
+        exception, nothing is written. If another client changes a record that it has read, it runs again, so it must
+        have no side effects. A run may see inconsistent records, but its writes, result and exception are then
+        discarded.
 
-        `timeout` holds for each request, and TransactionConflict is raised if there still are conflicts after it. After
-        InDoubt, use `resolve`: the writes were made if the outcome is APPLIED, `succeeded`, and no result has an error.
+        Calls made directly on a client are not part of the transaction, and such queries and writes trigger a warning.
+        If such a write targets something that the function has read, the transaction raises InvalidRequest
+        (TRANSACTION_INVALID) instead of running the function again. The write is not rolled back.
+
+        `timeout` applies to each request, and TransactionConflict is raised if conflicts persist for that long. After
+        InDoubt, use `resolve`: the transaction committed if the outcome is APPLIED, `succeeded` is true, and no result
+        has an error. See docs/guide/transactions.md.
         """
         return self.namespace(b"").transaction(function, timeout=timeout)
 
     def transact(self) -> Transaction:
-        """Begins a transaction of comparisons and operations on any keys. Nothing is sent before its `commit`."""
+        """Returns a builder for a conditional transaction on any keys. Nothing is sent until you call `commit`."""
         self._connections.check_usable()
         return Transaction(self._core, self._run)
 
@@ -628,24 +651,24 @@ class Client:
         key: Text | None = None,
         timeout: Duration | None = None,
     ) -> Resolution:
-        """Determines the outcome of a mutation that raised `error`. If it has not been applied yet, it never will be.
+        """Returns the outcome of the write that raised `error`, and cancels the write if it has not been applied yet.
 
-        Instead of the error, its `request_id`, `anchor` and `key` can be passed, for example by another process. Raises
-        InvalidRequest if one of them is missing. Raises Unavailable or Overloaded if there was no answer in time: the
-        outcome is still unknown, and the call can be repeated.
+        Instead of the error, you can pass its `request_id`, `anchor` and `key`, for example from another process.
+        Raises InvalidRequest if any of the three is missing. If the call raises Unavailable or Overloaded, the outcome
+        is still unknown and you can call it again.
         """
         return self._run(self._core.resolve(wire.resolve_request(error, request_id, anchor, key), timeout))
 
     def batch(
         self, operations: Iterable[Operation], *, request_id: bytes | None = None, timeout: Duration | None = None
     ) -> list[OperationResult]:
-        """Executes operations and returns one result for each, in their order.
+        """Executes up to 1,000 operations, not atomically, and returns their results in the same order.
 
-        That of a Get is a Record, that of an Increment the new number, that of other mutations a version. An operation
-        that failed has an error as its result.
+        A Get returns a Record, an Increment returns the new number, and other writes return a version. A failed
+        operation returns its error. The call itself raises an error only if no operation was applied.
 
-        Mutations of the same key take effect in their order, unless they have a request_id of their own. A Get may or
-        may not observe the other operations. Raises an error only if no operation was applied.
+        Writes to the same key are applied in order, unless they have their own `request_id`. A Get may or may not see
+        the batch's writes.
         """
         batch = self._core.batch(operations, request_id, timeout)
         return batch.results(self._connections.run_all(batch.calls, self._outcome_of))
@@ -701,26 +724,26 @@ class Client:
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
     ) -> Matches[Any]:
-        """Finds keys in index `name` by `value`, by `prefix`, or by start <= value < end. Without these, finds all.
+        """Returns an iterator over the matching entries of the index `name`, sorted by index value and then by key.
 
-        `value` can also be `AnyOf`, `Between`, `StartsWith`, or a tuple for the leading fields of a compound index; the
-        prefix or the range then applies to the next field. With `hash_tag` only keys with this tag are found, in one
-        partition. None raises TypeError, so that a missing value does not find all.
-        A range only finds values of the type of its bounds, where int, float and Decimal are one type.
+        Select entries by `value`, by `prefix` or by `start <= value < end`, or omit these to get all entries. Passing
+        None raises TypeError, so that a missing value cannot select everything. `value` can also be `AnyOf`, `Between`,
+        `StartsWith`, or a tuple of a compound index's leading fields; a prefix or range then applies to the next field.
+        A range matches only values with the same type as its bounds, counting int, float and Decimal as one type.
 
-        `where` maps the names of further indexes to a value, `Between` or `StartsWith`. All of them must match. Each
-        entry of `name` is examined, so it should be the index with the fewest matches. A `filter` such as
-        {"age": {"$gte": 18}} tests any fields of these records in the nodes, and needs no further index.
-
-        The matches are ordered by index value, then by key. The iterator fetches pages on demand, each within
-        `timeout`. It raises Incomplete if a partition does not answer. With `allow_partial` it continues without the
-        partition and adds it to `missing_partitions`. With consistency="stale" any replica of a partition may answer;
-        see `behind_ms` of the iterator.
-
-        With `fields`, such as ["name", "address.city"], the value of each record is a JSON object with only these.
-
-        `page_token` continues the same query after the `next_page_token` of an iterator, also in another process.
-        With its `previous_page_token` the result has the `limit` matches before those of that iterator.
+        * `where`: maps other index names to a value, `AnyOf`, `Between` or `StartsWith`, all of which must match. Every
+          selected entry of `name` is examined, so `name` should be the most selective index.
+        * `filter`: a condition on any JSON fields, such as `{"age": {"$gte": 18}}`. It needs no additional index.
+        * `hash_tag`: finds only keys with this hash tag, and reads only one partition.
+        * `fields`: returns only these JSON fields of each record, such as `["name", "address.city"]`.
+        * `limit`, `descending`: limit the number of matches, and reverse their order.
+        * `with_records`: if false, only keys are fetched, and each match's `record` is None.
+        * `allow_partial`: skips partitions that do not respond and lists them in the iterator's `missing_partitions`.
+          By default, the iterator raises Incomplete.
+        * `page_size`: the number of matches per request. Pages are fetched on demand, and `timeout` applies to each.
+        * `page_token`: the `next_page_token` of an identical query, to continue it in any process, or its
+          `previous_page_token`, to get the preceding `limit` matches.
+        * `consistency`: "stale" lets any replica answer. The iterator reports the lag in `behind_ms`.
         """
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
@@ -759,14 +782,19 @@ class Client:
         consistency: Consistency = "linearizable",
         timeout: Duration | None = None,
     ) -> Query[Record]:
-        """Returns the records under `prefix` that match `filter`, each once. The cluster chooses a declared index.
+        """Returns the records under `prefix` that match `filter`, without duplicates. See docs/guide/queries.md.
 
-        `order_by` is a field such as "name", "-created" for a descending order, or a list of these. Without it the
-        order depends on the index. If no index gives it, the nodes sort up to 20,000 records. Beyond that, or if no
-        index serves the filter, the iterator raises InvalidRequest (INDEX_NEEDED), which says what to create. With
-        `allow_scan`, such a filter reads all records instead. `offset` skips up to 10,000, unless a `page_token` has.
+        The cluster chooses a declared index. If none is suitable, the iterator raises InvalidRequest (INDEX_NEEDED),
+        which tells you what index to create. The result can also count, patch, delete and aggregate the matches.
 
-        The result can also count, patch, delete and aggregate the matches. See `find` for the other options.
+        * `order_by`: a field such as "name", "-created" for descending order, or a list of fields. The default order
+          depends on the index. Without an index for the order, the nodes sort up to 20,000 records, and larger sorts
+          fail with INDEX_NEEDED.
+        * `limit`: the maximum number of records to return.
+        * `offset`: skips up to 10,000 records. It is not applied again when you continue with a `page_token`.
+        * `allow_scan`: reads all records under the prefix if no index supports the filter.
+
+        See `find` for the other options.
         """
         queries = query_pages_module()
         self._connections.check_usable()
@@ -800,13 +828,14 @@ class Client:
         groups_max: int | None = None,
         timeout: Duration | None = None,
     ) -> "Aggregate":
-        """Computes `measures` of the records that `query` has, in total and by the fields of `group_by`.
+        """Computes `measures` over the matching records, both in total and grouped by the `group_by` fields.
 
-        A measure is like `{"revenue": {"$sum": "total:number"}}`, with `$count`, `$sum`, `$avg`, `$min` or `$max`. Sums
-        are exact. A value that a measure can't use, such as a text in a sum, raises Conflict unless `skip_invalid`.
+        A measure uses `$count`, `$sum`, `$avg`, `$min` or `$max`, as in `{"revenue": {"$sum": "total:number"}}`. Sums
+        are exact. An unusable value, such as a string in a sum, raises Conflict unless `skip_invalid` is true.
+        `filter`, `prefix`, `allow_scan` and `hash_tag` select records as in `query`.
 
-        The nodes compute it page by page, each within `timeout`. Raises Incomplete if a partition does not answer, and
-        InvalidRequest if there are more groups than `groups_max`, by default 10,000.
+        The nodes work in pages, and `timeout` applies to each page. Raises Incomplete if a partition does not respond,
+        and InvalidRequest if there are more than `groups_max` groups (10,000 by default).
         """
         from ..._internal.aggregates.notation import NamedAggregation
         from .._core.numeric_texts import ordered_texts, warn_of_ordered_texts
@@ -842,7 +871,7 @@ class Client:
         for name in where or ():
             if self._suspicions.take("condition", name) and self._is_no_index(name, PROBE_TIMEOUT_S):
                 warn_program(
-                    f"the query finds nothing, because {name!r} in its conditions is no declared index and has no "
+                    f"the query finds nothing, because {name!r} in its conditions is not a declared index and has no "
                     "entries. A condition names an index, not a field: declare an index on the field"
                 )
 
@@ -864,9 +893,9 @@ class Client:
             if is_text != all(map(is_number, values)) and self._suspicions.take("index value", (name, place, is_text)):
                 found = self._sample_of_index(name, place)
                 if is_text and found and all(map(is_number, found)):
-                    warn_program(f"nothing is found in index {name!r} by a text, because it has numbers")
+                    warn_program(f"nothing is found in index {name!r} by a string, because it contains numbers")
                 elif not is_text and found and all(map(is_numeric_text, found)):
-                    warn_program(f"nothing is found in index {name!r} by a number, because it has numbers as text")
+                    warn_program(f"nothing is found in index {name!r} by a number, because it contains numeric strings")
 
     def _sample_of_index(self, name: str, place: int) -> list[object]:
         """Some values of the field at `place`. Of the first: one that begins with a sign or a digit, and a number."""
@@ -968,15 +997,18 @@ class Client:
         segment: tuple[int, int] | None = None,
         timeout: Duration | None = None,
     ) -> Results[Any]:
-        """Returns the records whose keys have a `prefix`, or start <= key < end. Without these, returns all.
+        """Returns an iterator over a range of records, sorted by key.
 
-        They are ordered by key. With `keys_only` the iterator has only the keys. It fetches pages like that of `find`,
-        with the same options. With a `filter` the nodes read all these records, and return those that match.
+        Select keys by `prefix` or by `start <= key < end`, or omit these to list all keys.
 
-        `after` takes the place of `start`, and leaves that key out.
+        * `after`: an exclusive lower bound to use instead of `start`.
+        * `filter`: returns only matching records. The nodes still read the whole range.
+        * `keys_only`: returns keys instead of records.
+        * `segment`: a pair `(number, total)` that selects one of `total` disjoint parts, numbered from 0, for parallel
+          scans. `total` must be a power of two and at most the number of partitions. One segment per partition is
+          fastest, because each leader then reads its segment without contacting other nodes.
 
-        With `segment=(number, total)` it returns only one of `total` disjoint parts of these records, so that several
-        scans can run in parallel. `total` is a power of two, at most the number of partitions, which is fastest.
+        See `find` for the other options.
         """
         self._connections.check_usable()
         page_timeout_s = self._core.call_timeout_s(timeout)
@@ -1001,11 +1033,11 @@ class Client:
         filter: Filter | None = None,
         timeout: Duration | None = None,
     ) -> int:
-        """Returns the number of records whose keys have a `prefix`, or start <= key < end. Without these, counts all.
+        """Counts the records selected by `prefix` or by `start <= key < end`, or all records if you omit these.
 
-        With a `filter` it counts only those that match.
-        The cluster counts page by page, each within `timeout`. A record that is created or deleted in the meantime
-        may be counted or not. Raises Incomplete if a partition does not answer.
+        With a `filter`, only matching records are counted. The cluster counts in pages, and `timeout` applies to each
+        page. Records created or deleted during the call may or may not be counted. Raises Incomplete if a partition
+        does not respond.
         """
         request = wire.with_filter(wire.scan_request(prefix, start, end), filter)
         request.count_only = True
@@ -1024,7 +1056,7 @@ class Client:
         hash_tag: Text | None = None,
         timeout: Duration | None = None,
     ) -> int:
-        """Returns the number of matches that `find` has. They are counted like the records of `count`."""
+        """Returns the number of matches that `find` would return. See `count` for timeouts and concurrent writes."""
         selected = selector("value", value, prefix, start, end)
         request = wire.with_filter(wire.query_request(name, selected, prefix, start, end, where, hash_tag), filter)
         request.count_only = True
@@ -1038,9 +1070,10 @@ class Client:
     def count_by_value(
         self, name: str, value: IndexSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[MatchOptions]
     ) -> list[ValueCount]:
-        """Returns the number of matches for each value of the field after those in `value`, ordered by value.
+        """Counts the matches for each distinct value of an index field, and returns the counts sorted by value.
 
-        They are counted like those of `count_matches`. A record with several entries counts once for each.
+        `value` selects leading fields of the index, and the matches are grouped by the next field. A record with
+        several entries is counted once per entry. The options are the same as for `count_matches`.
         """
         request = wire.options_request(name, value, options)
         request.count_by_value = True
@@ -1069,7 +1102,7 @@ class Client:
         descending: bool = False,
         **options: Unpack[MatchOptions],
     ) -> QueryExplanation:
-        """Fetches the first page of `find`, with at most `limit` matches, and returns how it was found."""
+        """Fetches the first page of `find`, up to `limit` matches, and returns its plan and execution statistics."""
         pages = Pages(
             query=wire.options_request(name, value, options),
             page_size=check_int("limit", limit),
@@ -1097,10 +1130,11 @@ class Client:
         dry_run: bool = False,
         **options: Unpack[MatchOptions],
     ) -> int:
-        """Removes the records that `find` has, if their keys start with `key_prefix`. Returns their number.
+        """Deletes the records that `find` would return and whose keys start with `key_prefix`. Returns the count.
 
-        Each is removed only if it still matches then. It needs either a selection that is not empty, or
-        `whole_index`. See `delete_range` for `dry_run` and Incomplete.
+        A record is deleted only if it still matches at that moment. A missing or empty selection, such as `prefix=""`,
+        is rejected; pass `whole_index=True` to delete every record in the index. See `delete_range` for `dry_run` and
+        Incomplete.
         """
         request = DeleteMatchesRequest(
             query=wire.options_request(name, value, options),
@@ -1113,13 +1147,16 @@ class Client:
         return count
 
     def patch_matches(self, filter: Filter, merge: Fields | None = None, **options: Unpack[PatchMatchesOptions]) -> int:
-        """Patches each record that `query` would find, once, if it still matches then. Returns their number.
+        """Patches every record that matches `filter` once, and returns the count. Same as `query(filter).patch(…)`.
 
-        It takes the changes of `patch`, and `prefix`, `hash_tag` and `allow_scan` of `query`. `dry_run` only counts.
+        A record is patched only if it still matches at that moment. The method accepts the same edits as `patch`, and
+        `prefix`, `hash_tag` and `allow_scan` as in `query`. With `dry_run`, it only counts the matches.
 
-        It works page by page, each within `timeout`. `on_progress` gets a `PatchProgress` after each. If it stops
-        early, it raises PartlyPatched with the `resume_token` that continues the same call. It also raises that, at the
-        end, if records have refused the patch, unless `on_refused` has got each key and its error.
+        The call works in pages. `timeout` applies to each page, and `on_progress` receives a `PatchProgress` after
+        each. An interrupted call raises PartlyPatched; pass its `resume_token` to an identical call to continue.
+
+        PartlyPatched is also raised at the end if some records could not be patched, unless you pass an `on_refused`
+        callback to receive each key and error. See docs/guide/patches.md.
         """
         return self._patch_matches(filter, merge, options, b"")
 
@@ -1136,7 +1173,7 @@ class Client:
         return MatchPatches(client=self, request=request, options=options, key_prefix=key_prefix).run()
 
     def index_sizes(self, *, timeout: Duration | None = None) -> dict[str, IndexSize]:
-        """Returns the indexes that have entries, by name. All entries are counted, like the records of `count`."""
+        """Returns the size of each non-empty index by name. It counts every entry, so large indexes take longer."""
         sizes: dict[str, IndexSize] = {}
         for page in self._counted_entries(ListIndexesRequest(), timeout):
             for index in page.indexes:
@@ -1159,11 +1196,14 @@ class Client:
         dry_run: bool = False,
         timeout: Duration | None = None,
     ) -> int:
-        """Removes the records whose keys have a `prefix`, or start <= key < end. Returns their number.
+        """Deletes the records selected by `prefix` or by `start <= key < end`, and returns the count.
 
-        With a `filter` each is removed only if it matches at that moment.
-        With `dry_run` they are only counted. They are removed page by page, each within `timeout`. A record that is
-        written in the meantime may be removed or not. Raises Incomplete if only some may be removed: call it again.
+        A selection is required, and `prefix=""` deletes everything. For an open range, omit `start` or `end`; None
+        raises TypeError. With a `filter`, a record is deleted only if it matches at that moment. With `dry_run`, the
+        records are only counted.
+
+        The call is not atomic. It works in pages, and `timeout` applies to each page. Records created during the call
+        may or may not be deleted. If it raises Incomplete, some records may remain, so call it again.
         """
         timeout_s = self._core.call_timeout_s(timeout)
         request = wire.with_filter(wire.delete_range_request(prefix, start, end, dry_run), filter)
@@ -1194,14 +1234,18 @@ class Client:
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
-        """Declares an index on 1 to 4 `fields` of the JSON records under `prefix`, such as "created:datetime".
+        """Declares an index on one to four `fields` of the JSON records under `prefix`.
 
-        If it is `unique`, a write that would give two records the same entry raises DuplicateValue.
-        With a `filter` it is partial: it has, finds and keeps unique only the records that match.
-        With `wait` it returns when existing records are indexed, and raises Conflict if some can't be. The same
-        definition can be created again, which repeats a failed build. Raises ChangeRefused if the name is in use.
-        `timeout` is that of each call to the cluster; waiting for a build has no limit.
-        `rules` is the version of the rules of derivation: by default that of the existing index, or else the latest.
+        * `fields`: field paths, each with an optional conversion, such as "created:datetime".
+        * `unique`: makes a write raise DuplicateValue if it would give two records the same entry.
+        * `filter`: creates a partial index. Lookups and uniqueness then cover only the matching records.
+        * `rules`: the version of the rules for deriving entries. The default is the existing index's version, or the
+          latest version for a new index.
+        * `wait`: waits until existing records are indexed, and raises Conflict if some cannot be.
+        * `timeout`: applies to each request. Waiting for the build has no time limit.
+
+        Repeating the call with the same definition is safe, and retries a failed build. Otherwise, raises ChangeRefused
+        if the name is in use.
         """
         check_bool("wait", wait)
         request = create_request(name, prefix, fields, unique, rules, filter)
@@ -1229,12 +1273,13 @@ class Client:
         wait: bool = True,
         timeout: Duration | None = None,
     ) -> DeclaredIndex:
-        """Builds a declared index anew by the latest rules. The old one serves until its successor replaces it.
+        """Rebuilds a declared index with the latest rules. Queries use the old index until the new one is ready.
 
-        `fields`, `prefix`, `unique` and `filter` stay as they are unless given; `filter={}` removes the filter.
-        With `wait` it returns when queries use the new index, and raises Conflict if some records don't fit; then the
-        old one stays. Raises ChangeRefused if there is no such index, or if it is being rebuilt with another
-        definition.
+        `fields`, `prefix`, `unique` and `filter` keep their values unless you pass them, and `filter={}` removes the
+        filter. With `wait`, the call returns once queries use the new index. If some records cannot be indexed, it
+        raises Conflict and the old index remains.
+
+        Raises ChangeRefused if the index does not exist or is already being rebuilt with a different definition.
         """
         check_bool("wait", wait)
         request = rebuild_request(name, prefix, fields, unique, filter)
@@ -1250,12 +1295,12 @@ class Client:
         return rebuilt_index(wanted, index)
 
     def cancel_rebuild(self, name: str, *, timeout: Duration | None = None) -> bool:
-        """Drops the successor of an index, which is being built or has failed. Returns whether there was one."""
+        """Cancels a running or failed rebuild and keeps the old index. Returns whether there was a rebuild."""
         response = self._run(self._core.repeatable_change(CancelRebuildRequest(name=checked_name(name)), timeout))
         return bool(response.existed)
 
     def drop_index(self, name: str, *, wait: bool = True, timeout: Duration | None = None) -> bool:
-        """Drops a declared index, and returns whether it existed. With `wait` it returns when the name is free."""
+        """Drops a declared index and returns whether it existed. With `wait`, waits until the name can be reused."""
         check_bool("wait", wait)
         response = self._run(self._core.repeatable_change(DropIndexRequest(name=checked_name(name)), timeout))
         pauses = iter(PAUSES_S)
@@ -1266,7 +1311,7 @@ class Client:
         return bool(response.existed)
 
     def list_indexes(self, *, timeout: Duration | None = None) -> list[DeclaredIndex]:
-        """Returns the declared indexes that the user may query or manage, and those on keys that it may write."""
+        """Returns the declared indexes that the user may query or manage, or that cover keys the user may write."""
         return list((self._index_listing(timeout)).indexes.values())
 
     def _index_listing(self, timeout: Duration | None, name: str = "") -> IndexListing:
@@ -1292,16 +1337,17 @@ class Client:
         with_present: bool = False,
         timeout: Duration | None = None,
     ) -> Watch:
-        """Watches a `key`, the keys with a `prefix`, or the records with an `index` entry. Without these, watches all.
+        """Returns an iterator over changes to a `key`, a key `prefix`, an `index` value or, by default, all records.
 
-        The iterator has every change after this call, or after the `token` of an earlier watch with the same selection.
-        It continues by itself when nodes fail. With `timeout` it raises an error after that time without an answer.
-        All watches of a client share one stream.
+        The watch reports every change after this call, and resumes automatically when nodes fail. All of a client's
+        watches share one stream. See docs/guide/watches.md.
 
-        For a declared index the value may be a tuple of leading fields. The watch raises Conflict (INDEX_NOT_READY) if
-        the index is not ready, and when it is dropped.
-
-        With `with_present` and without a token, it begins with the records that exist, each as a change of kind SET.
+        * `index`: a pair of an index name and a value. For a declared index, the value can be a tuple of leading
+          fields. The watch raises Conflict (INDEX_NOT_READY) if the index is not ready or is dropped.
+        * `token`: resumes from the `token` of an earlier watch with the same selection.
+        * `with_previous`: includes the previous record in each change.
+        * `with_present`: first reports every existing record as a SET, unless you pass a non-empty `token`.
+        * `timeout`: raises an error if the cluster does not respond for this long.
         """
         self._connections.check_usable()
         if not isinstance(token, bytes | None):
@@ -1321,11 +1367,11 @@ class Client:
         return watch
 
     def whoami(self, *, timeout: Duration | None = None) -> AuthenticatedUser:
-        """Returns the user of this client, and what it may do."""
+        """Returns the authenticated user and its permissions."""
         return authenticated_user_of(self._run(self._core.bulk_read(WhoAmIRequest(), timeout)))
 
     def namespace(self, prefix: Text) -> View[bytes]:
-        """Returns a view of the keys with a prefix, which it adds to arguments and removes from results."""
+        """Returns a view that adds `prefix` to the keys you pass, and removes it from the keys in results."""
         self._connections.check_usable()
         return View(client=self, prefix=to_bytes("prefix", prefix), codec=CODECS["bytes"])
 
@@ -1336,7 +1382,7 @@ class Client:
     def with_codec(self, codec: CodecName) -> View[Any]: ...
 
     def with_codec(self, codec: Codec[Any] | CodecName) -> View[Any]:
-        """Returns a view that converts values: "bytes", "text", "json", "msgpack", or by a `Codec`."""
+        """Returns a view that serializes values with a codec: "bytes", "text", "json", "msgpack" or a `Codec`."""
         return self.namespace(b"").with_codec(codec)
 
     @overload
@@ -1384,16 +1430,16 @@ class Client:
         shard_key: str | None = None,
         key_type: type = bytes,
     ) -> "Collection[Model, Any, Any]":
-        """Returns the records under `prefix` as objects of a pydantic model, a dataclass or a msgspec struct.
+        """Returns a collection that stores instances of `model` under `prefix`. See docs/guide/models.md.
 
-        In the cluster, the names of the model's `__indexes__` begin with `index_prefix`. `on_loss` says what a write
-        does if the model itself drops a value, as with an excluded field: "warn" once, "allow" or "refuse".
-
-        `shard_key` names a field. The records with one value in it are stored in one partition: see `shard` of the
-        collection. All programs that use the prefix must name the same field.
-
-        Keys may be numbers and UUIDs, which are stored as their texts. Results have keys of the `key_type`: int, UUID,
-        str or bytes.
+        * `model`: a pydantic model, a dataclass or a msgspec struct.
+        * `index_prefix`: is prepended to the names in the model's `__indexes__` to form their names in the cluster.
+        * `on_loss`: what a write does when the model drops a value, such as an excluded field: "warn" (once), "allow"
+          or "refuse".
+        * `shard_key`: the name of a field. Records with the same value in it are stored in one partition; see
+          `Collection.shard`. All applications that use the prefix must specify the same field.
+        * `key_type`: the type of the keys in results: int, UUID, str or bytes. Integer and UUID keys are stored as
+          strings.
         """
         from .collection import Collection
 
@@ -1413,21 +1459,21 @@ class Client:
         return RecordMapping(self.namespace(prefix).with_codec(codec))
 
     def lock(self, name: Text, ttl: Duration = 10.0) -> Lock:
-        """Returns a lock under the key `name`, not yet acquired. If its holder fails, it is free after `ttl`."""
+        """Returns a lock stored under the key `name`, without acquiring it. A failed holder loses it after `ttl`."""
         self._connections.check_usable()
         return Lock(client=self, name=name, ttl=ttl)
 
     def election(self, name: Text, ttl: Duration = 10.0) -> Election:
-        """Returns the election under the key `name`. If its leader fails, another one is elected after `ttl`."""
+        """Returns a leader election stored under the key `name`. A failed leader is replaced after `ttl`."""
         return Election(self.lock(name, ttl))
 
     def counter(self, name: Text) -> Counter:
-        """Returns the counter under the key `name`."""
+        """Returns an atomic counter stored under the key `name`."""
         self._connections.check_usable()
         return Counter(self, name)
 
     def rate_limiter(self, name: Text, limit: int, per: Duration) -> RateLimiter:
-        """Returns the rate limiter under the key `name`, which grants `limit` permits in each window of `per`."""
+        """Returns a rate limiter stored under the key `name` that grants `limit` permits every `per`."""
         self._connections.check_usable()
         return RateLimiter(client=self, name=name, limit=limit, per=per)
 

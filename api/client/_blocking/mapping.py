@@ -10,10 +10,10 @@ from .view import View
 
 
 class RecordMapping(MutableMapping[str, Decoded]):
-    """The values of a view by their keys, in the order of the keys. Nothing is cached.
+    """A dictionary interface to a view, sorted by key. Nothing is cached, so every access sends a request.
 
-    `setdefault` and `pop` are atomic. An assignment replaces the index entries and the TTL of a record, too. Bytes of a
-    key that are not UTF-8 appear as surrogates, as in file names (PEP 383).
+    `setdefault` and `pop` are atomic. Assigning a value also replaces the record's index entries and TTL. Key bytes
+    that are not valid UTF-8 appear as surrogates, as in file names (PEP 383).
     """
 
     def __init__(self, view: View[Decoded]) -> None:
@@ -61,7 +61,7 @@ class RecordMapping(MutableMapping[str, Decoded]):
         return found.value
 
     def pop(self, key: str, default: Any = NoDefault.NO_DEFAULT) -> Any:
-        """Atomically removes `key` and returns its value. Without one, returns `default` or raises KeyError."""
+        """Atomically deletes `key` and returns its value. If it is missing, returns `default` or raises KeyError."""
         _, previous = self.view.client.delete(self.view.key(encoded(key)), return_previous=True)
         if previous is not None:
             return self.view.codec.decode(previous.value)

@@ -44,9 +44,9 @@ class ShardSelection:
 
 
 class TransactionQuery(Iterator[Item]):
-    """An iterator over the records that match a filter in a transaction. Use it only inside of the function.
+    """An iterator over the results of `txn.query`. It is valid only inside the transaction function.
 
-    Its first step and each of its methods ask the cluster, and see what the function has written until then.
+    Starting the iteration or calling a method sends a request. The results include the function's writes so far.
     """
 
     def __init__(
@@ -85,16 +85,16 @@ class TransactionQuery(Iterator[Item]):
         return result
 
     def first(self) -> Item | None:
-        """Returns the result with which the query begins, or None. Changes behind that one need be no conflict."""
+        """Returns the first result, or None. Changes to later results do not necessarily cause a conflict."""
         records = self._records(self._selection.request, 0 if self._limit == 0 else 1)
         return self._selection.converter()(records[0]) if records else None
 
     def exists(self) -> bool:
-        """Returns whether the query has a `first` result."""
+        """Returns whether `first` would return a result."""
         return self.first() is not None
 
     def count(self) -> int:
-        """Returns the number of all records that match, whatever the order and the limit."""
+        """Counts all matching records, ignoring `order_by` and `limit`."""
         request = QueryRequest(criteria=self._selection.request.criteria)
         if self._selection.may_match is not None:
             convert = self._selection.converter

@@ -20,7 +20,7 @@ TOKEN_PREFIX = "rh_"  # noqa: S105 - by which tools that search for leaked secre
 
 @dataclass(frozen=True, slots=True)
 class TokenDescription:
-    """A token as nodes know it. `expires_at_ms` is in milliseconds since the Unix epoch, 0 if it never expires."""
+    """A token's metadata. `expires_at_ms` is in milliseconds since the Unix epoch, or 0 if it never expires."""
 
     id: str
     user: str
@@ -39,7 +39,7 @@ class AccessList:
 
 @dataclass(frozen=True, slots=True)
 class AccessChange:
-    """The effect of a change. The nodes in `unconfirmed_nodes` may still use the old rules."""
+    """The result of `Admin.change_access`. The nodes in `unconfirmed_nodes` may still enforce the old rules."""
 
     epoch: int
     unconfirmed_nodes: tuple[str, ...]
@@ -47,9 +47,9 @@ class AccessChange:
 
 @dataclass(frozen=True, slots=True)
 class AuthenticatedUser:
-    """The user of a client, and what it may do. `user` is empty if the cluster has no users: everything is allowed.
+    """A client's user, with its permissions and rate limits (see `Role`).
 
-    The limits are those of `Role`.
+    `user` is empty if the cluster has no users, in which case every request is allowed.
     """
 
     user: str
@@ -72,7 +72,7 @@ def check_token(token: str | None) -> str | None:
     if not isinstance(token, str):
         raise wrong_type("token", "a str, or a plain function that returns one", token)
     if not token or not token.isascii() or not token.isprintable() or " " in token:
-        raise InvalidRequest(Reason.ARGUMENT_INVALID, "the token is empty, or has characters that no token has")
+        raise InvalidRequest(Reason.ARGUMENT_INVALID, "the token is empty, or contains invalid characters")
     return token
 
 

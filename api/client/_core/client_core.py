@@ -216,10 +216,10 @@ class ClientCore:
     ) -> Call[TransactionResult]:
         """A transaction that only reads. It has no request id, so each attempt reads again, and none is in doubt."""
         if consistency_of(consistency) == kv_pb2.CONSISTENCY_STALE:
-            message = 'stale reads are not of one instant: give either atomic=True or consistency="stale"'
+            message = 'stale reads are not a consistent snapshot: pass either atomic=True or consistency="stale"'
             raise InvalidRequest(Reason.CONSISTENCY_INVALID, message)
         if len(keys) > MUTATIONS_PER_COMMAND_MAX:
-            message = f"at most {MUTATIONS_PER_COMMAND_MAX} keys can be read at one instant, these are {len(keys)}"
+            message = f"at most {MUTATIONS_PER_COMMAND_MAX} keys can be read atomically, not {len(keys)}"
             raise InvalidRequest(Reason.TRANSACTION_INVALID, message, {"limit": str(MUTATIONS_PER_COMMAND_MAX)})
         request = kv_pb2.TransactRequest(then=[kv_pb2.Operation(get=kv_pb2.GetRequest(key=key)) for key in keys])
         parse = partial(wire.transaction_result_of, request)
@@ -357,4 +357,4 @@ class ClientCore:
 def check_repetition(request_id: object, anchor: int | None) -> None:
     """Warns if a program gives the id of InDoubt, and has forgotten its anchor."""
     if not anchor and isinstance(request_id, bytes) and is_drawn(request_id):
-        warn_of_missing_anchor("if the client has drawn it")
+        warn_of_missing_anchor("if the client generated the ID")

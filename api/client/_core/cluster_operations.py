@@ -24,7 +24,7 @@ class DecommissionNode(NodeOperation):
 class RecommissionNode(NodeOperation):
     """Cancels the decommissioning of a node. Replicas that have already moved may move back.
 
-    A vacated node that runs again gets its share back at once.
+    For a vacated node that is running again, replicas start moving back immediately.
     """
 
     kind = "recommission"
@@ -37,7 +37,7 @@ class RemoveNode(NodeOperation):
 
 
 class CordonNode(NodeOperation):
-    """Stops placing new replicas on a node. It keeps the ones that it has."""
+    """Stops placing new replicas on a node. Its existing replicas stay."""
 
     kind = "cordon"
 
@@ -50,7 +50,7 @@ class UncordonNode(NodeOperation):
 
 @dataclass(frozen=True, slots=True)
 class SetReplicationFactor:
-    """Sets the number of replicas of each partition. With fewer nodes there is one replica per node."""
+    """Sets the number of replicas per partition. A cluster with fewer nodes keeps one replica on each node."""
 
     number: int
 
@@ -64,22 +64,26 @@ class AddNodes:
 
 @dataclass(frozen=True, slots=True)
 class RaiseFeatureLevel:
-    """Raises the feature level to the highest one that all nodes support. It is the only operation of its change.
+    """Completes a rolling upgrade by raising the feature level to the highest one that all nodes support.
 
-    Afterwards no node can go back to a release without that level. See docs/operate/upgrade.md.
+    It must be the only operation in its change. Afterwards, no node can roll back to a release that lacks this level.
+    See docs/operate/upgrade.md.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class SetHealAfter:
-    """Sets how long a node must be dead before its replicas are rebuilt on others: whole seconds, or None for never."""
+    """Sets how many whole seconds a node must be dead before its replicas are rebuilt. None disables healing."""
 
     duration: Duration | None
 
 
 @dataclass(frozen=True, slots=True)
 class SetMaintenance:
-    """Begins or ends the maintenance of a `node`, or of all nodes of a `host`: they keep their replicas while dead."""
+    """Turns maintenance mode on or off for a `node`, or for all nodes on a `host`.
+
+    A node in maintenance keeps its replicas while it is down.
+    """
 
     node: str | None = None
     _: KW_ONLY

@@ -17,10 +17,10 @@ AGE_S_MAX = 10**9
 
 @dataclass(frozen=True, slots=True)
 class PrefixUsage:
-    """The totals of all records whose keys start with `prefix`. Each counts once, whatever the replication factor.
+    """The totals for all records under `prefix`. Each record counts once, regardless of the replication factor.
 
-    `bytes` are those of keys and values. `children` are the largest of the prefixes that end at the next separator,
-    the largest first, and `children_omitted` is the number of the others.
+    `bytes` is the size of the keys and values. `children` lists the largest prefixes at the next level in descending
+    order of size, and `children_omitted` is the number not listed.
     """
 
     prefix: bytes
@@ -32,15 +32,15 @@ class PrefixUsage:
 
     @property
     def total_bytes(self) -> int:
-        """What a quota counts: the bytes and the index bytes."""
+        """The sum of `bytes` and `index_bytes`, which is what counts towards a quota."""
         return self.bytes + self.index_bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """A tree of prefixes, whose count began `age_s` ago.
+    """Storage usage as a tree of prefixes, from a count that started `age_s` seconds ago.
 
-    If it `is_restricted`, the user may read only some keys under the `root`, and only those are counted.
+    If `is_restricted` is true, the user may read only some keys under `root`, and only those keys are counted.
     """
 
     root: PrefixUsage
@@ -50,9 +50,9 @@ class Usage:
 
 @dataclass(frozen=True, slots=True)
 class QuotaUsage:
-    """A quota, and the bytes and index bytes under its prefix.
+    """A quota, and the size of the records and index entries under its prefix.
 
-    `age_s` is that of the oldest figure of a partition. It is None while one has not been counted yet.
+    `age_s` is the age of the oldest partition count, or None if some partition has not been counted yet.
     """
 
     prefix: bytes

@@ -22,7 +22,7 @@ Model = TypeVar("Model")
 
 @dataclass(frozen=True, slots=True)
 class Codec(Generic[Decoded]):
-    """Two functions that are inverse to each other."""
+    """A serialization format for a view: `encode` converts a value to bytes, and `decode` converts it back."""
 
     encode: Callable[[Decoded], bytes]
     decode: Callable[[bytes], Decoded]

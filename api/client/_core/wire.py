@@ -199,7 +199,7 @@ def maintenance_of(operation: SetMaintenance) -> cluster_pb2.Maintenance:
     if operation.host is not None:
         check_host(check_str("host", operation.host))
     if (operation.node is None) == (operation.host is None):
-        raise InvalidRequest(Reason.CHANGE_INVALID, "a maintenance needs either the name of a node or a host")
+        raise InvalidRequest(Reason.CHANGE_INVALID, "maintenance mode needs either the name of a node or a host")
     return cluster_pb2.Maintenance(node=operation.node, host=operation.host, on=is_on)
 
 

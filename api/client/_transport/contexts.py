@@ -168,7 +168,7 @@ def home_expanded(path: Path, file: str) -> Path:
     try:
         return Path(file).expanduser()
     except RuntimeError as error:
-        raise invalid(path, f"{file!r} is in the home folder of an unknown user") from error
+        raise invalid(path, f"{file!r} is in the home directory of an unknown user") from error
 
 
 def read_text(path: Path, bytes_max: int) -> str:

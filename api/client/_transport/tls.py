@@ -27,16 +27,16 @@ SYSTEM_ROOTS = (
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """How a client connects with TLS. The files are in PEM format."""
+    """A client's TLS settings. All files are in PEM format."""
 
     ca_file: FilePath | None = None
-    """The certificate of the CA that has signed the certificates of the nodes. If omitted, the CAs of the system."""
+    """The certificate of the CA that signed the nodes' certificates. The default is the system's CAs."""
 
     cert_file: FilePath | None = None
-    """The certificate of the user, for nodes that accept only clients with a certificate."""
+    """The client certificate, for nodes that require mutual TLS."""
 
     key_file: FilePath | None = None
-    """The key of the certificate."""
+    """The private key for `cert_file`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,7 +66,7 @@ def test_given_settings_come_first(contexts: Path) -> None:
         ("context = 1", "it has the key `context`"),
         ("[contexts.a]\naddress = 'a:1'", "context 'a' may have endpoints, tls_ca_file"),
         ("[contexts.a]\ntoken = 5", "the settings of context 'a' are strings"),
-        ("[contexts.a]\ntls_ca_file = '~no-such-user/ca'", "the home folder of an unknown user"),
+        ("[contexts.a]\ntls_ca_file = '~no-such-user/ca'", "the home directory of an unknown user"),
         ("[contexts.b]", "there is no context 'a'; known contexts: b"),
         ("#" * 2**20 + "#", "it has more than 1048576 bytes"),
     ],
