@@ -108,7 +108,7 @@ def test_rules_hold_on_every_node_when_the_change_returns(
             clients = [client_over(front, node, token=token) for node in nodes]
             for client in clients:
                 client.set("orders/1", "x")
-                with pytest.raises(AccessDenied, match="does not have the right read 'users/1'"):
+                with pytest.raises(AccessDenied, match="does not have the permission read 'users/1'"):
                     client.get("users/1")
             changed = admin.admin.change_access(DeleteUser(f"shop-{number}"))
             assert changed.unconfirmed_nodes == ()

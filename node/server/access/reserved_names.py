@@ -107,6 +107,6 @@ def stand_in(refused: kv_pb2.SetRequest) -> kv_pb2.Operation:
 def name_is_reserved(user: Permissions, name: str) -> RingholdError:
     message = (
         f"the index name {format_key(name.encode())} belongs to another user: choose another one, "
-        f"or grant user {user.user} the right {Right.QUERY} for a prefix of this one"
+        f"or grant user {user.user} the permission {Right.QUERY} for a prefix of this one"
     )
     return error_for(Reason.PERMISSION_DENIED, message, {"right": Right.QUERY})

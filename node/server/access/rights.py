@@ -46,11 +46,13 @@ class AccessPolicy:
 
 
 def require(permissions: Permissions, right: Right, subject: bytes = b"") -> None:
-    """Raises AccessDenied if the user does not have the right for a key or the name of an index."""
+    """Raises AccessDenied if the user does not have the permission for a key or the name of an index."""
     if not permissions.allows(right, subject):
         what = f" {format_key(subject)}" if subject else ""
         raise error_for(
-            Reason.PERMISSION_DENIED, f"user {permissions.user} does not have the right {right}{what}", {"right": right}
+            Reason.PERMISSION_DENIED,
+            f"user {permissions.user} does not have the permission {right}{what}",
+            {"right": right},
         )
 
 
@@ -80,7 +82,7 @@ def needs_for_range(*rights: Right) -> Check:
         selected = selected_keys(request)
         for right in rights:
             if not any(keys_with_prefix(prefix).includes(selected) for prefix in permissions.prefixes[right]):
-                message = f"user {permissions.user} does not have the right {right} for all selected keys"
+                message = f"user {permissions.user} does not have the permission {right} for all selected keys"
                 raise error_for(Reason.PERMISSION_DENIED, message, {"right": right})
 
     return check
@@ -207,7 +209,7 @@ def denial_of(
 
 
 def keep_allowed(permissions: Permissions, right: Right, items: MutableSequence[Any]) -> None:
-    """Remove the items of a response for whose keys the user does not have the right."""
+    """Remove the items of a response for whose keys the user does not have the permission."""
     allowed = [item for item in items if permissions.allows(right, item.key)]
     if len(allowed) < len(items):
         del items[:]

@@ -292,10 +292,10 @@ def test_a_user_is_refused_and_signed_out(stranger: Page, shop: Shop) -> None:
     sign_in(stranger, token)
     expect(stranger.get_by_role("link", name="customer:0001")).to_be_visible()
     stranger.goto(shop.url("record?key=order:00001", node=1))
-    expect(stranger.locator("#error")).to_contain_text("dana does not have the right read")
+    expect(stranger.locator("#error")).to_contain_text("dana does not have the permission read")
     check_looks(stranger)
     stranger.goto(shop.url("watch"))
-    expect(stranger.locator("#watch-problem")).to_contain_text("does not have the right watch")
+    expect(stranger.locator("#watch-problem")).to_contain_text("does not have the permission watch")
     stranger.goto(shop.url("indexes"))
     with stranger.context.browser.new_context() as context:
         root = context.new_page()

@@ -107,7 +107,7 @@ def test_at_level_1_a_transaction_that_only_reads_needs_the_right_to_write() -> 
     access = access_control(RULES, lambda event, **_: events.append(event), level=1)
     transact, caller = "ringhold.v1.KV/Transact", plain_caller(SECRETS["shop"])
     authorize(access, transact, kv_pb2.TransactRequest(then=[READ, WRITE]), caller)
-    with pytest.raises(AccessDenied, match="right write"):
+    with pytest.raises(AccessDenied, match="permission write"):
         authorize(access, transact, kv_pb2.TransactRequest(then=[READ]), caller)
     assert events == ["request_refused"]
 
@@ -173,7 +173,7 @@ def test_a_user_needs_the_right_of_each_method(method: str, request_: Message, i
     if is_allowed:
         assert authorize(access, method, request_, plain_caller(SECRETS["shop"])) == SHOP
     else:
-        with pytest.raises(AccessDenied, match="user shop does not have the right") as refused:
+        with pytest.raises(AccessDenied, match="user shop does not have the permission") as refused:
             authorize(access, method, request_, plain_caller(SECRETS["shop"]))
         assert refused.value.reason == "PERMISSION_DENIED"
 
@@ -204,7 +204,7 @@ def test_a_certificate_names_the_user() -> None:
         with pytest.raises(AccessDenied) as refused:
             authorize(access, "ringhold.v1.KV/Get", request, plain_caller(certificate=uri))
         assert refused.value.reason == "UNAUTHENTICATED"
-    with pytest.raises(AccessDenied, match="user shop does not have the right metrics"):
+    with pytest.raises(AccessDenied, match="user shop does not have the permission metrics"):
         authorize(access, "/metrics", None, plain_caller(certificate="ringhold://c/user/shop"))
 
 
@@ -335,7 +335,7 @@ async def test_operations_of_a_batch_are_refused_one_by_one() -> None:
     del request.operations[:]
     request.operations.add().set.key = b"orders/1"
     refused: Any = await run_batch(request, run)
-    assert refused.results[0].error.message == "user shop does not have the right write 'orders/1'"
+    assert refused.results[0].error.message == "user shop does not have the permission write 'orders/1'"
     assert len(sent) == 1
 
 
@@ -350,9 +350,9 @@ async def test_an_increment_in_a_batch_needs_both_rights() -> None:
     operations = [kv_pb2.Operation(increment=kv_pb2.IncrementRequest(key=key)) for key in keys]
     answer: Any = await run_batch(kv_pb2.BatchRequest(operations=operations), run)
     assert [result.error.message or result.increment.number for result in answer.results] == [
-        "user shop does not have the right write 'orders/1'",
+        "user shop does not have the permission write 'orders/1'",
         1,
-        "user shop does not have the right read 'log/1'",
+        "user shop does not have the permission read 'log/1'",
     ]
 
 
