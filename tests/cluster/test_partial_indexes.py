@@ -209,7 +209,10 @@ def test_a_caseless_shard_key_is_looked_for_in_all_shards(client):
 
 @pytest.mark.parametrize(
     ("index", "problem"),
-    [(Index("i", "age:caseless"), "is no text"), (Index("i", "login", filter={"delted": False}), "mean 'deleted'")],
+    [
+        (Index("i", "age:caseless"), "is not a string"),
+        (Index("i", "login", filter={"delted": False}), "mean 'deleted'"),
+    ],
 )
 def test_a_model_checks_the_declaration(client, index, problem):
     class Wrong(Member):

@@ -399,10 +399,10 @@ async def test_a_decimal_that_a_serializer_writes_as_text_keeps_its_index(field)
         await fares.batch([Set(each, Fare(price=each)) for each in "123"])
         with pytest.warns(UserWarning, match="as its serializer writes it"):
             assert await keys_of(fares.query({"price": "2.00"})) == b"2"
-        with pytest.warns(UserWarning, match="index of its texts"):
+        with pytest.warns(UserWarning, match="index of its strings"):
             assert await keys_of(fares.query({"line": "a"}, order_by="-price")) == b"321"
         await fares.set("4", Fare(price=10))
-        with pytest.warns(UserWarning, match="its texts"), pytest.raises(ModelMismatch, match="lacks the order"):
+        with pytest.warns(UserWarning, match="its strings"), pytest.raises(ModelMismatch, match="lacks the order"):
             await keys_of(fares.query({"line": "a"}, order_by="-price"))
 
 
@@ -419,7 +419,7 @@ async def test_an_index_of_texts_orders_times_with_a_warning():
         token = None
         for expected in (b"32", b"10"):
             page = latest(page_token=token)
-            with pytest.warns(UserWarning, match="index of its texts"):
+            with pytest.warns(UserWarning, match="index of its strings"):
                 assert await keys_of(page) == expected
             token = page.next_page_token
 

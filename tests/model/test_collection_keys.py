@@ -74,7 +74,7 @@ async def test_without_a_key_type_a_number_stands_for_its_text():
                 await users.get(wrong)
         with pytest.raises(InvalidRequest, match="digits"):
             await users.get(10**5_000)
-        with pytest.raises(ModelMismatch, match="no key under"):
+        with pytest.raises(ModelMismatch, match="not a key under"):
             users.key_of(b"other/1")
         for wrong in (bool, "int", float, []):
             with pytest.raises(TypeError, match="key_type must be"):
@@ -125,7 +125,7 @@ async def test_another_spelling_of_a_key_is_neither_taken_for_it_nor_skipped(goo
 async def test_a_call_that_sees_no_keys_warns_of_those_of_another_type(call, other):
     async with client_of() as client:
         await client.batch([Set(key, '{"name": "ann"}') for key in ("u/7", "u/8", other)])
-        with pytest.warns(UserWarning, match=f"{other}.* is no int"):
+        with pytest.warns(UserWarning, match=f"{other}.* is not a valid int"):
             await call(client.collection(User, prefix="u/", key_type=int))
 
 

@@ -96,7 +96,7 @@ class Aggregation:
         check_sizes(len(self.group_by), len(self.measures))
         for measure in self.measures:
             if measure.function is Function.SUM and measure.field.conversion not in (None, Conversion.NUMBER):
-                raise invalid_aggregate(f"{str(measure.field)!r} is no number, so it has no sum and no average")
+                raise invalid_aggregate(f"{str(measure.field)!r} is not a number, so it has no sum or average")
 
     @property
     def has_later_operators(self) -> bool:

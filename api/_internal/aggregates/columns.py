@@ -159,7 +159,7 @@ class ColumnReader:
 def _masked_object(value: bytes) -> Sliced[bytes]:
     """Raises BrokenJson."""
     if not begins_like_object(value):
-        raise BrokenJson("is no JSON object")
+        raise BrokenJson("is not a JSON object")
     if is_too_deep(value):
         raise BrokenJson(f"is nested more than {DEPTH_MAX} levels deep")
     return (yield from masked(value))

@@ -22,9 +22,9 @@ NAME_FRAME_BYTES = 8
 
 @dataclass(frozen=True, slots=True)
 class AggregateGroup:
-    """The `count` records that have the same `key`: the value of one field, or a tuple for several.
+    """A group of `count` records with the same `key`, which is one field's value or a tuple for several fields.
 
-    `values` has each measure by its name, and so has `group[name]`. `counts` says how many values each one has used.
+    Read a measure as `values[name]` or `group[name]`. `counts[name]` is the number of values that it used.
     """
 
     key: Any

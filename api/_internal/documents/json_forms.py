@@ -122,7 +122,7 @@ def parse_bytes(content: object, name: str | None = None) -> bytes:
             try:
                 return base64.b64decode(text, validate=True)
             except ValueError as error:
-                problem = f"a text is not base64: {error}" if name is None else f"{name!r} is not valid Base64"
+                problem = f"a string is not base64: {error}" if name is None else f"{name!r} is not valid Base64"
                 raise invalid_form(problem) from error
     raise invalid_form(f'{name!r} is neither text nor {{"base64": "…"}}')
 
@@ -143,7 +143,7 @@ def parse_token(text: str, reason: str) -> bytes:
 def resumed_token(text: str) -> bytes:
     """`parse_token` for a change that must not begin again by mistake. Raises InvalidRequest if the token is empty."""
     if not (token := parse_token(text, Reason.BAD_PAGE_TOKEN)):
-        raise InvalidRequest(Reason.BAD_PAGE_TOKEN, "the token is empty: leave it out to begin anew")
+        raise InvalidRequest(Reason.BAD_PAGE_TOKEN, "the token is empty: leave it out to start again")
     return token
 
 

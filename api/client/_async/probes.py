@@ -65,8 +65,8 @@ async def warn_of_other_keys(client: "AsyncClient", keys: CollectionKeys) -> Non
                     keys.own(key)
     except ModelMismatch:
         warn_program(
-            f"{format_key(key)} lies in the collection of {keys.model.__name__}, but its key is no {kind.__name__}. "
-            "Counts, deletes and patches by a filter include such records: check() lists them"
+            f"{format_key(key)} lies in the collection of {keys.model.__name__}, but its key is not a valid "
+            f"{kind.__name__}. Counts, deletes and patches by a filter include such records: check() lists them"
         )
     except RingholdError:  # the call may need fewer partitions and rights than the scan
         return

@@ -147,13 +147,16 @@ BOUNDS = ("start", "end", "after")
 
 
 class Collection(Generic[Model, Key, KeyInShard]):
-    """The records under a `prefix` as objects of a `model`. Keys in arguments and results are without the prefix.
+    """Stores instances of a `model` under a key `prefix`. Keys in arguments and results omit the prefix.
 
-    The methods are those of `Client`. A name or a value that does not fit the model raises ModelMismatch.
+    The methods mirror `Client`, and raise ModelMismatch for a name or value that does not fit the model.
 
-    A key may be an int or a UUID, which stands for its text. Results have keys of the `key_type`.
+    Integer and UUID keys are stored as strings, and results have keys of the `key_type`. Each key has one spelling:
+    with `key_type=int`, passing the key "007" or reading such a record raises ModelMismatch. Counts and writes by
+    filter include these records, and the first such call warns if one is among the first or last 50 keys. `check` lists
+    them all. Errors, `check` and `on_refused` always report keys as bytes.
 
-    With a `shard_key`, each key begins with the value of that field, as in "{ann}/1". See `shard` and `key_for`.
+    With a `shard_key`, each key starts with the value of that field, as in "{ann}/1". See `shard` and `key_for`.
     """
 
     def __init__(
@@ -183,10 +186,10 @@ class Collection(Generic[Model, Key, KeyInShard]):
         return f"<Collection of {self.model.__name__} at {format_key(self.prefix)} in {self.client!r}>"
 
     def shard(self, value: ShardValue) -> "Collection[Model, KeyInShard, KeyInShard]":
-        """Returns the collection of the records whose shard key has `value`. Its keys are without that value.
+        """Returns a collection of the records whose shard key equals `value`. Its keys omit that value.
 
-        Its queries ask one partition, and its transactions are one command unless they change a unique value. It sends
-        nothing, so call it for each use.
+        Its queries go to one partition, and its transactions take one command unless they change a unique value. This
+        method sends no request, so there is no need to keep its result.
         """
         shard: Collection[Model, Any, Any] = copy(self)
         shard._keys = self._sharded_keys().of_shard(value)
@@ -206,31 +209,35 @@ class Collection(Generic[Model, Key, KeyInShard]):
     def ensure_indexes(
         self, *, wait: bool = True, check_records: bool = True, timeout: Duration | None = None
     ) -> list[DeclaredIndex]:
-        """Creates the indexes of the model that do not exist yet. Several processes may call it at the same time.
+        """Creates the model's missing indexes, and never drops or rebuilds one. Processes may call it concurrently.
 
-        Raises ChangeRefused if a name has another definition, and only warns if that differs in defaults, earlier names
-        or the conversion of numbers. With `wait` it returns when all are ready, and raises Conflict if a record can't
-        be indexed. It drops and rebuilds no index.
+        Raises ChangeRefused if an existing index has a different definition, but only warns about differences in
+        defaults, former names or number conversions. With `wait`, it returns once all indexes are ready, and raises
+        Conflict if a record cannot be indexed.
 
-        With `wait` and `check_records` it warns if an index does not find records by the values that `get` shows. For
-        that it reads all records after a build, and otherwise the first 200.
+        With `wait` and `check_records`, it warns if an index disagrees with the values that `get` returns. It checks
+        all records after a build, and otherwise the first 200.
 
-        With a shard key and `check_records` it first raises Conflict if records were stored without that shard key.
+        With a shard key and `check_records`, it first raises Conflict if the first or last record is outside its shard.
+        This detects any key without a tag, and usually a changed shard key. Both checks are skipped if the user may not
+        read the whole prefix.
+
+        If you never call this method, a client's first write warns if a unique index of the model is missing.
         """
         return self._indexes.ensure(wait=wait, check_records=check_records, timeout=timeout)
 
     def rebuild_indexes(self, *, wait: bool = True, timeout: Duration | None = None) -> list[DeclaredIndex]:
-        """Rebuilds the existing indexes of the model that have another definition or earlier rules, and returns them.
+        """Rebuilds the model's existing indexes that have a different definition or older rules, and returns them.
 
-        Each serves until its successor is complete; see `Client.rebuild_index`. Raises ChangeRefused, before it
-        changes anything, if a name belongs to an index on another prefix.
+        Each stays in use until its successor is ready; see `Client.rebuild_index`. Raises ChangeRefused before
+        changing anything if a name belongs to an index on another prefix.
         """
         return self._indexes.rebuild(wait=wait, timeout=timeout)
 
     def check(self, *, limit: int | None = None, timeout: Duration | None = None) -> list[RecordProblem]:
         """Reads all records, and lists those that don't fit the model or their shard, or that an index would miss.
 
-        It stops after `limit` problems. `timeout` is that of each page.
+        It changes nothing, and stops after `limit` problems. `timeout` applies to each page.
         """
         if limit is not None and check_int("limit", limit) < 1:
             raise InvalidRequest(Reason.ARGUMENT_INVALID, f"limit is {limit}, it must be at least 1")
@@ -253,17 +260,19 @@ class Collection(Generic[Model, Key, KeyInShard]):
         page_size: int = 100,
         timeout: Duration | None = None,
     ) -> MigrationProgress:
-        """Rewrites all records as the model writes them, and keeps unknown fields, TTLs and explicit index entries.
+        """Rewrites all records in the model's format, preserving unknown fields, TTLs and explicit index entries.
 
-        `function` first gets the JSON object of each record as a dict. It changes that, or returns another dict, or an
-        object of the model, which replaces the whole record. It must leave a migrated record as it is: it runs again if
-        somebody else changes the record meanwhile, and for a part of a page after `resume_token`.
+        `function` receives each record's JSON as a dict. It can modify the dict, return another one, or return an
+        instance of the model, which replaces the whole record. It must be idempotent, because it runs again after a
+        concurrent write, and for part of a page after `resume_token`. An exception from it stops the migration, with
+        the key in a note. Unchanged records are not written.
 
-        A record that still does not fit, or that an index refuses, stays as it is. It is in the `problems` of the
-        result, and the call warns of them. `on_progress` is called after each page. `dry_run` only counts.
+        A record that still fails validation or indexing stays unchanged, is listed in the result's `problems`, and
+        causes a warning. `on_progress` is called after each page. `dry_run` only counts.
 
-        With `move_to_shards`, a record that is not in the shard of its shard key is moved there by a transaction,
-        unless its key is taken. The function can't change the shard key of a record that is in its shard.
+        With `move_to_shards`, each misplaced record is moved to its shard in a transaction, unless its key is taken
+        there. A moved record may be examined twice. The function cannot change the shard key of a correctly placed
+        record.
         """
         check_bool("dry_run", dry_run)
         if on_progress is not None and not callable(on_progress):
@@ -292,7 +301,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
     def key_of(self, whole_key: bytes) -> Key:
         """The inverse of `key`, for the keys in errors, such as `DuplicateValue.other_key`."""
         if not whole_key.startswith(self.prefix):
-            raise ModelMismatch(f"{format_key(whole_key)} is no key under {format_key(self.prefix)}")
+            raise ModelMismatch(f"{format_key(whole_key)} is not a key under {format_key(self.prefix)}")
         return cast("Key", self._keys.own(whole_key))
 
     def decoded(self, record: Record[Any]) -> Record[Model, Key]:
@@ -507,17 +516,18 @@ class Collection(Generic[Model, Key, KeyInShard]):
         minimum: Bounds | None = None,
         maximum: Bounds | None = None,
     ) -> int | Record[Model, Key]:
-        """Replaces the fields in `changes` and edits others, atomically. Nested fields have dotted names.
+        """Atomically replaces the fields in `changes` and applies the edits. Nested fields have dotted names.
 
-        The edits and `keep_ttl` are those of `Client.patch`, with at most one edit for each field. They take a
-        field that is None for one without a value.
+        The edits and `keep_ttl` work as in `Client.patch`, with at most one edit per field. An edit starts from
+        the field's default and treats None as no value. Operands are converted to the type of the field or its
+        elements, and `remove_where` takes a filter as in `query`. Changed fields are stored as `set` would store them.
 
-        Returns the new version, or with `return_record` the new record. Raises ConditionNotMet if the record does not
-        have `if_version`. Raises KeyNotFound without a record, unless `upsert` creates one from the patch and the
-        defaults of the model, which expires after `ttl`.
+        Returns the new version, or the new record with `return_record`. Raises ConditionNotMet if the version differs
+        from `if_version`. Raises KeyNotFound for a missing record, unless `upsert` creates one from the patch and the
+        model's defaults, which expires after `ttl`.
 
-        The record is loaded, changed, validated and written back like in `update`, with the fields that the model does
-        not know. For a plain model the cluster does that in one step, unless the call has `return_record`.
+        In general, the client loads, changes, validates and writes back the record as in `update`, preserving unknown
+        fields. For simple models, the cluster applies the patch in one step. See docs/guide/models.md.
         """
         whole_key = self.key(key)
         lists = {"append": append, "add_missing": add_missing, "remove": remove, "remove_where": remove_where}
@@ -637,10 +647,10 @@ class Collection(Generic[Model, Key, KeyInShard]):
     def scan(
         self, *, keys_only: bool = False, on_mismatch: OnMismatch = None, **given: Unpack[ModelScanOptions]
     ) -> Results[Any]:
-        """Returns the records in the order of their keys, like `Client.scan`. See `find` for `on_mismatch`.
+        """Returns records in key order, like `Client.scan`. See `find` for `on_mismatch`.
 
-        That is the order of their texts. So a bound can't be an int, and with int keys a call without a prefix or a
-        bound warns.
+        Keys sort as strings, so a bound cannot be an int. With integer keys, a call without a prefix or bound warns
+        about the order; pass `prefix=""` to read everything without the warning.
         """
         check_on_mismatch(on_mismatch)
         options, wanted = self._range(given)
@@ -669,10 +679,10 @@ class Collection(Generic[Model, Key, KeyInShard]):
         return count_tested(wanted, lambda text: count(filter=text), lambda: pages_of(scan(filter=wanted.sent)))
 
     def delete_range(self, *, dry_run: bool = False, **given: Unpack[ModelRangeOptions]) -> int:
-        """Removes the records in a `prefix` or a range of keys, and returns their number. prefix="" is all.
+        """Deletes the records in a `prefix` or key range, and returns their number. `prefix=""` deletes them all.
 
-        Unless the nodes can judge the `filter` alone, each record is loaded and tested. One that does not fit the
-        model raises ModelMismatch if it matches as it is stored, but the model might read that differently.
+        If the nodes cannot evaluate `filter` alone, the client loads and tests each record. A record that cannot be
+        loaded raises ModelMismatch if it matches by a stored value that the model might read differently.
         """
         check_options(given, ModelRangeOptions.__optional_keys__)
         options, wanted = self._range(given)
@@ -805,8 +815,8 @@ class Collection(Generic[Model, Key, KeyInShard]):
     ) -> Query[Record[Model, Key]]:
         """Returns the records whose objects match `filter`, like `Client.query`. See `find` for `on_mismatch`.
 
-        `filter` and `order_by` have the names and the types of the model. A record that lacks a field matches by its
-        default. A query asks one partition if it is made in a `shard`, or has one value for the shard key.
+        `filter` and `order_by` use the model's field names and types, and a missing field counts as its default. The
+        query goes to one partition if it is made on a `shard` or specifies one value for the shard key.
         """
         check_options(options, PlannedOptions.__optional_keys__)
         check_on_mismatch(on_mismatch)
@@ -923,9 +933,13 @@ class Collection(Generic[Model, Key, KeyInShard]):
         groups_max: int | None = None,
         timeout: Duration | None = None,
     ) -> "Aggregate":
-        """Like `Client.aggregate`, with the names of the model's fields, and with results of their types.
+        """Works like `Client.aggregate`, but uses the model's field names, conversions, defaults and types.
 
-        The model gives each field its conversion and its default. In `group_by`, a time can be like "created:month".
+        Raises ModelMismatch for an unknown field, a field inside a list, or the sum of a string. The average of an int
+        or float is a float, and datetimes are returned in UTC. `$min` and `$max` of naive datetimes need a zone, as in
+        "created:zone=UTC", or the type `NaiveDatetime`.
+
+        A period in `group_by`, such as "created:month", defaults to the `zone` of an index on the field, or else UTC.
         """
         from .._models.model_aggregates import ModelAggregation, has_equal_groups
         from .aggregates import aggregate_in_client, fetch_aggregate
@@ -956,7 +970,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
     def count_matches(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
     ) -> int:
-        """Returns the number of results that `find` has. The nodes count them if they can judge the filter."""
+        """Returns the number of results of `find`. The nodes count them if they can evaluate the filter."""
         query, wanted = self._checked_query(name, value, options)
         self._leave_out_outdated(name, options, query, wanted)
         count = partial(self.client.count_matches, **query)
@@ -968,7 +982,7 @@ class Collection(Generic[Model, Key, KeyInShard]):
     def count_by_value(
         self, name: str, value: ModelSelection | NoDefault = NoDefault.NO_DEFAULT, **options: Unpack[ModelMatchOptions]
     ) -> list[ValueCount]:
-        """Like `Client.count_by_value`. The values are those of the index, so an enum appears as its value."""
+        """Works like `Client.count_by_value`. It returns index values, so an enum appears as its value."""
         query, wanted = self._checked_query(name, value, options)
         self._leave_out_outdated(name, options, query, wanted)
         if wanted.is_plain:
@@ -991,15 +1005,13 @@ class Collection(Generic[Model, Key, KeyInShard]):
         dry_run: bool = False,
         **options: Unpack[ModelMatchOptions],
     ) -> int:
-        """Removes the records that `find` has, like `Client.delete_matches`, and returns their number.
+        """Deletes the records that `find` returns, like `Client.delete_matches`, and returns their number.
 
-        Raises ChangeRefused if an index has the defaults or earlier names of another model. See `delete_range` for
-        records that do not fit.
+        Raises ChangeRefused if an index has another model's defaults or former field names. See `delete_range` for
+        records that cannot be loaded.
         """
         if isinstance(cast("object", name), Mapping):
-            raise TypeError(
-                'name must be that of an index: to delete by a filter, use delete_range(prefix="", filter=…)'
-            )
+            raise TypeError('name must be an index name: to delete by a filter, use delete_range(prefix="", filter=…)')
         query, wanted = self._checked_query(name, value, options)
         wanted.check_for_changes()
         self._indexes.check_for_deleting((name, *(options.get("where") or ())), options.get("timeout"))

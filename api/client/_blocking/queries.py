@@ -28,7 +28,7 @@ OnOrdered: TypeAlias = Callable[[bytes, Sequence[str], Sequence[Any]], None]
 
 
 class Query(Results[Item]):
-    """An iterator over the records that match a filter. Its methods ask the cluster anew, and leave it where it is."""
+    """An iterator over the records that match a filter. Its methods run the query again without advancing it."""
 
     _anew: "Callable[..., Query[Any]] | None" = None
     """Makes the same query again, but for some arguments. A collection sets it, as it checks its results with state."""
@@ -62,7 +62,7 @@ class Query(Results[Item]):
         pages.begin(page_token)
 
     def first(self) -> Item | None:
-        """Returns the result with which the query begins, or None. It fetches only that."""
+        """Fetches and returns only the first result, or None. It respects the order, limit, offset and page token."""
         results = self._restarted(copy(self._request)) if self._anew is None else self._anew()
         return results._only_first()
 
@@ -101,9 +101,9 @@ class Query(Results[Item]):
             request.page_token = page.next_page_token
 
     def delete(self) -> int:
-        """Removes all records that match, each only if it still does then, and returns their number.
+        """Deletes all matching records, rechecking each as it is deleted, and returns their number.
 
-        The query needs a filter, and must have no order, limit, offset or page token. It is not atomic.
+        The query needs a filter, and must have no order, limit, offset or page token. The call is not atomic.
         """
         self._check_has_filter("delete")
         self._refuse("delete() removes all matches", self._order_and_window())
@@ -114,14 +114,14 @@ class Query(Results[Item]):
         return deleted
 
     def patch(self, changes: Fields | None = None, /, **options: Unpack[QueryPatchOptions]) -> int:
-        """Patches each record that matches, once, if it still does then. Returns their number.
+        """Patches each matching record once, rechecking it as it is patched, and returns the number of records.
 
-        It takes the changes of `patch` of the client, view or collection. `dry_run` only counts. The query needs a
+        It takes the same changes as `patch` on the client, view or collection. `dry_run` only counts. The query needs a
         filter, and must have no order, limit, offset or page token.
 
-        It works page by page, each within `timeout`. `on_progress` gets a `PatchProgress` after each. If it stops
-        early, it raises PartlyPatched with the `resume_token` that continues the same call. It also raises that, at the
-        end, if records have refused the patch, unless `on_refused` has got each key and its error.
+        `timeout` applies to each page, after which `on_progress` receives a `PatchProgress`. An interrupted call raises
+        PartlyPatched with a `resume_token` that continues it. PartlyPatched is also raised at the end if some records
+        could not be patched, unless you pass `on_refused` to receive each key and its error.
         """
         check_names("patch", options, QueryPatchOptions.__optional_keys__)
         self._check_has_filter("patch")
@@ -130,14 +130,14 @@ class Query(Results[Item]):
             return self._actions.patch(changes, options)
 
     def patch_first(self, changes: Fields | None = None, /, **options: Unpack[PatchFirstOptions]) -> Item | None:
-        """Patches the first match in one atomic step, and returns it as it is then. Returns None if nothing matches.
+        """Atomically patches the first match and returns the updated record, or None if nothing matches.
 
-        If the patch ends the match, no two calls get the same record, so workers can take the jobs of a queue with it.
-        It takes the changes of `patch` of the client, view or collection. The query needs a filter, and must have no
-        offset, page token or fields.
+        If the patched record no longer matches, no two calls get the same record, so workers can use this to take jobs
+        from a queue. It takes the same changes as `patch` on the client, view or collection. The query needs a filter,
+        and must have no offset, page token, fields or limit of 0.
 
-        If the first match refuses the patch, it raises that error, and changes nothing. See `Client.set` for
-        InDoubt. A collection takes no `request_id` and `anchor`.
+        If the first match cannot be patched, the call raises that error and changes nothing. See `Client.set` for
+        InDoubt. A collection does not accept `request_id` or `anchor`.
         """
         check_names("patch_first", options, PatchFirstOptions.__optional_keys__)
         check_patch_ttl(options.get("ttl"), options.get("keep_ttl", True))

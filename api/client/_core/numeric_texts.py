@@ -79,5 +79,5 @@ def _warn_of_order(path: str, texts: Sequence[str], where: str) -> None:
     if not all(each.isdigit() and len(each) == len(texts[0]) for each in texts):
         warn_program(
             f'numbers are stored as text in {path!r}, so {where} "9.50" is greater than "19.90": '
-            f"write {path}:number, or {path}:caseless for the order of texts"
+            f"write {path}:number, or {path}:caseless for the order of strings"
         )

@@ -1,1 +1,13 @@
-"""Collections of a program's classes, without I/O. See docs/internals/models.md."""
+"""Collections of a program's classes, without I/O. See docs/internals/models.md.
+
+A client that has widened conditions lists the indexes once a minute, and after INDEX_NEEDED, to learn of indexes that
+the model does not declare. To find the stored form of an equality's operand, it runs the field's serializer in an
+object without other fields. For a range or a sort order, it runs the serializer on ascending samples of the type.
+
+`ModelWriter` adds computed fields last, from a freshly loaded object, because the application's object may have cached
+a value. Only those in `__indexes__` are stored: others may read a clock or reveal a secret, and a model with
+`extra="forbid"` must still read the records of its previous version. A model that forbids or keeps unknown names is
+loaded without them. The cluster never patches an object that has a stored computed field at any depth.
+
+tests/model/collection_calls.py checks every operator, order, measure and edit against plain Python.
+"""

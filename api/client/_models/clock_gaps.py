@@ -1,6 +1,11 @@
 """Times without an offset around the hour that the clocks of their zone skip. See docs/internals/models.md.
 
 Python compares them as a clock shows them. The nodes compare moments, and take a skipped 02:30 for 03:30.
+
+The two orders differ only within the skipped interval and the equally long interval after it. If an operand without an
+offset lies there, the client rechecks the stored times in those intervals, and a range through an index warns. A
+sorted page warns if it contains a skipped time, or if it ascends, ends there and may have a successor. An aggregate
+whose key or extreme lies there counts the skipped times among its candidates, and warns if it finds one.
 """
 
 from bisect import bisect_left

@@ -56,11 +56,11 @@ def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, L
     if any(each.is_array for each in described.steps):
         problem = "is a list or lies in one, and an aggregate does not look at the elements of a list"
     elif period and conversion not in (Conversion.DATETIME, Conversion.DATE):
-        problem = f"is no date and no datetime, so it has no {period}"
+        problem = f"is not a date or datetime, so it has no {period}"
     elif zone and conversion is not Conversion.DATETIME:
-        problem = "is no datetime, so it has no zone"
+        problem = "is not a datetime, so it has no zone"
     elif operator in ("$sum", AVERAGE) and not all(map(may_be_number, kinds)):
-        problem = "is no number, so it has no sum and no average"
+        problem = "is not a number, so it has no sum or average"
     elif operator in ("$min", "$max") and not all(each is Any or is_subclass(each, ORDERED) for each in kinds):
         problem = "has a type whose order the nodes do not know"
     elif operator != "$count" and any(hasattr(each, "get_secret_value") for each in kinds):

@@ -36,7 +36,7 @@ OUTDATED = (
     "Call migrate() of the collection, which stores it"
 )
 INDEXED_OTHERWISE = (
-    "the index does not read the record as the model does, as with a default, an earlier name or a number stored as "
+    "the index does not read the record as the model does, as with a default, a former name or a number stored as "
     f"text. At feature level 3, {REBUILD}"
 )
 WRITTEN_OTHERWISE = (

@@ -221,14 +221,14 @@ class ObjectTests:
 
     def _of_array(self, field: FieldDescriptor, condition: ElementMatch) -> Test:
         if not field.may_be_array:
-            raise field.error("is no list, so it has no elements")
+            raise field.error("is not a list, so it has no elements")
         inner = self._compiled(condition.condition, field.names, with_elements=condition.of_objects)
         test = partial(_holds_in_object, inner) if condition.of_objects else inner
         return lambda value: isinstance(value, ARRAYS) and any(map(test, value))
 
     def _of_size(self, field: FieldDescriptor, elements: int) -> Test:
         if not field.may_be_array:
-            raise field.error("is no list, so it has no size")
+            raise field.error("is not a list, so it has no size")
         if field.is_set:  # another program may have stored an element twice
             self._further_doubts.append(None)
         return lambda shown: isinstance(value := comparable(shown), ARRAYS) and len(value) == elements

@@ -48,7 +48,7 @@ class ModelEdit:
         if kind in BOUNDS:
             (self._meant,) = self._converted([operand], field.annotation)
             if isinstance(self._meant, bool) or not isinstance(self._meant, int | float | Decimal | str | date):
-                raise self._mismatch(f"{operand!r} is no number, text, datetime or date")
+                raise self._mismatch(f"{operand!r} is not a number, string, datetime or date")
             return
         container, element = self._list_types()
         self._empty = container()
@@ -65,7 +65,7 @@ class ModelEdit:
                 return list, Any
             if container in CONTAINERS and (container is not tuple or arguments[1:] == (...,) or not arguments):
                 return container, arguments[0] if arguments else Any
-        raise self._mismatch("the field is no list, set or tuple of any length")
+        raise self._mismatch("the field is not a list, set or variable-length tuple")
 
     def _converted(self, values: list[Any], annotation: Any) -> list[Any]:
         owner = self._field.owner

@@ -187,7 +187,7 @@ class Translation:
             return replace(self, is_negated=True)._operators(field, given)
         if name == "$elemMatch" and isinstance(given, Mapping):
             if not field.may_be_array:
-                raise field.error("is no list, so it has no elements")
+                raise field.error("is not a list, so it has no elements")
             if tests_the_element(given):
                 return self._operators(field, given)
             return replace(self, array=field).of_filter(given)

@@ -59,12 +59,11 @@ INDEXED_AS_THEY_ARE = (str, *NUMBERS, date, UUID)
 
 @dataclass(frozen=True, slots=True, init=False)
 class Index:
-    """An index in the `__indexes__` of a model: its name, and one to four fields, with dots for nested ones.
+    """An entry in a model's `__indexes__`: an index name and one to four fields, with dots for nested fields.
 
-    If it is `unique`, no two records of a collection have the same values in these fields. `zone` is that of its
-    datetimes without one, such as "UTC" or "+05:30". A field of text may end with ":caseless", so that
-    its case and Unicode form do not count. With a `filter`, in the terms of the model, the index has only the records
-    that match it.
+    With `unique`, no two records of a collection can have the same values in these fields. `zone` is the time zone of
+    naive datetimes, such as "UTC" or "+05:30". Append ":caseless" to a string field to ignore case and Unicode form. A
+    `filter`, which uses the model's names and types, makes it a partial index of the matching records.
     """
 
     name: str
@@ -117,7 +116,7 @@ class ModelIndexField:
         conversion = next(iter(conversions), None)
         if is_caseless:
             if conversion or not any(map(may_be_text, self._kinds)):
-                raise self._error("is no text, so it can't be caseless")
+                raise self._error("is not a string, so it can't be case-insensitive")
             conversion = Conversion.CASELESS
         self.text_of_0_2 = ".".join(map(outdated_name, steps)) + (f":{conversion}" if conversion else "")
         self.written = IndexField(
@@ -151,7 +150,7 @@ class ModelIndexField:
                 return replace(given, start=self._index_value(start), end=self._index_value(end))
             case StartsWith():
                 if self.written.is_typed or all(each in (*NUMBERS, bool) for each in self._kinds):
-                    raise self._error("is no text, so it has no prefix")
+                    raise self._error("is not a string, so it has no prefix")
                 return given
         value: FieldSelection | None = self.exact_value(given)
         return value
@@ -333,7 +332,7 @@ class ModelIndex:
         needs = definition_text(fields, wanted.prefix, unique=wanted.unique, filter=wanted.filter_text)
         problem = f"index {found.name!r} has another definition: {has}, but {self._model.__name__} needs {needs}"
         if self.is_served_by(found):
-            effect = "It can be wrong for records that lack a field, or have an earlier name or a number as text"
+            effect = "It can be wrong for records that lack a field, or have a former name or a number as text"
         elif is_alike and found.fields == tuple(each.text_of_0_2 for each in self.fields.values()):
             effect = "Version 0.2.0 has declared it with a path that the records do not have, so it misses them"
         elif found.filter == self._earlier_filter_text and self.is_served_by(replace(found, filter=wanted.filter_text)):
@@ -345,9 +344,9 @@ class ModelIndex:
             elif found.prefix + b"{" == wanted.prefix:
                 remedy += f". If the collection has got a shard key, and its records are moved, {REBUILD}"
             elif found.prefix == wanted.prefix + b"{":
-                remedy = "It is that of a collection with a shard key: give this collection the same shard_key"
+                remedy = "It belongs to a collection with a shard key: give this collection the same shard_key"
             raise ChangeRefused(Reason.CHANGE_REFUSED, f"{problem}. {remedy}")
-        warn_program(f"{problem}. {effect}. When no program of version 0.2.0 or with another model is left, {REBUILD}")
+        warn_program(f"{problem}. {effect}. When no client of version 0.2.0 or with another model is left, {REBUILD}")
 
     def check_for_deleting(self, found: DeclaredIndex) -> None:
         """Raises ChangeRefused if an existing index may have a record under a value that the model does not show."""
@@ -356,7 +355,7 @@ class ModelIndex:
         if folds_more or not self._has_same_filter(found):
             raise ChangeRefused(
                 Reason.CHANGE_REFUSED,
-                f"index {found.name!r} has another filter or more caseless fields than {self._model.__name__} "
+                f"index {found.name!r} has another filter or more :caseless fields than {self._model.__name__} "
                 f"declares, so other records could be deleted than are meant. First {REBUILD}",
             )
         if has_other_zones(found, self.definition.texts):
@@ -370,7 +369,7 @@ class ModelIndex:
             if by_name(text) not in declared and IndexField.parse(text).has_substitutes:
                 raise ChangeRefused(
                     Reason.CHANGE_REFUSED,
-                    f"index {found.name!r} has the field {text}, whose default or earlier names are not those of "
+                    f"index {found.name!r} has the field {text}, whose default or former names differ from "
                     f"{self._model.__name__}, so other records could be deleted than are meant. First {REBUILD}",
                 )
 

@@ -22,7 +22,7 @@ READERS: Mapping[type, Callable[[bytes], Any]] = {
     UUID: lambda text: UUID(text.decode()),
 }
 
-TEXT_ORDER = "keys are in the order of their texts, where 10 comes before 9"
+TEXT_ORDER = "keys are sorted as strings, so 10 comes before 9"
 BY_FIELD = "For the order of the numbers, keep the number in a field too, and use query()"
 
 
@@ -47,7 +47,7 @@ def key_bytes(key: AnyKey, name: str = "key") -> bytes:
 def bound_text(name: str, bound: AnyKey) -> Text:
     """That of a range of keys. The texts of UUIDs have the order of their values, and those of numbers have not."""
     if isinstance(bound, int) and not isinstance(bound, bool):
-        remedy = f"{BY_FIELD}. To continue a scan, give its page_token. For a range of texts, give a str"
+        remedy = f"{BY_FIELD}. To continue a scan, give its page_token. For a range of strings, give a str"
         raise TypeError(f"{name} can't be an int: {TEXT_ORDER}. {remedy}")
     return key_bytes(bound, name)
 
@@ -78,7 +78,7 @@ class KeyType:
         with suppress(ValueError):
             if key_bytes(key := self._read(text)) == text:
                 return key
-        problem = f"the key {format_key(text)} is no {self.kind.__name__} as str() writes it"
+        problem = f"the key {format_key(text)} is not a valid {self.kind.__name__} as str() writes it"
         if whole_key is None:
             raise ModelMismatch(f"{problem}, which the key_type of the collection demands")
         remedy = "move or delete it with a collection that has no key_type"

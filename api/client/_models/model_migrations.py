@@ -138,7 +138,7 @@ class Migration:
         except (ValueError, RecursionError) as error:
             raise mismatch(self._model, error, key=record.key) from error
         if not isinstance(document, dict):
-            raise ModelMismatch(f"the record {format_key(record.key)} is no JSON object", key=record.key)
+            raise ModelMismatch(f"the record {format_key(record.key)} is not a JSON object", key=record.key)
         return document
 
     def _text(self, document: dict[str, Any], key: bytes) -> bytes:

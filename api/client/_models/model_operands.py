@@ -147,7 +147,7 @@ def meant_prefix(field: FieldDescriptor, given: Any) -> Notation | Serialized:
         return Notation(untyped(given))
     if field.has_serializer:
         return Serialized(untyped(given))
-    raise field.error("is no text, so it has no prefix")
+    raise field.error("is not a string, so it has no prefix")
 
 
 def _extended(field: FieldDescriptor, written: Mapping[str, Any]) -> Written:
@@ -155,12 +155,12 @@ def _extended(field: FieldDescriptor, written: Mapping[str, Any]) -> Written:
     kinds = {Conversion.DATETIME: (date,), Conversion.NUMBER: NUMBERS, Conversion.UUID: (UUID,)}.get(conversion)
     if kinds is None:
         if not is_text(field):
-            raise field.error("is no text, so it has no case")
+            raise field.error("is not a string, so it has no case")
         return dict(written)
     if field.has_timestamps:
         raise field.error(f"is stored as a number: compare it with an object of its type, not with {dict(written)}")
     if not any(isinstance(each, type) and issubclass(each, (str, *kinds)) for each in field.kinds):
-        raise field.error(f"is no {conversion}, so it can't be {json.dumps(dict(written))}")
+        raise field.error(f"is not a {conversion}, so it can't be {json.dumps(dict(written))}")
     return {"$zone": field.zone, **written} if field.zone and conversion is Conversion.DATETIME else dict(written)
 
 
@@ -274,7 +274,7 @@ def _object_operand(field: FieldDescriptor, value: Any, *, is_bound: bool) -> An
     if hasattr(value, "get_secret_value"):
         raise field.not_stored("is a secret, which the model does not write as it is")
     if is_bound and not isinstance(written, int | float):
-        raise field.not_stored(f"is stored in another order than that of {type(value).__name__}, so it has no range")
+        raise field.not_stored(f"is stored in a different order than {type(value).__name__}, so it has no range")
     return written
 
 

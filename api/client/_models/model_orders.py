@@ -88,7 +88,7 @@ class ModelOrder:
         """For such an index. `check_next` notices a wrong order only among the results that are read."""
         for field in self._texts:
             warn_program(
-                f"{field.label} is ordered by an index of its texts, which is wrong for different lengths, signs "
+                f"{field.label} is ordered by an index of its strings, which is wrong for different lengths, signs "
                 f"or offsets: index it as {field.stored}:{field.order_conversion}"
             )
 

@@ -38,7 +38,7 @@ def with_written_patterns(given: Any) -> Any:
     """Replaces each compiled pattern by its Extended JSON, so that nothing takes it for a value."""
     if is_compiled(given):
         if isinstance(given.pattern, bytes):
-            raise invalid_filter("the fields of a model have texts, in which a pattern of bytes finds nothing")
+            raise invalid_filter("the fields of a model hold strings, which a bytes pattern never matches")
         return {COMPILED: PythonPattern(given) if isinstance(given, re.Pattern) else written_pattern(given)}
     if not _has_pattern(given):
         return given
@@ -58,7 +58,7 @@ class FieldPattern:
 
     def __init__(self, field: FieldDescriptor, operators: Written) -> None:
         if not (field.is_untyped or is_text(field)):
-            raise field.error("is no text, so no pattern matches it")
+            raise field.error("is not a string, so no pattern matches it")
         self._field = field
         parser = ConditionParser()
         self._test = compiled(parser.of_field((), operators))
@@ -67,9 +67,9 @@ class FieldPattern:
         written = holder[COMPILED] if isinstance(holder, Mapping) else None
         self._original = written.original if isinstance(written, PythonPattern) else None
         if self._original and operators.get("$options"):
-            raise invalid_filter("give the flags to re.compile, or the pattern as a text beside $options")
+            raise invalid_filter("give the flags to re.compile, or the pattern as a string beside $options")
         if self._original and "[:" in self._pattern.form.escapes:
-            raise invalid_filter("Python has no classes such as [:alpha:]: give the pattern as a text to $regex")
+            raise invalid_filter("Python has no classes such as [:alpha:]: give the pattern as a string to $regex")
 
     def is_found_in(self, value: Any) -> bool:
         if not isinstance(value, str):

@@ -355,7 +355,7 @@ def warn_of_case(model: type, path: str, condition: Any) -> None:
     operands = [*condition.get("$in", ()), condition.get("$prefix")] if has_operators(condition) else [condition]
     if any(isinstance(each, str) and each.lower() != each.upper() for each in operands):
         warn_program(
-            f"{model.__name__}.{path} is indexed as caseless, but the filter matches only this spelling. "
+            f"{model.__name__}.{path} has a case-insensitive index, but the filter matches only this spelling. "
             'Write {"$caseless": text} for all spellings, or {"$eq": text} if one is meant'
         )
 
