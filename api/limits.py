@@ -31,7 +31,7 @@ class Limits:
     value_bytes_max: int = limit(1 * MIB)
     """Size of a value."""
     index_entries_max: int = limit(32)
-    """Index entries of a record."""
+    """Explicit index entries of a record."""
     index_name_bytes_max: int = limit(128)
     """Size of the name of an index."""
     index_value_bytes_max: int = limit(1 * KIB)
@@ -58,10 +58,10 @@ class Limits:
     requests_waiting_max: int = limit(8_192)
     """Requests that wait while the event loop of the node is busy. More are cancelled by gRPC."""
     unread_answer_bytes_max: int = limit(128 * MIB)
-    """Size of all answers that clients have not read yet, and of REST bodies that are still arriving. One client can
+    """Size of all responses that clients have not read yet, and of REST bodies that are still arriving. One client can
     use half of it. If there is no room, a request is refused as `OVERLOADED`."""
     watches_max: int = limit(20_000)
-    """Watches of all streams. One client can use half of it. More are refused as `OVERLOADED`."""
+    """Open watches on the node. One client can use half of them. More are refused as `OVERLOADED`."""
     deadline_default_s: float = limit(10.0)
     """Seconds that a request without a deadline may take."""
     deadline_max_s: float = limit(60.0)
@@ -71,13 +71,13 @@ class Limits:
     streams_per_connection_max: int = limit(256)
     """Concurrent gRPC calls of a connection."""
     request_bytes_in_flight_max: int = limit(64 * MIB)
-    """Size of the writes, batches and queries of clients that run or wait on the node, and again of the commands that
-    wait for their commit on it. More are refused as `OVERLOADED`."""
+    """Size of the writes, batches and queries that are running or waiting on the node. The same limit applies
+    separately to commands that are waiting to commit. More are refused as `OVERLOADED`."""
     gathered_bytes_max: int = limit(64 * MIB)
-    """Size of the records that the node has read for answers which are not complete yet: for pages, for batches, and
+    """Size of the records that the node has read for responses that are still incomplete: for pages, for batches, and
     for watchers that are behind. Further requests wait for a second, and are then refused as `OVERLOADED`."""
     sort_examined_max: int = limit(20_000)
-    """Records that all nodes together examine for a query whose order no index gives. With more, it is refused."""
+    """Records that all nodes together examine to sort a query without an index. A larger sort is refused."""
 
     def check_key(self, key: bytes) -> None:
         if not key:

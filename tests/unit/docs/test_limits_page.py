@@ -1,0 +1,126 @@
+"""docs/reference/limits.md states the limits that the code has."""
+
+import re
+from dataclasses import asdict
+from pathlib import Path
+
+from ringhold.api._internal.aggregates import aggregations, merging, values
+from ringhold.api._internal.documents import edits, json_texts, lists, merge_patch
+from ringhold.api._internal.filters import parsing, patterns
+from ringhold.api._internal.indexes import conversions, field_values, index_definitions, index_derivation, index_fields
+from ringhold.api._internal.values import paths
+from ringhold.api._internal.wire import commands, read_tokens
+from ringhold.api._internal.wire.positions import OFFSET_MAX
+from ringhold.api.errors import CLASS_BY_REASON
+from ringhold.api.limits import KIB, MIB, TTL_MS_MAX, Limits
+from ringhold.node import config
+from ringhold.node.gateway.bulk import delete_range, first_notes, key_pages
+from ringhold.node.gateway.leader import sorting
+from ringhold.node.gateway.usage import service, tree
+from ringhold.node.gateway.watch import streams
+from ringhold.node.gateway.watch.core import positions
+from ringhold.node.reading import projection, queries
+from ringhold.node.replication import lock_queues, predictions
+from ringhold.node.server import watch_call
+from ringhold.node.statemachine import branches, catalog, dedupe, history, instants, journals, parts, records, rehearsal
+from ringhold.node.statemachine.derivation import ADDED_BYTES_MAX
+from ringhold.ring import access, hashing, topology
+
+PAGE = (Path(__file__).parents[3] / "docs/reference/limits.md").read_text()
+ROWS = re.findall(r"^\| (.+?) \| (.+?) \|", PAGE, re.MULTILINE)
+UNITS = {"": 1, " KiB": KIB, " MiB": MIB, " minutes": 60_000, " years": 365 * 86_400_000}
+
+FIXED_LIMITS: dict[str, list[float]] = {
+    "TTL": [TTL_MS_MAX],
+    "indexes per cluster": [index_definitions.DEFINITIONS_MAX],
+    "cover one key": [index_definitions.DEFINITIONS_PER_KEY_MAX],
+    "Concurrent rebuilds": [catalog.REBUILDS_MAX],
+    "Fields per index": [index_definitions.FIELDS_MAX],
+    "Index prefix": [index_definitions.PREFIX_BYTES_MAX, index_definitions.FILTER_BYTES_MAX],
+    "field with its options": [index_fields.FIELD_BYTES_MAX],
+    "Earlier names": [index_fields.EARLIER_NAMES_MAX],
+    "Indexed value": [index_derivation.VALUE_BYTES_MAX],
+    "Indexed number": [conversions.NUMBER_CHARACTERS_MAX],
+    "JSON nesting": [json_texts.DEPTH_MAX],
+    "Array elements": [field_values.ELEMENTS_MAX],
+    "path to a field": [field_values.READ_BYTES_MAX],
+    "in one index": [field_values.ENTRIES_MAX, index_derivation.ENTRIES_BYTES_MAX],
+    "in all indexes": [index_derivation.RECORD_ENTRIES_MAX, index_derivation.RECORD_ENTRIES_BYTES_MAX],
+    "Entries of one request": [ADDED_BYTES_MAX],
+    "New unique values": [commands.NEW_UNIQUE_VALUES_MAX],
+    "Filter size": [parsing.FILTER_BYTES_MAX, parsing.CONDITIONS_MAX, parsing.OPERANDS_MAX],
+    "Regular expressions": [patterns.PATTERNS_MAX, patterns.CHARACTERS_MAX, patterns.INSTRUCTIONS_MAX],
+    "`$caseless`": [conversions.CASELESS_CHARACTERS_MAX],
+    "Named time zones": [parsing.NAMED_ZONES_MAX],
+    "Field path": [paths.PATH_BYTES_MAX, paths.PATH_NAMES_MAX],
+    "by a sort": [sorting.SORT_WORK_MAX],
+    "`offset`": [OFFSET_MAX],
+    "`fields`": [projection.PATHS_MAX],
+    "`query`": [queries.LISTED_RANGES_MAX],
+    "`find`": [queries.RANGES_MAX],
+    "`where`": [queries.FILTERS_MAX],
+    "Aggregate definition": [aggregations.MEASURES_MAX, aggregations.GROUP_FIELDS_MAX],
+    "Aggregate groups": [merging.GROUPS_MAX],
+    "Aggregated number": [values.DIGITS_MAX],
+    "Group key": [values.VALUE_BYTES_MAX],
+    "a node tests": [queries.TESTED_BYTES_PER_PAGE_MAX],
+    "Expired records": [queries.EXPIRED_PER_PAGE_MAX],
+    "`ListIndexes`": [queries.INDEX_NAMES_PER_PAGE_MAX],
+    "deleted by range": [records.RANGE_KEYS_MAX, records.RANGE_BYTES_MAX, delete_range.PARTITIONS_PER_PAGE],
+    "deleted or patched": [key_pages.KEYS_PER_PAGE_MAX],
+    "Changes of a watch": [positions.PAGE_BYTES_MAX],
+    "Transaction size": [commands.MUTATIONS_PER_COMMAND_MAX],
+    "named by a transaction": [branches.NAMED_BYTES_MAX],
+    "`return_previous`": [branches.READ_BYTES_MAX],
+    "in a transaction": [read_tokens.EXAMINED_MAX, read_tokens.EXAMINED_BYTES_MAX],
+    "Prepared transactions": [parts.PREPARED_PARTS_MAX, parts.PREPARED_BYTES_MAX],
+    "commit decisions": [parts.DECISIONS_MAX],
+    "waiting for locks": [lock_queues.WAITING_KEYS_MAX],
+    "edits in a patch": [json_texts.DEPTH_MAX, merge_patch.SUMS_MAX, edits.EDITS_MAX],
+    "filters in a patch": [edits.FILTERS_BYTES_MAX, lists.OPERAND_BYTES_MAX],
+    "Added number": [merge_patch.DIGITS_MAX, merge_patch.EXPONENT_MAX],
+    "Time zone names": [edits.ZONE_USES_MAX],
+    "Stored records patched": [rehearsal.READ_BYTES_MAX],
+    "parsed JSON": [rehearsal.LOGGED_BYTES_MAX, merge_patch.WORK_BYTES_MAX],
+    "Pending writes": [predictions.PENDING_OPERATIONS_MAX, predictions.PENDING_BYTES_MAX],
+    "`patch_first`": [first_notes.ROUNDS_MAX],
+    "Watches per node": [streams.PARTITIONS_PER_WATCH],
+    "Change history": [history.HISTORY_BYTES_MAX, history.EXCESS_BYTES_MAX],
+    "without a leader": [positions.UNANSWERED_S_MAX],
+    "Unread watch": [watch_call.WATCH_UNREAD_S_MAX],
+    "Time to retry": [dedupe.DEDUPE_WINDOW_MS],
+    "Stored outcomes": [dedupe.DEDUPE_RECORDS_MAX, dedupe.DEDUPE_BYTES_MAX],
+    "Partitions per cluster": [hashing.PARTITIONS_MAX],
+    "Topology size": [topology.TOPOLOGY_BYTES_MAX],
+    "Replication factor": [topology.REPLICATION_FACTOR_MAX],
+    "Processes per machine": [config.PROCESSES_MAX],
+    "Round trip": [config.ROUND_TRIP_MS_MAX],
+    "Concurrent backups": [instants.INSTANTS_MAX],
+    "backup destinations": [journals.JOURNALS_MAX],
+    "Users, roles": [access.ACCESS_BYTES_MAX],
+    "Quotas": [topology.QUOTAS_MAX, topology.QUOTA_PREFIX_BYTES_MAX],
+    "`ringhold du`": [tree.DEPTH_MAX, tree.PREFIXES_MAX, tree.PREFIX_BYTES_MAX],
+    "`du` counts": [service.RUNNING_MAX, service.RUNNING_PER_USER_MAX],
+    "Remembered sign-outs": [access.ENDED_SESSIONS_MAX, access.SINGLY_ENDED_SESSIONS_MAX],
+}
+"""A part of a row's title, and the constants that the row must state."""
+
+
+def numbers_in(cell: str) -> set[float]:
+    found = re.findall(r"(\d[\d,]*)( [KM]iB| minutes| years)?", cell)
+    return {int(number.replace(",", "")) * UNITS[unit] for number, unit in found}
+
+
+def test_each_limit_is_listed_with_its_value() -> None:
+    """Each setting of `Limits`, and the constants that a user can reach."""
+    settings = {f"`{name}`": [value] for name, value in asdict(Limits()).items()}
+    for what, constants in (settings | FIXED_LIMITS).items():
+        cells = [maximum for title, maximum in ROWS if what in title]
+        assert cells, what
+        for cell in cells:
+            assert set(constants) <= numbers_in(cell), what
+
+
+def test_the_page_names_only_reasons_and_settings_that_exist() -> None:
+    assert set(re.findall(r"`([A-Z_]{5,})`", PAGE)) <= CLASS_BY_REASON.keys()
+    assert {name for title, _ in ROWS for name in re.findall(r"`(\w+_max)`", title)} <= asdict(Limits()).keys()
