@@ -153,18 +153,18 @@ def cost_rows(records: int) -> list[list[str]]:
     runs = full, increment, restore
     return [
         [f"backup of {records:,} records, s", f"{full.seconds:.1f}"],
-        ["its size, MiB", f"{full_size / MIB:.1f}"],
+        ["size of the backup, MiB", f"{full_size / MIB:.1f}"],
         ["p99 of the client at rest / during the backup, ms", f"{rest_ms:.1f} / {during_ms:.1f}"],
         [
-            "its slowest operation at rest / during the backup, ms",
+            "slowest operation at rest / during the backup, ms",
             f"{1000 * rest.longest_s:.0f} / {1000 * during.longest_s:.0f}",
         ],
-        ["increment, s", f"{increment.seconds:.1f}"],
-        ["its size, % of the backup", f"{100 * share:.1f}"],
+        ["incremental backup, s", f"{increment.seconds:.1f}"],
+        ["size of the incremental backup, % of the full one", f"{100 * share:.1f}"],
         ["restore of both / import, s", f"{restore.seconds:.1f} / {load.seconds:.1f}"],
-        ["memory of the command in backup / increment / restore, MiB", mib(max(each.command_bytes) for each in runs)],
+        ["memory of the command: full / incremental / restore, MiB", mib(max(each.command_bytes) for each in runs)],
         [
-            "memory of a node before the backup / in these three, MiB",
+            "memory of a node: at rest / full / incremental / restore, MiB",
             mib([full.node_bytes[0], *(max(each.node_bytes) for each in runs)]),
         ],
     ]

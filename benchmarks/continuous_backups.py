@@ -133,7 +133,7 @@ def follow_rows(rounds: int) -> list[list[str]]:
     middle = len(lags) // 2
     return [
         ["rate of Sets with an archiver ÷ without", with_range([one[0] / other[0] for one, other in pairs])],
-        ["their p99 with ÷ without", with_range([one[1] / other[1] for one, other in pairs])],
+        ["p99 of Sets with an archiver ÷ without", with_range([one[1] / other[1] for one, other in pairs])],
         [
             f"highest lag of a standby at half that rate ({half_rate:,.0f} per s), in the first / second 30 s",
             f"{max(lags[:middle]):.1f} / {max(lags[middle:]):.1f} s",

@@ -25,7 +25,7 @@ from .machine import describe_machine
 from .plan import Plan
 from .report import Report, wide_console
 from .rounds import Pace
-from .systems import BASELINE_SUFFIX, ETCD, MONGODB, PEERS, POSTGRESQL, name_of
+from .systems import BASELINE_SUFFIX, ETCD, MONGODB, PEERS, POSTGRESQL, SHARDED, name_of
 from .versus import unique
 from .versus.comparison import CLIENT_ROWS, SECURED, total_cpu
 from .versus.filters import FACTS as FILTER_FACTS
@@ -47,7 +47,9 @@ SHOWN_FACTS = ("MB of the largest node", *FILTER_FACTS)
 """The beginnings of the titles of the facts that the page shows. The printed report has all."""
 SHORTCUT_ROUNDS = 9
 FOLLOW_ROUNDS = 16
-HEADLINE_LOOKUPS = ("unique_16", "equality_16", "filtered_page")
+SYSTEMS = (name_of("sqlite"), OURS, OURS + BASELINE_SUFFIX, *PEERS)
+HEADLINE_SYSTEMS = (name_of("sqlite"), OURS, ETCD, SHARDED, POSTGRESQL)
+HEADLINE_ROWS = ("get_64", "set_64", "unique_16", "filtered_page")
 PROGRAMS = {ETCD: ("etcd", "aetcd"), MONGODB: ("mongod", "pymongo"), POSTGRESQL: ("postgres", "psycopg")}
 """The server and the client of each other system."""
 FOR_PEERS = {"mongos", *chain(*PROGRAMS.values())}
@@ -91,32 +93,35 @@ def rates(reports: Mapping[str, Report]) -> str:
     return f"{table(['ms, p50 (p99)', *ENGINES], latencies)}\n\n{table(['records per s', *ENGINES], per_s)}"
 
 
-def comparison(rows: Sequence[Row], systems: Sequence[str], ours: Sequence[str]) -> str:
-    """The rates of the systems that were measured, and the ratios of `ours` to the others."""
+def comparison(rows: Sequence[Row], systems: Sequence[str] = SYSTEMS) -> str:
+    """The rates of the systems that were measured. With their ratios, the table would be wider than the site."""
     measured = [each for each in systems if any(each in row.runs for row in rows)]
-    ours = [each for each in ours if each in measured]
-    peers = [each for each in PEERS if ours and each in measured]
-    titles = {each: each.removeprefix("Ringhold, ").replace(BASELINE_SUFFIX, ", earlier version") for each in measured}
-
-    def ratios(row: Row, peer: str) -> str:
-        return "; ".join(rounded(row.ratio(each, peer, rate)) for each in ours if {each, peer} <= row.runs.keys())
-
+    titles = [each.replace(BASELINE_SUFFIX, ", earlier version") for each in measured]
     lines = [
-        [
-            row.title,
-            *(rounded(row.median(each, rate)) if each in row.runs else "" for each in measured),
-            *(ratios(row, peer) for peer in peers),
-        ]
-        for row in rows
+        [row.title, *(rounded(row.median(each, rate)) if each in row.runs else "" for each in measured)] for row in rows
     ]
-    engines = "; ".join(titles[each] for each in ours)
-    header = [*(f"{title}, per s" for title in titles.values()), *(f"{engines} ÷ {peer}" for peer in peers)]
-    return table(["", *header], lines)
+    return table(["Per second", *titles], lines)
 
 
-def full_comparison(rows: Sequence[Row]) -> str:
-    engines = (OURS, name_of("sqlite"))
-    return comparison(rows, (*engines, OURS + BASELINE_SUFFIX, *PEERS), engines)
+def ratios_table(rows: Sequence[Row], engines: Sequence[str] = ("sqlite", "rocksdb")) -> str:
+    """Ringhold's rate divided by each other system's, with all engines in one cell. Empty if there is no ratio."""
+    engines = [each for each in engines if any(name_of(each) in row.runs for row in rows)]
+    peers = [each for each in PEERS if any(each in row.runs for row in rows)]
+
+    def cell(row: Row, peer: str) -> str:
+        compared = [each for each in map(name_of, engines) if {each, peer} <= row.runs.keys()]
+        return "; ".join(rounded(row.ratio(each, peer, rate)) for each in compared)
+
+    lines = [[row.title, *(cell(row, peer) for peer in peers)] for row in rows]
+    lines = [line for line in lines if any(line[1:])]
+    return table([f"Ringhold on {'; '.join(engines)}", *(f"÷ {peer}" for peer in peers)], lines) if lines else ""
+
+
+def headline(rows: Sequence[Row]) -> str:
+    """The table of the README. Empty unless all its rows and systems were measured."""
+    shown = [row for row in rows if row.name in HEADLINE_ROWS]
+    is_complete = len(shown) == len(HEADLINE_ROWS) and set(HEADLINE_SYSTEMS) <= shown[0].runs.keys()
+    return comparison(shown, HEADLINE_SYSTEMS) if is_complete else ""
 
 
 def ratios_to_others(rows: Sequence[Row]) -> str:
@@ -143,17 +148,21 @@ def figures_and_facts(report: Report, heading: str) -> str:
     return table(["", heading], [*figures, *facts])
 
 
+def transfer_rows(report: Report) -> list[Row]:
+    """Without the rate of Sets, which the comparison has."""
+    return [row for row in report.rows if OURS in row.runs and row.name != "set_1"]
+
+
 def transactions(report: Report) -> str:
-    """Without the rate of Sets, which the comparison has, and without ratios that follow from the rates."""
-    transfers = [row for row in report.rows if OURS in row.runs and row.name != "set_1"]
+    """Without the ratios that follow from the rates."""
     figures = [each for each in report.figures if not each.is_at_least]
-    ratios = figures_and_facts(replace(report, figures=figures), "")
-    return f"{comparison(transfers, (OURS, name_of('sqlite'), *PEERS), (OURS,))}\n\n{ratios}"
+    ratios = figures_and_facts(replace(report, figures=figures), "Relative cost")
+    return f"{comparison(transfer_rows(report))}\n\n{ratios}"
 
 
 def lookup_tables(report: Report) -> str:
     by_query = replace(report, figures=[each for each in report.figures if each.unit == BY_QUERY])
-    return f"{full_comparison(report.rows)}\n\n{figures_and_facts(by_query, '')}"
+    return f"{comparison(report.rows)}\n\n{figures_and_facts(by_query, 'Relative rate')}"
 
 
 def unique_table(rows: Sequence[Row]) -> str:
@@ -188,7 +197,7 @@ def figure_rows(report: Report, titles: Mapping[str, str]) -> Iterator[list[str]
 def failover(reports: Mapping[str, Report]) -> str:
     titles = {
         "failover_median": f"seconds until writes resume, median of {PLAN.kills} kills",
-        "failover_worst": "the worst of them",
+        "failover_worst": "seconds until writes resume, worst case",
         "failover_failures": "failed writes of a `Client`",
     }
     starts = {
@@ -224,7 +233,7 @@ def overload_remarks(runs: overload.Runs) -> str:
         f"Leaderships lost: {sum(run.elections for run in runs.values())}. "
         f"The slowest call took {max(run.slowest_s for run in runs.values()):.1f} s. "
         f"Latency was {recovery} s after a load ({last}).\n"
-        f"Other errors than `OVERLOADED`: {'; '.join(errors) or 'none'}."
+        f"Errors other than `OVERLOADED`: {'; '.join(errors) or 'none'}."
     )
 
 
@@ -294,22 +303,20 @@ def write(page: Path, sections: Mapping[str, str], footer: str = "") -> None:
 
 def comparison_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("comparison", plan, machine)
-    write(PAGE, {"comparison": full_comparison(report.rows)}, origin(machine, [report]))
+    write(PAGE, {"comparison": comparison(report.rows)}, origin(machine, [report]))
     write(PAGE, {"secured": secured(report.rows)}, origin(machine))
     lookups = measure("lookups", replace(plan, stored=None), machine)
     write(PAGE, {"lookups": lookup_tables(lookups)}, origin(machine, [lookups]))
-    systems = (name_of("sqlite"), OURS, *PEERS)
-    if set(systems) <= report.rows[0].runs.keys():
-        headline = [*report.rows, *(row for row in lookups.rows if row.name in HEADLINE_LOOKUPS)]
-        rates_alone = comparison(headline, systems, ours=())
-        write(README, {"headline": re.sub("sqlite|rocksdb", r"Ringhold on \g<0>", rates_alone)})
+    ratios = {"comparison-ratios": ratios_table(report.rows), "lookups-ratios": ratios_table(lookups.rows)}
+    write(METHOD_PAGE, ratios)
+    write(README, {"headline": headline([*report.rows, *lookups.rows])})
 
 
 def large_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     systems = plan.systems or ("rocksdb", "sqlite", "etcd")
     large = replace(plan, stored=plan.stored or LARGE_RECORDS, systems=systems, rows=frozenset(CLIENT_ROWS))
     report = measure("comparison", large, machine)
-    write(PAGE, {"large": ratios_to_others(report.rows)}, origin(machine, [report]))
+    write(METHOD_PAGE, {"large": ratios_to_others(report.rows)}, origin(machine, [report]))
 
 
 def filters_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -317,7 +324,7 @@ def filters_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("filters", replace(plan, systems=plan.systems or ("sqlite", "mongodb")), machine)
     bystanders = replace(report, figures=[each for each in report.figures if not each.is_at_least])
     sums = [row for row in report.rows if row.name != "filtered_page"]  # the table of lookups has its rate
-    tables = f"{full_comparison(sums)}\n\n{figures_and_facts(bystanders, '')}"
+    tables = f"{comparison(sums)}\n\n{figures_and_facts(bystanders, 'Result')}"
     write(PAGE, {"filters": tables}, origin(machine, [report]))
 
 
@@ -333,6 +340,7 @@ def declared_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 def transactions_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("transactions", plan, machine)
     write(PAGE, {"transactions": transactions(report)}, origin(machine, [report]))
+    write(METHOD_PAGE, {"transactions-ratios": ratios_table(transfer_rows(report), ("rocksdb",))})
 
 
 def unique_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -342,7 +350,7 @@ def unique_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 def shortcuts_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     report = measure("shortcuts", replace(plan, pace=Pace(SHORTCUT_ROUNDS, plan.pace.run_s)), machine)
     gains = [[each.title, f"{each.value:.2f}"] for each in report.figures]
-    write(PAGE, {"shortcuts": table(["", "CPU without ÷ with"], gains)}, origin(machine))
+    write(METHOD_PAGE, {"shortcuts": table(["", "CPU without ÷ with"], gains)}, origin(machine))
 
 
 def rates_stage(plan: Plan, machine: Mapping[str, str]) -> None:
@@ -378,7 +386,7 @@ def backup_stage(plan: Plan, machine: Mapping[str, str]) -> None:
 def backup_memory_stage(plan: Plan, machine: Mapping[str, str]) -> None:
     records = plan.stored or backups.LARGE_RECORDS
     header = [f"{records:,} records", "command, MiB", "node, MiB"]
-    write(PAGE, {"backup-memory": table(header, backups.memory_rows(records))}, origin(machine))
+    write(METHOD_PAGE, {"backup-memory": table(header, backups.memory_rows(records))}, origin(machine))
 
 
 def follow_stage(_plan: Plan, machine: Mapping[str, str]) -> None:

@@ -1,7 +1,7 @@
 """`python -m benchmarks.many_indexes`: what a full catalog costs a Set, a query, and the calls for indexes.
 
 One node with 32 partitions runs in this process, in virtual time. The counts of Python calls depend neither on the
-machine nor on its load. Times are CPU time. See docs/internals/declared-indexes.md.
+machine nor on its load. Times are CPU time. See docs/internals/benchmarks.md.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """`python -m benchmarks.overload`: what three nodes on one core do with 3 and 10 times their capacity (P13).
 
 The load is an open loop: requests start on a schedule, whatever became of earlier ones. The cluster has a user, so that
-a lapse of the lease on access rules would show as an error. docs/operate/performance.md has the method and the figures.
+a lapse of the lease on access rules would show as an error. docs/operate/performance.md has the figures.
 """
 
 import argparse

@@ -112,7 +112,7 @@ def measure_build(report: Report, large: Contestant, imported: Run, rest_s: floa
     title = f"Build over {imported.operations:,} records"
     report.figures += [
         Figure("build", title, per_s / imported.rate, "of the rate of their import", 0.5, is_at_least=True),
-        Figure("build_p99", "p99 of Sets and Gets during the build", during / at_rest, "of that at rest", 3.0),
+        Figure("build_p99", "p99 of Sets and Gets during the build", during / at_rest, "times the p99 at rest", 3.0),
     ]
     quarters = (memory[(len(memory) - 1) * quarter // 4] for quarter in range(5))
     report.facts |= {

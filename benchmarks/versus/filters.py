@@ -37,7 +37,7 @@ BYSTANDER_RUNS = 4
 """The bystander is measured for at least as long as this many runs."""
 MEMORY_INTERVAL_S = 0.25
 AT_REST = "at_rest"
-FACTS = ("p99 of a bystander's Gets", "Most memory of one server")
+FACTS = ("p99 of a bystander's Gets", "Peak memory of one server")
 
 
 class Bystanding(NamedTuple):
@@ -128,4 +128,4 @@ def bystander_figures(system: str, seen: Mapping[str, Bystanding]) -> Iterator[F
         if name != AT_REST:
             title = f"p99 of a bystander during the {name.replace('_', ' ')}, {system}"
             ratio = each.p99_ms / seen[AT_REST].p99_ms
-            yield Figure(f"{name}_bystander_{system}", title, ratio, "of that at rest", BYSTANDER_RATIO_MAX)
+            yield Figure(f"{name}_bystander_{system}", title, ratio, "times the p99 at rest", BYSTANDER_RATIO_MAX)

@@ -89,12 +89,14 @@ def test_tables_have_what_was_measured() -> None:
     """A system that lacks a row has empty cells and no figure there, and one that was not measured has no column."""
     fast, slow = ([Run(count, 1.0, 1.0, Percentiles(1, 1, 1))] for count in (300, 100))
     rows = [Row("get_1", "Get", {manual.OURS: slow, "etcd": fast}), Row("set_1", "Set", {manual.OURS: fast})]
-    assert manual.full_comparison(rows).splitlines() == [
-        "|  | rocksdb, per s | etcd, per s | rocksdb ÷ etcd |",
-        "|---|--:|--:|--:|",
-        "| Get | 100 | 300 | 0.33 |",
-        "| Set | 300 |  |  |",
+    assert manual.comparison(rows).splitlines() == [
+        "| Per second | Ringhold, rocksdb | etcd |",
+        "|---|--:|--:|",
+        "| Get | 100 | 300 |",
+        "| Set | 300 |  |",
     ]
+    assert manual.ratios_table(rows).splitlines() == ["| Ringhold on rocksdb | ÷ etcd |", "|---|--:|", "| Get | 0.33 |"]
+    assert manual.ratios_table(rows[1:]) == manual.headline(rows) == ""
     assert [(each.name, each.is_reached) for each in comparison.figures_of(rows)] == [("get_1_of_etcd_rocksdb", False)]
 
 
@@ -109,7 +111,8 @@ def test_queries_are_judged_by_their_peers_and_by_find() -> None:
     report = Report("lookups", "", {}, rows)
     report.figures += lookups.figures_of(rows)
     assert [(each.value, each.is_reached) for each in report.figures] == [(1, True), (0.25, False), (0.25, False)]
-    assert "| Page | 400 | 100 | 400 | 1; 0.25 |" in manual.lookup_tables(report)
+    assert "| Page | 100 | 400 | 400 |" in manual.lookup_tables(report)
+    assert "| Page | 0.25; 1 |" in manual.ratios_table(rows)
     assert "| 0.25 of the rate by `find` |" in manual.lookup_tables(report)
 
 
@@ -163,12 +166,31 @@ def test_other_tables_do_not_repeat_the_rates_of_the_comparison() -> None:
 
 def test_pages_have_the_sections_of_the_stages() -> None:
     """No stage measures for minutes and then finds no place for its table."""
-    names = ("comparison", "secured", "large", "declared", "rates", "failover", "memory", "overload", "shortcuts")
-    names += ("transactions", "backup", "backup-memory", "follow", "move", "lookups", "scaling", "filters", "unique")
-    counted = dict.fromkeys(("instructions", "metrics"), "@new")
-    assert manual.with_sections(manual.METHOD_PAGE.read_text(), counted).count("@new") == len(counted)
-    assert manual.with_sections(manual.PAGE.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
-    assert "@new" in manual.with_sections(manual.README.read_text(), {"headline": "@new"})
+    results = ["comparison", "secured", "declared", "rates", "failover", "memory", "overload", "transactions"]
+    results += ["backup", "follow", "move", "lookups", "scaling", "filters", "unique"]
+    details = ["instructions", "metrics", "large", "shortcuts", "backup-memory"]
+    details += ["comparison-ratios", "lookups-ratios", "transactions-ratios"]
+    for page, names in ((manual.PAGE, results), (manual.METHOD_PAGE, details), (manual.README, ["headline"])):
+        assert manual.with_sections(page.read_text(), dict.fromkeys(names, "@new")).count("@new") == len(names)
+
+
+def test_the_comparison_rewrites_its_three_pages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Rates, ratios and the headline each reach their page, in tables that are narrow enough for the site."""
+    runs = {each: [Run(100, 1.0, 1.0, Percentiles(1, 1, 1))] for each in (*manual.HEADLINE_SYSTEMS, "MongoDB")}
+    names = {"comparison": [*comparison.CLIENT_ROWS], "lookups": [*lookups.ROWS, *lookups.PAGE_ROWS]}
+    reports = {table: Report(table, "", {}, [Row(name, "@new", runs) for name in names[table]]) for table in names}
+    monkeypatch.setattr(manual, "measure", lambda table, *_: reports[table])
+    monkeypatch.setattr(manual, "origin", lambda *_: "")
+    total = sum(map(len, names.values()))
+    expected_rows = {"PAGE": total, "METHOD_PAGE": total, "README": len(manual.HEADLINE_ROWS)}
+    for page in expected_rows:
+        (tmp_path / page).write_text(getattr(manual, page).read_text())
+        monkeypatch.setattr(manual, page, tmp_path / page)
+    manual.comparison_stage(manual.PLAN, {})
+    for page, count in expected_rows.items():
+        text = (tmp_path / page).read_text()
+        assert text.count("| @new |") == count
+        assert max(line.count("|") - 1 for line in text.splitlines()) <= 7
 
 
 def test_a_failed_run_keeps_its_finished_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
