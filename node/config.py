@@ -222,10 +222,10 @@ class NodeConfig(BaseModel):
     require_users: Annotated[bool, Help(SECURITY)] = False
     """Serve no other machine until this node knows a user.
 
-    Then a node that is cut off while the first user is created can't go on serving without a token. With TLS this is
+    Then a node that is cut off while the first user is created can't keep serving without a token. With TLS this is
     the rule anyway, unless `tls_client_auth` or `insecure` is set."""
     first_users_dir: Annotated[Folder | None, Help(SECURITY, default="none")] = None
-    """Folder with the tokens of [the first users](../operate/security.md#users).
+    """Directory with the tokens of [the first users](../operate/security.md#users).
 
     The node creates them if the cluster has no users when it starts."""
     insecure: Annotated[bool, Help(SECURITY)] = False
@@ -324,7 +324,7 @@ class NodeConfig(BaseModel):
 
     `http://` is allowed only for a proxy on the loopback address."""
     kubernetes_account: Annotated[Folder, Help(PROCESS)] = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-    """For `on_sigterm = "kubernetes"`: folder with `token`, `ca.crt` and `namespace` of the service account."""
+    """For `on_sigterm = "kubernetes"`: directory with `token`, `ca.crt` and `namespace` of the service account."""
     log_level: Annotated[Literal["debug", "info", "warning", "error"], Help(PROCESS, "LEVEL")] = "info"
     """Lowest level: debug, info, warning or error."""
     log_format: Annotated[Literal["text", "json"], Help(PROCESS, "text|json")] = "text"

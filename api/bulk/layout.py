@@ -114,7 +114,7 @@ class FileLayout:
     def _checked_types(self, form: Format) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """The distinct types and null markers."""
         if isinstance(self.types, str) or isinstance(self.nulls, str):
-            raise InvalidOptions("`types` and `nulls` are lists of texts")
+            raise InvalidOptions("`types` and `nulls` are lists of strings")
         for name in (name for name, is_given in self._type_options.items() if is_given and form is not Format.CSV):
             raise InvalidOptions(f"{name} is for CSV, and this is read as {form}; if it is CSV, add --format csv")
         types, nulls = tuple(dict.fromkeys(self.types)), tuple(dict.fromkeys(self.nulls))

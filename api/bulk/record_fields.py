@@ -25,7 +25,7 @@ KNOWN_FIELDS = frozenset({*EXPORT_FIELDS, "indexes", "ttl_s", "version", "create
 
 BASE64 = "base64"
 CSV_HEADER = b"key,value,indexes,ttl_s,base64\r\n"
-NOT_AN_EXPORT = "to import other rows than those of an export, add --key FIELD or --number-rows"
+NOT_AN_EXPORT = "to import a file that is not an export, add --key FIELD or --number-rows"
 
 FORMULA_SIGN = r"(?![-+][0-9]++(?:\.[0-9]++)?\Z)[-+=@\uff0d\uff0b\uff1d\uff20]"
 FORMULA = re.compile(rf'[\s"]*+{FORMULA_SIGN}')

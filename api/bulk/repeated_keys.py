@@ -64,7 +64,7 @@ class RepeatedKeys:
         try:
             replaced = sum(self._repeats_in(number, removed.get(number, [])) for number in range(BUCKETS))
         except OSError as error:
-            problem = f"the temporary folder can't be used: {error.strerror}"
+            problem = f"the temporary directory can't be used: {error.strerror}"
             self._warnings.add("replaced", f"rows with the same key are not counted, because {problem}")
             return 0
         if replaced:

@@ -51,7 +51,7 @@ def check_nodes_run_here() -> None:
     """Raises CommandFailed on Windows. Call it before importing the code of a node."""
     if not IS_POSIX:
         raise CommandFailed(
-            "nodes and their data folders need Linux or macOS. On Windows, use WSL or the container image"
+            "nodes and their data directories need Linux or macOS. On Windows, use WSL or the container image"
         )
 
 

@@ -74,7 +74,7 @@ def conditions_of(terms: Iterable[str], typed_terms: Iterable[str]) -> "Where":
                 end = values.get("<=", values.get("<"))
                 conditions[name] = Between(start, end, include_end="<=" in values, include_start=">" not in values)
             case _:
-                message = f"--where: {name} can have `=`, one `^=` with a text, or one lower and one upper bound"
+                message = f"--where: {name} can have `=`, one `^=` with a string, or one lower and one upper bound"
                 raise UsageError(message)
     return conditions
 

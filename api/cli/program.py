@@ -113,7 +113,14 @@ class Program:
 
         On a terminal there is a history, and Tab completes commands, options, keys and index names. Ctrl-C ends the
         running command, Ctrl-D the shell. Otherwise each line of stdin is a command, and the first that fails ends the
-        shell.
+        shell with its exit code. With `--keep-going`, the last failure sets the exit code.
+
+        The shell's common options apply to every command, but a line can have its own `-o` and `--timeout`. There are
+        no variables, pipes or redirections. `txn` without a file reads up to the third empty line. Completing an index
+        name makes the nodes count all index entries.
+
+        The history is stored under `$XDG_STATE_HOME`, readable only by you. Lines that start with a space are not
+        saved, and `--history /dev/null` saves nothing.
         """
         from .shell.session import ShellSession, run_script
 

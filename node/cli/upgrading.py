@@ -169,7 +169,7 @@ def upgrade_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> 
 def revert_folders(folders: Sequence[UpgradeFolder], dialog: UpgradeDialog) -> None:
     for folder in folders:
         if not folder.is_unchanged and not folder.has_old_files:
-            raise CommandFailed(f"{folder.path} has no old data to go back to: {folder.old_files} is missing")
+            raise CommandFailed(f"{folder.path} has no old data to roll back to: {folder.old_files} is missing")
         if further := further_members(folder.path):
             paths = ", ".join(str(process_folder(folder.path, number)) for number in further)
             raise CommandFailed(f"the old data knows no further processes: first move {paths} elsewhere")

@@ -379,7 +379,7 @@ def test_a_filter_skips_the_pages_without_a_match(served: Served) -> None:
         ("POST record/edit", "key=k&notation=lf&ttl=soon", "not a time"),
         ("POST record/edit", "key=k&notation=lf&value=100%", "hexadecimal"),
         ("POST indexes", "name=i&fields=a..b", "is invalid"),
-        ("POST access", "action=put_role&name=r&rights=fly", "unknown right"),
+        ("POST access", "action=put_role&name=r&rights=fly", "unknown permission"),
         ("POST access", "&" * 100, "at most 24 fields"),
     ],
 )

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 UserName = Annotated[str, argument("NAME", "The name of the user.")]
 RoleName = Annotated[str, argument("NAME", "The name of the role.")]
 Roles = Annotated[list[str] | None, option("--role NAME", "A role of the user. Repeatable.")]
-Force = Annotated[bool, option("--force", "Go on even if no administrator has a valid token afterwards.")]
-IfExists = Annotated[bool, option("--if-exists", "Succeed also if it does not exist.")]
+Force = Annotated[bool, option("--force", "Proceed even if this leaves no administrator with a valid token.")]
+IfExists = Annotated[bool, option("--if-exists", "Succeed even if it does not exist.")]
 
 app = Commands("Access")
 user = app.group(
@@ -35,11 +35,11 @@ user = app.group(
     "ringhold user list",
 )
 role = app.group(
-    "role", "Manage roles, which are sets of rights.", "ringhold role set shop read,write:orders/ query:orders_"
+    "role", "Manage roles, which are sets of permissions.", "ringhold role set shop read,write:orders/ query:orders_"
 )
 token = app.group(
     "token",
-    "Manage tokens, by which users are recognised.",
+    "Manage authentication tokens.",
     "ringhold token create shop --expires-in 90d",
     "ringhold token revoke 1f0c3a9be2d4",
 )
@@ -80,7 +80,7 @@ def delete_user(options: ClientOptions, name: UserName, force: Force = False, if
 
 @user.subcommand("delete-all", "ringhold user delete-all")
 def delete_all_users(options: ClientOptions) -> None:
-    """Delete all users and tokens. Everything is then allowed to everybody, without a token."""
+    """Delete all users and tokens, which turns authentication off for everyone."""
     from ...client import DeleteAllUsers
 
     change(options, "all users deleted: every request is allowed", DeleteAllUsers())
@@ -101,21 +101,21 @@ def list_users(options: ClientOptions) -> None:
 def set_role(
     options: ClientOptions,
     name: RoleName,
-    grants: Annotated[list[str], argument("RIGHT[,RIGHT][:PREFIX]", "What the role allows.")],
+    grants: Annotated[list[str], argument("RIGHT[,RIGHT][:PREFIX]", "The permissions that the role grants.")],
     *,
     requests_per_s_max: Annotated[
-        int, option("--requests-per-s-max N", "Requests per second, of each user on each node. 0: no limit.", min=0)
+        int, option("--requests-per-s-max N", "Requests per second, per user and node. 0: no limit.", min=0)
     ] = 0,
     written_bytes_per_s_max: Annotated[
-        int, option("--written-bytes-per-s-max N", "Bytes of mutations per second, likewise.", min=0)
+        int, option("--written-bytes-per-s-max N", "Bytes written per second, per user and node.", min=0)
     ] = 0,
     force: Force = False,
 ) -> None:
-    """Create a role, or replace its rights and limits.
+    """Create a role, or replace its permissions and rate limits.
 
-    Rights: read, write, watch and quota for keys with a prefix, query for indexes whose name has a prefix,
-    cluster.view, cluster.change, metrics, backup and admin. Without a colon and a prefix, the right is granted for all
-    keys or indexes.
+    The permissions read, write, watch and quota apply to a key prefix, and query and index to a prefix of index names.
+    Without a prefix, they apply to all keys or indexes. The other permissions are cluster.view, cluster.change,
+    metrics, backup and admin.
     """
     from ....ring.access import InvalidAccessRules, Role
 
@@ -137,7 +137,7 @@ def delete_role(options: ClientOptions, name: RoleName, if_exists: IfExists = Fa
 
 @role.subcommand("list", "ringhold role list")
 def list_roles(options: ClientOptions) -> None:
-    """Show all roles, their rights and their limits."""
+    """Show all roles with their permissions and rate limits."""
     with options.connect() as client:
         options.show(roles_view(client.admin.list_access()))
 
@@ -175,7 +175,7 @@ def list_tokens(options: ClientOptions) -> None:
 
 @app.subcommand("whoami", "ringhold whoami")
 def show_identity(options: ClientOptions) -> None:
-    """Show your user, its rights and its limits."""
+    """Show your user, permissions and rate limits."""
     with options.connect() as client:
         options.show(identity_view(client.whoami()))
 
@@ -273,4 +273,4 @@ def parse_grants(text: str) -> "list[Grant]":
     except InvalidAccessRules as error:
         raise UsageError(f"{text!r}: {error}") from error
     except ValueError as error:
-        raise UsageError(f"{text!r} has an unknown right; known are {', '.join(Right)}") from error
+        raise UsageError(f"{text!r} has an unknown permission; choose from {', '.join(Right)}") from error

@@ -22,8 +22,8 @@ class MeasureOptions(NamedTuple):
 
     sums: Annotated[list[str] | None, option("--sum FIELD", "Add up a field. Repeatable, as are the next four.")] = None
     averages: Annotated[list[str] | None, option("--avg FIELD", "Show the average of a field.")] = None
-    minimums: Annotated[list[str] | None, option("--min FIELD", "Show the least value of a field.")] = None
-    maximums: Annotated[list[str] | None, option("--max FIELD", "Show the greatest value of a field.")] = None
+    minimums: Annotated[list[str] | None, option("--min FIELD", "Show the minimum of a field.")] = None
+    maximums: Annotated[list[str] | None, option("--max FIELD", "Show the maximum of a field.")] = None
     counts: Annotated[list[str] | None, option("--count FIELD", "Count the records in which a field is not null.")] = (
         None
     )
@@ -49,15 +49,12 @@ def aggregate_records(
         list[str] | None, option("--by FIELD", "Group by a field, or by a period such as `created:month`. Repeatable.")
     ] = None,
     columns: MeasureOptions,
-    skip_invalid: Annotated[
-        bool, option("--skip-invalid", "Leave out values that can't be used, such as a text in a sum.")
-    ] = False,
+    skip_invalid: Annotated[bool, option("--skip-invalid", "Skip unusable values, such as a string in a sum.")] = False,
     groups_max: Annotated[int | None, option("--groups-max N", "Allow N groups. Default: 10000.", min=1)] = None,
 ) -> None:
-    """Count, add up and compare fields of records, also by group.
+    """Compute counts, sums, averages, minimums and maximums, optionally by group.
 
-    The nodes compute it exactly. Write a number that is stored as text as `total:number`. `-o csv` gives a row for
-    each group.
+    Results are exact. For a number that is stored as a string, write `total:number`. `-o csv` prints one row per group.
     """
     from ..views.aggregates import aggregate_json, aggregate_plain, aggregate_table, write_aggregate_csv
 

@@ -20,18 +20,19 @@ from .records import confirm_or_fail
 if TYPE_CHECKING:
     from ...backup import BackupDestination, BackupEvents
 
-Destination = Annotated[str, argument("DEST", "The folder or the s3://BUCKET/PREFIX that holds the backups.")]
+Destination = Annotated[str, argument("DEST", "The backup directory, or s3://BUCKET/PREFIX.")]
 KeyFile = Annotated[
     str | None,
     option(
         "--key-file FILE",
-        "The key that encrypts the backups, as `openssl rand -hex 32` prints it.",
+        "The encryption key of the backups. Create one with `openssl rand -hex 32`.",
         envvar="RINGHOLD_BACKUP_KEY_FILE",
     ),
 ]
 ChosenBackup = Annotated[str | None, option("--id ID", "The backup. Default: the newest finished one.")]
 Moment = Annotated[
-    str | None, option("--at TIME", "The last point up to a time such as 2026-01-31T14:30:00+01:00, or `latest`.")
+    str | None,
+    option("--at TIME", "Use the last restore point up to a time such as 2026-01-31T14:30:00+01:00, or `latest`."),
 ]
 RateLimit = Annotated[int | None, option("--bytes-per-s-max N", "Limit the bytes of records per second.", min=1)]
 
@@ -48,10 +49,10 @@ class CreateFlags(NamedTuple):
     resume: Annotated[bool, option("--resume", "Continue a backup that was interrupted, if there is one.")] = False
     bytes_per_s_max: RateLimit = None
     new_cluster: Annotated[
-        bool, option("--new-cluster", "Go on although the newest backup is of another cluster, as after a restore.")
+        bool, option("--new-cluster", "Proceed even if the newest backup is from another cluster, as after a restore.")
     ] = False
     during_restore: Annotated[
-        bool, option("--during-restore", "Go on although a restore is unfinished, so that records may be missing.")
+        bool, option("--during-restore", "Proceed even if a restore is unfinished. Records may be missing.")
     ] = False
 
 
@@ -66,22 +67,24 @@ class RestoreFlags(NamedTuple):
     backup_id: ChosenBackup = None
     at: Moment = None
     follow: Annotated[
-        bool, option("--follow", "Make the cluster a standby, and keep applying the points of a continuous backup.")
+        bool, option("--follow", "Make the cluster a standby that keeps applying a continuous backup.")
     ] = False
     prefix: Annotated[str | None, option("--prefix P", "Restore only the keys that start with P, and no users.")] = None
     to_prefix: Annotated[
-        str | None, option("--to-prefix Q", "Restore copies beside the records, with Q in place of P in their keys.")
+        str | None, option("--to-prefix Q", "Restore under a different prefix, replacing P with Q in each key.")
     ] = None
-    only_missing: Annotated[bool, option("--only-missing", "Keep all records that the cluster has.")] = False
+    only_missing: Annotated[bool, option("--only-missing", "Keep existing records, and restore only missing ones.")] = (
+        False
+    )
     overwrite: Annotated[
-        bool, option("--overwrite", "First delete all records, or all under P (or Q), if you confirm it.")
+        bool, option("--overwrite", "First delete all records, or all under P (or Q), after confirmation.")
     ] = False
     ttl: Annotated[
         TtlChoice | None,
-        option("--ttl", "With elapsed, the time since the backup counts against TTLs. Default: remaining."),
+        option("--ttl", "`elapsed` counts the time since the backup against TTLs. Default: `remaining`."),
     ] = None
     retry_for: Annotated[
-        str, option("--retry-for TIME", "Wait so long for a cluster that is overloaded or has a fault.")
+        str, option("--retry-for TIME", "How long to retry while the cluster is overloaded or unavailable.")
     ] = "5m"
     resume: Annotated[bool, option("--resume", "Continue a restore that was interrupted, if there is one.")] = False
     bytes_per_s_max: RateLimit = None
@@ -91,16 +94,18 @@ class KeepFlags(NamedTuple):
     """The flags that say what `prune` keeps."""
 
     keep: Annotated[int, option("--keep N", "Keep the newest N complete backups.", min=1)]
-    keep_within: Annotated[str | None, option("--keep-within TIME", "Also keep all states of the last TIME.")] = None
+    keep_within: Annotated[
+        str | None, option("--keep-within TIME", "Retention period: also keep every state of the last TIME.")
+    ] = None
     all_clusters: Annotated[
-        bool, option("--all-clusters", "Also prune the backups of other clusters than that of the newest one.")
+        bool, option("--all-clusters", "Prune the backups of all clusters, not only the most recently backed up.")
     ] = False
 
 
 app = Commands("Cluster")
 group = app.group(
     "backup",
-    "Back up the whole cluster at one instant, and restore it.",
+    "Back up and restore the cluster, including point-in-time recovery.",
     "ringhold backup create /var/backups/ringhold",
     "ringhold backup list s3://backups/shop",
 )
@@ -112,9 +117,10 @@ group = app.group(
     "ringhold backup create s3://backups/shop --incremental --key-file backup.key",
 )
 def create_backup(options: ClientOptions, place: Destination, *, flags: CreateFlags, key_file: KeyFile = None) -> None:
-    """Add a backup to DEST: records, declared indexes, users, roles and tokens.
+    """Back up records, declared indexes, users, roles and tokens to DEST.
 
-    The cluster keeps serving. The backup is its state at one instant, soon after the start of the command.
+    The cluster keeps serving requests. The backup is a consistent snapshot, taken soon after the command starts.
+    `--timeout` applies to each call, but the command tries for two minutes to start the snapshot.
     """
     from ... import backup
 
@@ -128,7 +134,7 @@ def create_backup(options: ClientOptions, place: Destination, *, flags: CreateFl
 def verify_backup(
     place: Destination, backup_id: ChosenBackup = None, key_file: KeyFile = None, output: Output = OutputFormat.TABLE
 ) -> None:
-    """Read and check a backup, with those that it builds on and the points that follow it. It needs no cluster."""
+    """Verify a backup, its parent backups and the restore points after it. No cluster is needed."""
     from ... import backup
 
     with opened(place, key_file) as destination, shown_events() as events:
@@ -143,11 +149,11 @@ def list_backups(
     place: Destination,
     *,
     all_files: Annotated[
-        bool, option("--all-files", "Also look for missing files among the older points, which is slow.")
+        bool, option("--all-files", "Also check older restore points for missing files (slow).")
     ] = False,
     output: Output = OutputFormat.TABLE,
 ) -> None:
-    """Show the backups and points in DEST, the oldest first. It needs neither a cluster nor the key."""
+    """List the backups and restore points in DEST, oldest first. No cluster or key is needed."""
     from ... import backup
 
     with opened(place, None) as destination:
@@ -173,11 +179,11 @@ def restore_backup(
     yes: Annotated[bool, option("--yes -y", "With --overwrite, delete without asking.")] = False,
     dry_run: Annotated[bool, option("--dry-run", "Check the backup and the cluster, and change nothing.")] = False,
 ) -> None:
-    """Fill an empty cluster, or one prefix of a running one, from a backup.
+    """Restore a backup into an empty cluster, or into one prefix of a running cluster.
 
-    The whole backup is verified before anything changes. The cluster may have any size, engine and number of
-    partitions. It keeps its own users, and gets those of the backup in addition. The exit code is 0 only if every
-    record and index is back.
+    The whole backup is verified before anything changes. The cluster can have any size, engine and number of
+    partitions. The backup's users are added to the existing ones. The exit code is 0 only if every record and index was
+    restored. With `--follow`, the command waits out any cluster outage, and exits with 0 on Ctrl-C or SIGTERM.
     """
     from ... import backup
 
@@ -241,11 +247,11 @@ def prune_backups(
     dry_run: Annotated[bool, option("--dry-run", "Only show what would be removed.")] = False,
     output: Output = OutputFormat.TABLE,
 ) -> None:
-    """Remove old backups, if you confirm it. It needs neither a cluster nor the key.
+    """Remove old backups, after confirmation. No cluster or key is needed.
 
-    A backup stays as long as a kept increment builds on it, and until a newer one was read and found intact. An
-    unfinished one is removed when nothing has been written to it for an hour. Points stay as long as a backup
-    before them does. What a running restore reads stays too.
+    A backup is kept while a retained incremental backup depends on it, and until a newer backup has been verified.
+    Restore points are kept as long as an earlier backup is, and files are kept while a restore reads them. An
+    unfinished backup is removed after an hour without writes.
     """
     from ... import backup
     from ...backup.continuous.listings import TimelineReader

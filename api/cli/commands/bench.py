@@ -61,18 +61,29 @@ def run_bench(
     records: Annotated[int, option("--records N", "Records to load before the run.", min=1)] = 10_000,
     value_bytes: Annotated[int, option("--value-bytes N", "Size of each value.", min=1, max=MIB)] = 1_000,
     duration: Annotated[str | None, option("--duration TIME", f"Time to run. Default: {DURATION}.")] = None,
-    operations: Annotated[int | None, option("--operations N", "Stop after N.", min=1, max=10**12)] = None,
+    operations: Annotated[int | None, option("--operations N", "Stop after N operations.", min=1, max=10**12)] = None,
     concurrency: Concurrency = None,
     rate: Annotated[
         float | None, option("--rate N", "Start N operations each second: open loop.", min=1, max=100_000)
     ] = None,
-    prefix: Annotated[str, option("--prefix P", "Start of all keys of the run.")] = "ringhold-bench/",
+    prefix: Annotated[str, option("--prefix P", "Key prefix for the test records.")] = "ringhold-bench/",
 ) -> None:
-    """Measure throughput and latencies with a workload of YCSB.
+    """Measure throughput and latency with a YCSB workload.
 
-    Loads records under a new prefix, runs the workload, and deletes them. Without `--rate`, each operation starts when
-    another has ended, which shows the highest throughput. With it, latencies include the time that an operation has
-    waited to be sent, which shows what users would see. The exit code is 1 if an operation has failed.
+    Loads records under a new prefix, runs the workload, and deletes them. If the command is killed, clean up with
+    `ringhold delete --prefix ringhold-bench/`. The exit code is 1 if any operation failed.
+
+    Workloads d and e have 5 % inserts, a scan reads 1 to 100 records, and half of workload f is plain reads. Keys
+    follow YCSB's scrambled zipfian distribution (0.99), and reads are linearizable. Unlike in YCSB, an update replaces
+    the whole value, and scans start only at loaded records.
+
+    The default closed loop finds the maximum throughput but understates latency, because a stall delays only the
+    running operations. With `--rate`, latency counts from when an operation was due, which avoids coordinated omission;
+    timers add up to 1 ms. An operation that can't be sent within `--timeout` fails with `NOT_SENT`.
+
+    Percentiles have three significant digits and include failures, whereas throughput counts only successes. The load
+    comes from one `AsyncClient` on one core. If the output names that core as the limit, run several commands on
+    machines other than the nodes.
     """
     if rate is not None and isnan(rate):
         raise UsageError("--rate is not a number")

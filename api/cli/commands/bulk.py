@@ -104,7 +104,7 @@ def import_file(
     from ..progress import file_progress
 
     if os.path.isdir(file):
-        raise CommandFailed(f"{file} is a folder: import each file in it")
+        raise CommandFailed(f"{file} is a directory: import each file in it")
     given = table._asdict() | {name: getattr(table, name) or [] for name in ("keys", "indexes", "types", "nulls")}
     layout = bulk.FileLayout(form, encoding=encoding, **given | {"prefix": as_bytes(table.prefix or "")})
     stop = bulk.ImportStop(lambda: print_note("storing the lines read so far; press Ctrl-C again to stop immediately"))
@@ -151,7 +151,7 @@ def export_file(
     form: Annotated[Format | None, option("--format FORMAT", "jsonl, csv or parquet, if FILE does not say.")] = None,
     resume: Annotated[bool, option("--resume", "Continue an export that was interrupted.")] = False,
     consistent: Annotated[
-        bool, option("--consistent", "Export the records of one instant. It needs the right to back up.")
+        bool, option("--consistent", "Export a consistent snapshot. Requires the backup permission.")
     ] = False,
 ) -> None:
     """Export records, with their index entries and TTLs.

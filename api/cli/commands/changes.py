@@ -44,6 +44,9 @@ def decommission_node(
     """Move all replicas away from a node, then remove it.
 
     The node keeps serving until its last replica has moved. Then it leaves the cluster, and its process exits.
+
+    `--wait` has no time limit, reports on stderr when moves wait for disk space, and exits with 1 if the decommission
+    is cancelled. It tolerates an outage of a tenth of the time it has waited, up to five minutes.
     """
     with options.connect() as client:
         change = client.admin.decommission(name)
@@ -59,8 +62,8 @@ def decommission_node(
 def recommission_node(options: ClientOptions, name: Name) -> None:
     """Cancel the decommission of a node.
 
-    Possible until the node is removed. The node gets its replicas back. So does a vacated node that runs again,
-    without waiting any longer.
+    This is possible until the node is removed, and gives the node its replicas back. It also returns replicas
+    immediately to a vacated node that is running again.
     """
     with options.connect() as client:
         options.show(change_view(f"{name} recommissioned", client.admin.recommission(name)))
@@ -74,8 +77,8 @@ def remove_node(
 ) -> None:
     """Remove a dead node that will never come back.
 
-    Its replicas are rebuilt on other nodes. Rejected while the node is alive, and if a partition needs it for a
-    majority.
+    Its replicas are rebuilt on other nodes. The command is rejected until the other nodes agree that it is dead, and if
+    a partition could never regain a majority without it.
     """
     from ..._internal.wire.changes import check_node_name
 
@@ -140,8 +143,12 @@ def set_settings(
 ) -> None:
     """Change cluster-wide settings.
 
-    `rf` is the replication factor: the number of replicas of each partition, from 1 to 9. `heal_after_s` is how long
-    a node must be dead before its replicas are rebuilt on other nodes: seconds, a time such as 30m, or `off`.
+    `rf` is the replication factor: the number of replicas of each partition, from 1 to 9. `heal_after_s` is how long a
+    node must be dead before its replicas are rebuilt elsewhere, from 1 second to 30 days. Give seconds, a duration such
+    as 30m, or `off`.
+
+    Like the `node` commands, this returns once the change is committed, and replicas move afterwards. All these changes
+    are safe to repeat if their outcome is unknown.
     """
     operations = [setting_operation(setting) for setting in settings]
     with options.connect() as client:
@@ -198,8 +205,8 @@ def upgrade_cluster(
 ) -> None:
     """Enable the features of a new release, after all nodes were restarted with it.
 
-    Raises the feature level of the cluster to the highest one that all nodes support. Until then a node can go back to
-    the previous release; afterwards it can't. Rejected while a node does not answer.
+    Raises the cluster's feature level to the highest that all nodes support. After that, you can no longer roll back to
+    the previous release. The command is rejected while any node is unreachable.
     """
     from ...client import RaiseFeatureLevel
 

@@ -32,8 +32,16 @@ def show_health(
 ) -> None:
     """Check whether the cluster is healthy.
 
-    Prints one line. The exit code is 0 if the cluster is healthy, 1 if it is degraded but serves all keys, and 2 if
-    some keys are unavailable or no node answers.
+    Prints the health and its reasons on one line. Exit code 0 (`HEALTHY`) means that every partition has a leader and
+    the configured number of replicas. This includes running moves and the reasons `MOVE_BLOCKED`, `NODE_VACATED` and
+    `INDEX_FAILED`.
+
+    Exit code 1 (`DEGRADED`) means that all keys can be read and written, but the cluster tolerates fewer failures than
+    configured, or a restore is unfinished.
+
+    Exit code 2 (`NOT_SERVING`) means that some keys are unavailable (`NO_LEADER`, `NO_HEALTHY_REPLICA`, or `DISK_FULL`
+    if partitions refuse writes), or that no node responds, in which case the error's reason is shown. An invalid
+    command line also exits with 2, but prints nothing to stdout.
     """
     end = time.monotonic() + wait
     while (status := status_or_outage(options)).health in ("DEGRADED", "NOT_SERVING") and time.monotonic() < end:
@@ -70,12 +78,18 @@ def status_or_outage(options: ClientOptions) -> "ClusterStatus":
 )
 def show_status(
     options: ClientOptions,
-    watch: Annotated[bool, option("--watch", "Follow all moves until the cluster is settled.")] = False,
+    watch: Annotated[bool, option("--watch", "Poll once a second until the cluster is settled.")] = False,
     wide: Annotated[bool, option("--wide", "Also show addresses, zone, engine and version.")] = False,
 ) -> None:
     """Show the cluster's health, its nodes and running moves.
 
-    The cluster is settled when all replicas are where they should be and no node is joining or leaving.
+    The cluster is settled when all replicas are in place and no node is joining or leaving; it can still be unhealthy.
+    `keys` and `bytes` count only the partitions that a node leads. Counts under `transactions` are normal: every unique
+    index value has a claim, and a decision stays open until its parts have finished.
+
+    A move is `waiting`, `copying`, `removing` the old replica, or `unknown` if its leader does not respond. The table
+    omits removed nodes and queued snapshot transfers, which `-o json` lists. `--watch` tolerates outages as `node
+    decommission --wait` does.
     """
     with options.connect() as client:
         if watch:

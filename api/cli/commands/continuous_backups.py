@@ -29,19 +29,20 @@ __all__ = ["app"]  # that of backups.py, with these commands added
 class FollowFlags(NamedTuple):
     """The flags that become `FollowOptions`."""
 
-    every: Annotated[str, option("--every TIME", "Store a point so often.")] = "10s"
+    every: Annotated[str, option("--every TIME", "Interval between restore points.")] = "10s"
     lag_max: Annotated[
-        str, option("--lag-max TIME", "The nodes keep the changes for so long after the last point, at most 1h.")
+        str, option("--lag-max TIME", "How long nodes retain changes after the last restore point, at most 1h.")
     ] = "1h"
-    chain_max: Annotated[int, option("--chain-max N", "As in `create`, for a backup that it must make.", min=1)] = 30
+    chain_max: Annotated[int, option("--chain-max N", "As in `create`, when a new backup is needed.", min=1)] = 30
     bytes_per_s_max: Annotated[
-        int | None, option("--bytes-per-s-max N", "As in `create`, for a backup that it must make.", min=1)
+        int | None, option("--bytes-per-s-max N", "As in `create`, when a new backup is needed.", min=1)
     ] = None
     new_cluster: Annotated[
-        bool, option("--new-cluster", "Go on although the newest backup is of another cluster, as after a promotion.")
+        bool,
+        option("--new-cluster", "Proceed even if the newest backup is from another cluster, as after a promotion."),
     ] = False
     slot: Annotated[
-        str | None, option("--slot NAME", "Its name in `status`, by default DEST. With --stop, it needs no DEST.")
+        str | None, option("--slot NAME", "The name shown in `status`. Default: DEST. With --stop, it replaces DEST.")
     ] = None
 
 
@@ -49,12 +50,16 @@ class PromoteFlags(NamedTuple):
     """The flags that choose the point of a promotion."""
 
     ticket: Annotated[
-        str | None, option("--ticket TICKET", "From `freeze`: get all writes of the source, or change nothing.")
+        str | None, option("--ticket TICKET", "The ticket from `freeze`. Promote only if no write would be lost.")
     ] = None
-    wait: Annotated[str, option("--wait TIME", "Wait so long for the points that a ticket needs.")] = "1m"
+    wait: Annotated[str, option("--wait TIME", "How long to wait for the ticket's restore point.")] = "1m"
     at: Moment = None
-    as_is: Annotated[bool, option("--as-is", "In place of DEST: stay at the last point that the standby has.")] = False
-    force: Annotated[bool, option("--force", "With --as-is, go on although it has only a part of a point.")] = False
+    as_is: Annotated[
+        bool, option("--as-is", "Instead of reading DEST, stay at the standby's current restore point.")
+    ] = False
+    force: Annotated[
+        bool, option("--force", "With --as-is, proceed even if a restore point is only partly applied.")
+    ] = False
 
 
 @group.subcommand(
@@ -64,15 +69,16 @@ class PromoteFlags(NamedTuple):
 )
 def follow_cluster(
     options: ClientOptions,
-    place: Annotated[str | None, argument("DEST", "A folder, or s3://BUCKET/PREFIX.")] = None,
+    place: Annotated[str | None, argument("DEST", "The backup directory, or s3://BUCKET/PREFIX.")] = None,
     *,
     flags: FollowFlags,
     key_file: KeyFile = None,
-    stop: Annotated[bool, option("--stop", "Tell the cluster that following has ended for good, and exit.")] = False,
+    stop: Annotated[bool, option("--stop", "End the continuous backup permanently, and exit.")] = False,
 ) -> None:
-    """Add all changes to the backups in DEST, as points that can be restored, until it is stopped.
+    """Run a continuous backup to DEST, for point-in-time recovery.
 
-    It continues where the last one has ended, on any machine. At first, and after a gap, it makes a backup.
+    The command resumes where the previous run stopped, on any machine. It makes a backup on its first run and after a
+    gap. It waits out any cluster outage, prints only progress notes, and exits with 0 on Ctrl-C or SIGTERM.
     """
     from ... import backup
 
@@ -106,12 +112,12 @@ def freeze_cluster(
     place: Destination,
     *,
     key_file: KeyFile = None,
-    wait: Annotated[str, option("--wait TIME", "Wait so long for the last point.")] = "1m",
+    wait: Annotated[str, option("--wait TIME", "How long to wait for the final restore point.")] = "1m",
     ticket_only: Annotated[bool, option("--ticket-only", "Print nothing but the ticket, for a script.")] = False,
 ) -> None:
-    """Refuse all writes of records, and wait until DEST has the last ones.
+    """Make the cluster read-only, and wait until DEST has all its writes.
 
-    This begins a planned move, and `promote --ticket` ends it. `follow` must be running. Reads go on.
+    This starts a planned switchover, which `promote --ticket` completes. `follow` must be running.
     """
     from ... import backup
 
@@ -126,9 +132,9 @@ def freeze_cluster(
 
 @group.subcommand("unfreeze", "ringhold backup unfreeze")
 def unfreeze_cluster(options: ClientOptions) -> None:
-    """Let a frozen cluster take writes again.
+    """Let a frozen cluster accept writes again.
 
-    If its standby was promoted, both take writes then, and neither gets those of the other.
+    If its standby has been promoted, both clusters then accept writes, and their data diverges.
     """
     from ... import backup
 
@@ -140,15 +146,17 @@ def unfreeze_cluster(options: ClientOptions) -> None:
 @group.subcommand("promote", "ringhold backup promote s3://backups/shop --endpoints standby:50051")
 def promote_standby(
     options: ClientOptions,
-    place: Annotated[str | None, argument("DEST", "The folder or the s3://BUCKET/PREFIX that it follows.")] = None,
+    place: Annotated[
+        str | None, argument("DEST", "The directory or s3://BUCKET/PREFIX that the standby follows.")
+    ] = None,
     *,
     flags: PromoteFlags,
     key_file: KeyFile = None,
     dry_run: Annotated[bool, option("--dry-run", "Check the files, show the plan, and change nothing.")] = False,
 ) -> None:
-    """Give a standby the last point in DEST, and make it a normal cluster.
+    """Apply the last restore point in DEST to a standby, and make it writable.
 
-    It stops `restore --follow`. It does not stop the source: freeze that first, or make sure that it is gone.
+    This stops `restore --follow`, but not the source cluster. Freeze the source first, or make sure that it is down.
     """
     from ... import backup
 

@@ -44,8 +44,9 @@ def create_index(
         list[str],
         option(
             "--field PATH[:TYPE]",
-            "A field of the records. Repeat it for a compound index. TYPE converts text: datetime, date, uuid, number, "
-            "caseless. Options may follow: :default=JSON, :was=EARLIER_NAME, :zone=UTC.",
+            "The field to index. Repeat it for a compound index. TYPE converts strings: datetime, date, uuid, "
+            "number, or caseless (case-insensitive). Options may follow: :default=JSON, :was=EARLIER_NAME, "
+            ":zone=UTC.",
         ),
     ],
     prefix: Annotated[str, option("--prefix P", "Index only records whose keys start with P. Default: all.")] = "",
@@ -57,6 +58,9 @@ def create_index(
 
     Every write maintains the index from now on. Repeating the command changes nothing, except that a failed build
     starts again.
+
+    The command warns if the first 50 records under the prefix lack a field. With `--wait`, the exit code is 1 if the
+    build fails, and Ctrl-C stops only the waiting.
     """
     with options.connect() as client:
         created = client.create_index(
@@ -87,7 +91,7 @@ def advice_after_failure(failed: "DeclaredIndex") -> str:
 def list_definitions(options: ClientOptions) -> None:
     """Show the declared indexes with their fields and their state.
 
-    `ringhold indexes` counts the entries of all indexes, also of explicit ones.
+    `ringhold indexes` counts the entries of all indexes, including explicit ones.
     """
     with options.connect() as client:
         options.show(definitions_view(client.list_indexes()))
@@ -106,15 +110,15 @@ def rebuild_index(
         list[str] | None, option("--field PATH[:TYPE]", "Replace all fields. Repeat it for a compound index.")
     ] = None,
     prefix: Annotated[str | None, option("--prefix P", "Index the records whose keys start with P instead.")] = None,
-    unique: Annotated[bool | None, option("--unique/--no-unique", "Begin or cease to refuse duplicate values.")] = None,
+    unique: Annotated[bool | None, option("--unique/--no-unique", "Add or remove the unique constraint.")] = None,
     filter: Annotated[str | None, option("--filter JSON", "Index the records that match this; {} for all.")] = None,
     wait: Annotated[bool, option("--wait", "Return when queries use the new index.")] = False,
-    cancel: Annotated[bool, option("--cancel", "Give up a rebuild that is running or has failed.")] = False,
+    cancel: Annotated[bool, option("--cancel", "Cancel a running or failed rebuild.")] = False,
 ) -> None:
-    """Build an index anew while it serves, and then switch to it.
+    """Rebuild an index online, then switch queries to the new one.
 
-    The new index has the latest rules, and keeps each part of the definition that no option changes. If its build
-    fails, the old index stays.
+    The new index uses the latest rules, and keeps each part of the definition that no option changes. If the build
+    fails, the old index stays in use, and `--wait` exits with 1.
     """
     if cancel and (fields or prefix is not None or unique is not None or filter is not None or wait):
         raise UsageError("--cancel takes none of --field, --prefix, --unique, --filter and --wait")
@@ -144,7 +148,7 @@ def drop_index(
     yes: Annotated[bool, option("--yes -y", "Drop the index without asking.")] = False,
     wait: Annotated[bool, option("--wait", "Return when its entries are removed and its name is free.")] = False,
 ) -> None:
-    """Remove a declared index, if you confirm it. The records stay."""
+    """Drop a declared index, after confirmation. The records are kept."""
     with options.connect() as client:
         check_declared(client, name)
         if not yes:

@@ -43,10 +43,10 @@ def patch_matches(
     edits: EditFlags,
     guards: Guards,
 ) -> None:
-    """Patch each record that matches a filter, once.
+    """Patch every record that matches a filter, once each.
 
-    They are counted first, and patched if you confirm it. See `patch` for the changes. A record that refuses the patch
-    is named on stderr, and the exit code is then 1.
+    The command counts the matches and asks for confirmation. See `patch` for the possible changes. Records that can't
+    be patched are listed on stderr, and the exit code is then 1.
     """
     dry_run, yes, resume = guards
     merge = merge_of(fields, edits)

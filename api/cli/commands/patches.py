@@ -32,8 +32,12 @@ class EditFlags(NamedTuple):
     remove_where: Annotated[
         list[str] | None, option("--remove-where PATH=FILTER", "Remove the elements that match a filter.")
     ] = None
-    minimum: Annotated[list[str] | None, option("--min PATH=JSON", "Store a value if it is less.")] = None
-    maximum: Annotated[list[str] | None, option("--max PATH=JSON", "Store a value if it is greater.")] = None
+    minimum: Annotated[
+        list[str] | None, option("--min PATH=JSON", "Store the value if it is less than the current one.")
+    ] = None
+    maximum: Annotated[
+        list[str] | None, option("--max PATH=JSON", "Store the value if it is greater than the current one.")
+    ] = None
     set_ttl: Annotated[str | None, option("--set-ttl TIME", f"Replace the TTL, or remove it with `{NEVER}`.")] = None
 
     def arguments(self) -> dict[str, Any]:
@@ -69,7 +73,7 @@ def patch_record(
     ] = None,
     *,
     edits: EditFlags,
-    upsert: Annotated[bool, option("--upsert", "Create the record if there is none. `--ttl` is for that.")] = False,
+    upsert: Annotated[bool, option("--upsert", "Create the record if it is missing, with the given `--ttl`.")] = False,
     ttl: Ttl = NEVER,
     conditions: WriteConditions,
     show: Annotated[bool, option("--show", "Show the new record.")] = False,
@@ -77,7 +81,7 @@ def patch_record(
     """Change some fields of a JSON record in one atomic step.
 
     FIELDS is a JSON Merge Patch (RFC 7396): objects are merged, and null removes a field. The options with a PATH are
-    repeatable, and a text in their JSON needs double quotes. The record keeps its TTL and its explicit index entries.
+    repeatable, and a string in their JSON needs double quotes. The record keeps its TTL and its explicit index entries.
     The exit code is 3 if the key does not exist, and 6 if a condition is not met.
     """
     given: Any = with_edits({**conditions.arguments(ttl), "upsert": upsert}, edits)

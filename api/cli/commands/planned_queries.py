@@ -35,8 +35,8 @@ class KeyOptions(NamedTuple):
 class Deleting(NamedTuple):
     """The options that delete the records instead of showing them."""
 
-    delete: Annotated[bool, option("--delete", "Delete the matches instead, if you confirm their number.")] = False
-    yes: Annotated[bool, option("--yes -y", "Delete them without asking.")] = False
+    delete: Annotated[bool, option("--delete", "Delete the matches instead, after confirmation.")] = False
+    yes: Annotated[bool, option("--yes -y", "Delete without asking.")] = False
     dry_run: Annotated[bool, option("--dry-run", "Only count what `--delete` would delete.")] = False
 
     def check(self, wanted: str | None) -> None:
@@ -91,13 +91,14 @@ def query_records(
     shown: QueryOutput,
     stale: Stale = False,
     count: Annotated[bool, option("--count", "Show the number of matches instead.")] = False,
-    explain: Annotated[bool, option("--explain", "Show the index, the route and the work instead.")] = False,
+    explain: Annotated[bool, option("--explain", "Show the query plan and the work done instead.")] = False,
     read_token: Annotated[bool, option("--read-token", "Also show the token that `txn` can compare.")] = False,
     deleting: Deleting,
 ) -> None:
     """Find JSON records by a filter.
 
-    The cluster chooses a declared index. The nodes sort if none gives the order. An error says which to create.
+    The cluster chooses a declared index, and sorts the matches if no index provides the order. If the query needs a new
+    index, the error says which one to create.
     """
     if count and (explain or any(shown)):
         raise UsageError(

@@ -45,7 +45,7 @@ Leading = Annotated[
 ]
 Limit = Annotated[int | None, option("--limit N", "Return at most N results.", min=1)]
 PageToken = Annotated[
-    str | None, option("--page-token TOKEN", "Continue where `--limit` has ended the command. `''` is the first page.")
+    str | None, option("--page-token TOKEN", "Continue from a page that `--limit` ended. `''` is the first page.")
 ]
 
 
@@ -57,11 +57,11 @@ class IndexConditions(NamedTuple):
         list[str] | None,
         option(
             "--where NAME=VALUE",
-            "A condition on a further index, with `=`, `^=` (starts with), `>`, `>=`, `<` or `<=`. Repeatable.",
+            "A condition on another index, with `=`, `^=` (starts with), `>`, `>=`, `<` or `<=`. Repeatable.",
         ),
     ] = None
     typed_where: Annotated[
-        list[str] | None, option("--typed-where NAME=TYPE:VALUE", "The same for a value that is not a text.")
+        list[str] | None, option("--typed-where NAME=TYPE:VALUE", "Like --where, for a typed value.")
     ] = None
     leading: Leading = None
     any_of: Annotated[
@@ -81,7 +81,7 @@ class IndexConditions(NamedTuple):
         if prefix is not None and (start is not None or end is not None):
             raise UsageError("give either --prefix, or --from and --to")
         if self.kind is not None and prefix is not None:
-            raise UsageError("--prefix is for texts only, so it can't have a --type")
+            raise UsageError("--prefix is for strings only, so it can't have a --type")
         texts = {"prefix": prefix, "start": start, "end": end}
         selected: dict[str, Any] = {
             name: query_value(self.kind, text) for name, text in texts.items() if text is not None
@@ -270,9 +270,9 @@ def delete_matches(
     filter: FilterText = None,
     deletion: Deletion,
 ) -> None:
-    """Delete the records that `find` finds.
+    """Delete the records that `find` would return.
 
-    They are counted first, and deleted if you confirm it. Each is deleted only if it still matches then.
+    The command counts the matches and asks for confirmation. Each record is deleted only if it still matches.
     """
     query = {**conditions.arguments(value, *selected), "filter": filter, "whole_index": deletion.whole_index}
     has_selection = "value" in query or bool(selected.prefix or selected.start) or selected.end is not None

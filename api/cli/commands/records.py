@@ -51,7 +51,7 @@ COMMAND_BY_HABIT = {"put": "set", "del": "delete", "mget": "get", "keys": "scan"
 
 Key = Annotated[str, argument("KEY", "The key of the record.")]
 KeyPrefix = Annotated[str | None, option("--prefix P", "Select keys that start with P.")]
-Stale = Annotated[bool, option("--stale", "Read from any replica. The answer may be out of date and says by how much.")]
+Stale = Annotated[bool, option("--stale", "Read from any replica, and report how stale the result may be.")]
 Ttl = Annotated[str, option("--ttl TIME", f"Expire after this time: 500ms, 2s, 5m, 1h, 7d, or `{NEVER}`.")]
 IfPresent = Annotated[bool, option("--if-present", "Only if the key exists.")]
 IfVersion = Annotated[int | None, option("--if-version N", "Only if the record has version N.", min=1)]
@@ -120,7 +120,7 @@ def set_record(
         list[str] | None,
         option(
             "--typed-index NAME=TYPE:VALUE",
-            f"Index entry that is not a text. TYPE is {', '.join(TypeName)}. Repeatable.",
+            f"Typed index entry. TYPE is {', '.join(TypeName)}. Repeatable.",
         ),
     ] = None,
     ttl: Ttl = NEVER,
@@ -163,7 +163,7 @@ def get_records(
     options: ClientOptions,
     keys: Annotated[list[str], argument("KEY...", "One or more keys.")],
     stale: Stale = False,
-    consistent: Annotated[bool, option("--consistent", "Read up to 96 keys at one instant.")] = False,
+    consistent: Annotated[bool, option("--consistent", "Read up to 96 keys from a consistent snapshot.")] = False,
 ) -> None:
     """Show the records stored under one or more keys.
 
@@ -171,7 +171,7 @@ def get_records(
     if a key does not exist.
     """
     if stale and consistent:
-        raise UsageError("give either --stale or --consistent: stale reads are not of one instant")
+        raise UsageError("give either --stale or --consistent: stale reads are not a consistent snapshot")
     names = list(map(as_bytes, keys))
     with options.connect() as client:
         if len(names) == 1:
@@ -299,7 +299,7 @@ def increment_record(
 ) -> None:
     """Add to the number in a record, and print the new number.
 
-    A key that does not exist counts from 0, and gets the `--ttl`. One that exists keeps its index entries and its TTL.
+    A missing record starts at 0 and gets the `--ttl`. An existing record keeps its index entries and TTL.
     """
     name, given = as_bytes(key), conditions.arguments(ttl)
     with options.connect() as client:

@@ -25,7 +25,8 @@ def show_top(
 ) -> None:
     """Show load, hot keys, heavy callers and slow requests.
 
-    On a terminal the tables are renewed until you press q. Otherwise they are printed once, after one interval.
+    On a terminal the tables are refreshed until you press q. Otherwise they are printed once, after one interval.
+    With fewer than 120 columns, long keys are truncated and only the longest stage of a slow request is shown.
     """
     with options.connect() as client:
         if not once and options.output is OutputFormat.TABLE and console().is_terminal:

@@ -33,7 +33,9 @@ def show_usage(
     ] = None,
     separators: Annotated[str, option("--separators CHARACTERS", "Each of these ends a prefix.")] = "/:",
     partition: Annotated[int | None, option("--partition N", "Count only this partition.", min=0)] = None,
-    max_age: Annotated[str | None, option("--max-age TIME", "Accept an earlier count, such as 5m old.")] = None,
+    max_age: Annotated[
+        str | None, option("--max-age TIME", "Accept a cached count up to this age, such as 5m.")
+    ] = None,
 ) -> None:
     """Show records, bytes and index bytes as a tree of prefixes.
 
@@ -61,7 +63,7 @@ def set_quota(
 ) -> None:
     """Set the quota of a prefix.
 
-    Once it is used up, writes that make a record under the prefix larger are refused. Backups do not contain quotas.
+    Once it is used up, writes that make a record under the prefix larger are refused. Backups include quotas.
     """
     bytes_max = parse_size(size)
     with options.connect() as client:

@@ -46,6 +46,9 @@ def watch_records(
 
     Give a KEY, a prefix or an index entry. If omitted, watches all records. The changes of a key are in order. The
     watch continues by itself when nodes fail.
+
+    `--resume-file` is written once a second and on exit, so the last second of changes may be repeated after a kill.
+    With `--limit 0`, the command only creates the file.
     """
     from ..change_stream import parse_watch_token, print_changes, stored_token
 

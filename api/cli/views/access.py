@@ -37,9 +37,9 @@ def roles_view(access: "AccessList") -> OutputView:
     rows = [("admin", "admin"), *((role.name, " ".join(grant_texts(role.grants))) for role in access.roles)]
     json = {"roles": list(map(asdict, access.roles))}
     if not any(role.has_limits for role in access.roles):
-        return list_view(("role", "rights"), rows, "", json)
+        return list_view(("role", "permissions"), rows, "", json)
     limits = ["", *map(limits_text, access.roles)]
-    return list_view(("role", "rights", "limits"), [(*a, b) for a, b in zip(rows, limits, strict=True)], "", json)
+    return list_view(("role", "permissions", "limits"), [(*a, b) for a, b in zip(rows, limits, strict=True)], "", json)
 
 
 def tokens_view(access: "AccessList") -> OutputView:
@@ -51,7 +51,7 @@ def tokens_view(access: "AccessList") -> OutputView:
 def identity_view(identity: "AuthenticatedUser") -> OutputView:
     rights = " ".join(grant_texts(identity.grants)) or "none"
     text = (
-        f"user {identity.user}, rights: {rights}"
+        f"user {identity.user}, permissions: {rights}"
         if identity.user
         else "The cluster has no users: everything is allowed."
     )

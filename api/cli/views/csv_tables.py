@@ -76,7 +76,7 @@ class CsvOutput:
         if self._marked:
             cells = count_text(self._marked, "cell")
             print_note(
-                f"{cells} got a {TEXT_MARK} before what a spreadsheet would compute; -o json has the exact texts"
+                f"{cells} got a {TEXT_MARK} before what a spreadsheet would compute; -o json has the exact strings"
             )
 
 
@@ -141,7 +141,7 @@ def _write_all_fields(records: Iterable["Record"]) -> None:
             try:
                 spool.write(json.dumps(row).encode() + b"\n")
             except OSError as error:
-                problem = f"can't keep the rows in the temporary folder: {error.strerror}"
+                problem = f"can't keep the rows in the temporary directory: {error.strerror}"
                 raise CommandFailed(f"{problem}; name the columns with --field, or set TMPDIR") from error
         spool.seek(0)
         output.write(column_names([KEY_COLUMN, *(VALUE_COLUMN if each is None else each for each in places)]))

@@ -32,7 +32,7 @@ def frozen_view(point: "FrozenPoint") -> OutputView:
 
 def promotion_plan_view(plan: "PromotionPlan") -> OutputView:
     as_of = moment_text(plan.point_ms) if plan.point_ms else None
-    sentence = "would promote without a whole point: records may be missing, and transactions incomplete"
+    sentence = "would promote without a complete restore point: records may be missing, and transactions incomplete"
     if as_of:
         frozen = "frozen" if plan.was_frozen else "not frozen"
         sentence = f"would promote as of {as_of}, {plan.age_s:.0f} s ago; the source was {frozen} then"

@@ -51,6 +51,9 @@ def recover(
     is changed, and the command shows what may be lost.
 
     If the surviving nodes are on several machines, run `inspect` on each of them, `plan` on one, then `apply` on each.
+
+    The exit code is 2 if `--unsafe` is missing. It is 1 if there is nothing to recover, a node is running, a directory
+    or plan is invalid, or the output of `salvage` may be incomplete.
     """
     check_nodes_run_here()
     if context.invoked_subcommand is not None:
@@ -175,7 +178,7 @@ def trust_node(
     if not unsafe:
         raise UsageError(
             "nothing was changed. If the directory is outdated after all, trusting it can lose acknowledged writes. If "
-            "the other nodes have the current data, move its folder 'engine' elsewhere instead. Otherwise add --unsafe"
+            "the other nodes have the current data, move its 'engine' directory elsewhere. Otherwise add --unsafe"
         )
     with locked_nodes([data_dir]) as [node]:
         asyncio.run(trust_folder(node, generation, secrets.randbits))

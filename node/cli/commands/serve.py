@@ -35,6 +35,9 @@ def serve(
 
     Every option can also be set by an environment variable (`RINGHOLD_DATA_DIR`) or in the config file (`data_dir`).
     Options take precedence over variables, and variables over the file.
+
+    The exit code is 0 if a signal stopped the nodes or the cluster removed all of them, and 2 if a setting is invalid.
+    It is 1 if no node could start, a node failed, or `--processes` omits a process that has replicas.
     """
     check_nodes_run_here()
     if stop_with_stdin:  # so that the node does not outlive the process that started it

@@ -22,7 +22,9 @@ def upgrade(
     *,
     dry_run: Annotated[bool, option("--dry-run", "Only show what would be done.")] = False,
     yes: Annotated[bool, option("--yes", "Skip the confirmation.")] = False,
-    revert: Annotated[bool, option("--revert", "Go back to the old data. Writes since the upgrade are lost.")] = False,
+    revert: Annotated[
+        bool, option("--revert", "Roll back to the old data. Writes since the upgrade are lost.")
+    ] = False,
     delete_old: Annotated[bool, option("--delete-old", "Delete the old data of an upgrade.")] = False,
     output: Output = OutputFormat.TABLE,
 ) -> None:
@@ -33,6 +35,9 @@ def upgrade(
     again.
 
     Directories of later formats need no conversion.
+
+    The exit code is 0 on success or if there is nothing to do. It is 1 if a node is running, the directories do not
+    belong together, disk space is short, or acknowledged writes could be lost.
     """
     check_nodes_run_here()
     if revert and delete_old:

@@ -21,9 +21,9 @@ HEALTH_ADVICE = {
     "DISK_FULL": "Free some space, or add a node.",
     "NODE_DOWN": "Start it again. If it is gone, replace it or run `ringhold node remove NAME`.",
     "NODE_VACATED": "Start it again, and it gets its share back. If it is gone, run `ringhold node remove NAME`.",
-    "MOVE_BLOCKED": "Free some space, or add a node, and the moves go on by themselves.",
+    "MOVE_BLOCKED": "Free some space, or add a node, and the moves resume automatically.",
     "HEALING_BLOCKED": "Start the dead nodes, or remove the cause, and the cluster heals by itself.",
-    "COPY_STALLED": "Remove the cause that it names, and the copy goes on by itself.",
+    "COPY_STALLED": "Remove the cause that it names, and the transfer resumes by itself.",
     "NODE_SUSPECT": "Make its HTTP address reachable for the other nodes.",
     "NODE_STOPPING": "Start it again when it has stopped.",
     "UNDER_REPLICATED": "Stop no other node until the replicas are back.",
@@ -40,7 +40,7 @@ HEALTH_ADVICE = {
     "FROZEN": "Unless another cluster has taken its place, run `ringhold backup unfreeze`.",
     "STANDBY": "`ringhold backup promote` makes it a normal cluster.",
     "STANDBY_INCOMPLETE": "Unless it still runs, repeat `ringhold backup restore --follow`.",
-    "INSTANT_ABANDONED": "Repeat the backup or the export with `--resume`, or wait until its instant ends.",
+    "INSTANT_ABANDONED": "Repeat the backup or the export with `--resume`, or wait until its snapshot ends.",
     "INDEX_FAILED": "Correct the records that `ringhold index list` names and create the index again, or drop it.",
     "INDEX_REBUILD_FAILED": "Correct the records that `ringhold index list` names and rebuild again, or cancel it.",
     "PARTITION_LARGE": "More nodes do not help, because a partition is never divided.",
@@ -65,7 +65,7 @@ def cluster_findings(options: ClientOptions) -> Iterator[Finding]:
     except InvalidRequest:
         raise
     except AccessDenied as error:
-        yield Finding("failure", "connection", error_message(error), "Use a token with the right cluster.view.")
+        yield Finding("failure", "connection", error_message(error), "Use a token with the permission cluster.view.")
         return
     except RingholdError as error:
         advice = "If a node does not start, run `ringhold doctor node` on its machine."
@@ -134,7 +134,7 @@ def check_versions(status: ClusterStatus, reachable: Sequence[NodeStatus]) -> Fi
     if len(releases) > 1:
         return Finding("warning", "versions", message, "Upgrade the remaining nodes, one by one.")
     if any(level > (status.feature_level or 1) for _, level in releases):
-        advice = "Run `ringhold cluster upgrade` when you no longer want to go back."
+        advice = "Run `ringhold cluster upgrade` when you no longer need to roll back."
         return Finding("warning", "versions", f"{message}, but the cluster uses a lower level", advice)
     return Finding("ok", "versions", message)
 

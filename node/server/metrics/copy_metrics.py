@@ -10,9 +10,9 @@ from .metric_families import Family, gauge
 def copy_metrics(copies: Sequence[CopyState]) -> Iterable[Family]:
     running = {partition_label(copy): copy for copy in copies if copy.is_running}
     done = {label: copy.bytes_done for label, copy in running.items()}
-    yield gauge("ringhold_copy_done_bytes", "What has arrived of a running snapshot.", done, labels=["partition"])
+    yield gauge("ringhold_copy_done_bytes", "Bytes received in a snapshot transfer.", done, labels=["partition"])
     left = {label: copy.bytes_total - copy.bytes_done for label, copy in running.items()}
-    missing = "Estimate of what is still to arrive of a running snapshot."
+    missing = "Estimated bytes remaining in a snapshot transfer."
     yield gauge("ringhold_copy_remaining_bytes", missing, left, labels=["partition"])
     rates = {label: copy.bytes_per_s for label, copy in running.items()}
     recent = "Rate of a running snapshot, over about ten seconds."

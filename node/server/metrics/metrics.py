@@ -104,7 +104,7 @@ class NodeCollector:
         replication = self._node.replication
         unary = [name for name, method in METHODS.items() if method.kind in {"unary", "change"}]
         latencies = {name: self._calls.methods[name].latency for name in unary}
-        answered = "Time from the admission of a request to its response or error, at any front."
+        answered = "Time from the admission of a request to its response or error, on any interface."
         yield histogram("ringhold_request_duration_seconds", answered, latencies, labels=["method"])
         committed = "Time from the proposal of a command on this node until it is committed and applied."
         yield histogram("ringhold_commit_duration_seconds", committed, replication.admission.commit_times)
@@ -151,7 +151,7 @@ class NodeCollector:
         yield gauge("ringhold_watch_streams", "Streams that carry watches.", len(watches.streams))
         invalid = "Responses of other nodes with changes that could not be read."
         yield counter("ringhold_watch_replies_invalid", invalid, watches.feed.invalid_replies)
-        unread = "Answers that clients have not read yet."
+        unread = "Responses that clients have not read yet."
         yield gauge("ringhold_unread_answer_bytes", unread, self._calls.unread_answers.bytes)
         budget = self._node.settings.memory.total_bytes
         yield gauge("ringhold_memory_budget_bytes", "Memory that the node may use.", budget)
@@ -160,7 +160,7 @@ class NodeCollector:
         pages = self._node.gateway.routes.pages
         yield counter("ringhold_queries", "Pages of queries, counts and scans, by route.", pages, labels=["route"])
         joined = self._node.gateway.joins.joined
-        yield counter("ringhold_joined_queries", "Requests that this gateway has answered from a joined page.", joined)
+        yield counter("ringhold_joined_queries", "Requests that this gateway served with coalesced lookups.", joined)
         pending = self._node.peering.requests.pending_requests
         yield gauge("ringhold_peer_requests_pending", "Requests to other nodes that have no response yet.", pending)
 
@@ -308,10 +308,8 @@ class NodeCollector:
     def _storage(self, described: DescribeReply) -> Iterable[Family]:
         stats = self._engine.stats()
         reserve = self._node.disk_space.reserve
-        yield gauge(
-            "ringhold_disk_free_bytes", "Free space on the device of the data folder.", reserve.space.free_bytes
-        )
-        yield gauge("ringhold_disk_size_bytes", "Size of the device of the data folder.", reserve.space.total_bytes)
+        yield gauge("ringhold_disk_free_bytes", "Free space on the data directory's device.", reserve.space.free_bytes)
+        yield gauge("ringhold_disk_size_bytes", "Size of the data directory's device.", reserve.space.total_bytes)
         yield gauge("ringhold_disk_reusable_bytes", "Free space inside the engine's files.", reserve.reusable_bytes)
         yield gauge("ringhold_disk_reserve_bytes", "With less space than this, Sets are refused.", reserve.bytes)
         yield gauge("ringhold_disk_full", "1 while Sets are refused for lack of space.", int(reserve.is_short))
@@ -346,15 +344,15 @@ class NodeCollector:
         yield gauge("ringhold_last_backup_timestamp_seconds", completed, backup.completed_at_ms / 1000)
         points = last_points(self._node.groups)
         oldest_ms = min((each.last_point_ms for each in points.slots), default=0)
-        stored = "Unix time of the last point of the slot that lags most; 0 without one, or unless it leads group 0."
+        stored = "Unix time of the slowest slot's last restore point; 0 if none, or if not leading group 0."
         yield gauge("ringhold_last_point_timestamp_seconds", stored, oldest_ms / 1000)
-        applied = "Unix time of the last point that this standby has whole; 0 without one, or unless it leads group 0."
+        applied = "Unix time of this standby's last complete restore point; 0 if none, or if not leading group 0."
         yield gauge("ringhold_standby_point_timestamp_seconds", applied, points.standby_point_ms / 1000)
         refusing = "Partitions that the node leads, and that refuse writes because the cluster is frozen or a standby."
         yield gauge("ringhold_read_only_partitions", refusing, described.read_only_partitions)
         restores = "Restores that are running or interrupted, with their position in a partition that the node leads."
         yield gauge("ringhold_unfinished_restores", restores, len(described.unfinished_restores))
-        instants = "Instants of backups or exports whose lease nobody renews, in the partitions that the node leads."
+        instants = "Backup or export snapshots whose lease is not renewed, in the partitions that the node leads."
         yield gauge("ringhold_abandoned_instants", instants, len(described.abandoned_instants))
 
 

@@ -64,7 +64,7 @@ class AggregateJson(models.AnswerModel, kw_only=True):
 
 
 async def aggregate(call: RestCall, _given: Parameters) -> AggregateJson:
-    """Count, add up and compare the fields of records, also by group."""
+    """Compute counts, sums, averages, minimums and maximums, optionally by group."""
     if len(call.body) > BODY_BYTES_MAX:
         raise too_large(Reason.MESSAGE_TOO_LARGE, "the body", len(call.body), BODY_BYTES_MAX)
     body = decode_json(call.body, AggregationJson, "the body")

@@ -83,9 +83,10 @@ class ResultsJson(AnswerModel, kw_only=True):
 
 
 async def batch(call: RestCall, given: BatchParameters) -> ResultsJson:
-    """Execute operations that succeed or fail one by one.
+    """Execute operations that succeed or fail independently.
 
-    With a request id, each mutation needs an `anchor`.
+    The status is 200 even if operations fail; their results then have an `error`. A write can have one of `if_absent`,
+    `if_present` and `if_version`. With a request id, each write needs the `anchor` of an earlier result.
     """
     body = await json_body(call, BatchJson)
     call.limits.check_batch_length(len(body.operations))
@@ -98,12 +99,13 @@ async def batch(call: RestCall, given: BatchParameters) -> ResultsJson:
 
 
 class ComparisonJson(RequestModel, kw_only=True):
-    """What a transaction expects of a record: exactly one of `exists`, `version`, `value` and `operator`.
+    """A condition of a transaction: a `key` with exactly one of `exists`, `version`, `value` and `operator`.
 
-    Or it has only the `read_token` of a query, and expects the same result of that.
+    Alternatively, it has only the `read_token` of a query, and holds if the query's result is unchanged.
 
     `operator` compares the value, as a number, with `operand`. With `field`, a dotted path, it compares that field of a
-    JSON record, also with a text, true, false, null, or an operand of a filter such as {"$numberDecimal": "9.50"}.
+    JSON record. The operand can then also be a string, true, false, null, or a filter operand such as
+    `{"$numberDecimal": "9.50"}`.
     """
 
     key: Bytes | None = None
@@ -135,7 +137,10 @@ class TransactionResultsJson(AnswerModel, kw_only=True):
 
 
 async def transact(call: RestCall, given: TransactionParameters) -> TransactionResultsJson:
-    """Compare records and change them, in one atomic step."""
+    """Compare records and change them, in one atomic step.
+
+    If a comparison does not hold, the status is still 200, and `succeeded` is false.
+    """
     body = await json_body(call, TransactionJson)
     request = kv_pb2.TransactRequest(
         when=map(comparison_of, body.when),

@@ -41,9 +41,8 @@ class DefinitionJson(models.RequestModel, kw_only=True):
 
     A field is a dotted path, which may end with `:datetime`, `:date`, `:uuid`, `:number` or `:caseless`, and with the
     options `:default=JSON`, `:was=EARLIER_NAME` and `:zone=UTC`. With a `filter`, the index has only the records that
-    match it. If the index is
-    `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`. `rules` is the version of
-    the rules of derivation; by default that of the existing index, or else the latest.
+    match it. If the index is `unique`, a write that would give two records the same entry fails with `DUPLICATE_VALUE`.
+    `rules` is the version of the indexing rules, which defaults to the existing index's version or the latest.
     """
 
     fields: Annotated[list[str], Meta(min_length=1, max_length=FIELDS_MAX)]
@@ -150,8 +149,8 @@ def declared_index_json(index: indexes_pb2.DeclaredIndex) -> DeclaredIndexJson:
 async def create_index(call: RestCall, given: DefinitionParameters) -> DeclaredIndexJson:
     """Declare an index.
 
-    Existing records are indexed in the background. Repeating the request changes nothing, except that a failed build
-    starts again.
+    Existing records are indexed in the background: poll `GET /v1/definitions` until the `state` is `READY` or `FAILED`.
+    Repeating the request changes nothing, except that a failed build starts again.
     """
     body = decode_json(call.body, DefinitionJson, "the body")
     wanted = indexes_pb2.IndexDefinition(
@@ -184,9 +183,9 @@ async def drop_index(call: RestCall, given: DefinitionParameters) -> DroppedInde
 
 
 async def rebuild_index(call: RestCall, given: DefinitionParameters) -> DeclaredIndexJson:
-    """Rebuild a declared index, also with another definition.
+    """Rebuild a declared index, optionally with a new definition.
 
-    A successor is built in the background by the latest rules. The index serves until the successor replaces it.
+    A successor is built in the background with the latest rules. Queries use the old index until it is complete.
     """
     body = decode_json(call.body or b"{}", RebuildJson, "the body")
     request = indexes_pb2.RebuildIndexRequest(

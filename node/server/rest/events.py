@@ -55,7 +55,7 @@ class WatchParameters(Parameters, kw_only=True):
 
 
 class ChangeJson(AnswerModel, kw_only=True):
-    """One revision of a partition."""
+    """A change to a record, as reported by a watch."""
 
     kind: Literal["set", "delete", "expire"]
     key: Written

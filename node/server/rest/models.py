@@ -55,7 +55,7 @@ class ReadModel(AnswerModel, kw_only=True):
 
 
 class ProblemJson(AnswerModel, kw_only=True):
-    """An error (RFC 9457). Programs decide by `reason`. `metadata` has further values by name."""
+    """An error (RFC 9457). Applications should check `reason`. `metadata` contains the details."""
 
     type: str
     title: str

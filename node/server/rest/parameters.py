@@ -28,13 +28,19 @@ def text(description: str, pattern: str, *examples: str) -> Meta:
 
 
 Stale: TypeAlias = Annotated[bool, Meta(description="Read from any replica. The newest writes may be missing.")]
-ValueType: TypeAlias = Annotated[TypeName, Meta(description="The type of the index values, unless they are texts.")]
+ValueType: TypeAlias = Annotated[TypeName, Meta(description="The type of the index values, if they are not strings.")]
 
 
 class Parameters(Struct, kw_only=True):
     """Those of every route that reads or changes data."""
 
-    timeout: Annotated[str, text("The time limit: 500ms, 2s or 1m.", DURATION)] = field(default="", name=TIMEOUT)
+    timeout: Annotated[
+        str,
+        text(
+            "The timeout for the body, then for the method: 500ms, 2s, or at most 1m. Default: 10s.",
+            DURATION,
+        ),
+    ] = field(default="", name=TIMEOUT)
     cluster_id: Annotated[str, Meta(description="Refuse the request unless the node is in this cluster.")] = field(
         default="", name=CLUSTER_ID
     )

@@ -30,7 +30,8 @@ class PatchedFirstJson(models.AnswerModel, kw_only=True):
 async def patch_first(call: RestCall, given: TransactionParameters) -> PatchedFirstJson:
     """Patch the first record that matches a filter, and return it.
 
-    With a request id and an anchor, a repeated request returns the same record, and patches no other.
+    With a request id and an anchor, a repeated request returns the same record, and patches no other. Use the anchor
+    from an earlier response for the same prefix and hash tag.
     """
     body = await json_body(call, PatchFirstJson)
     if body.keep_ttl and body.ttl_s is not None:

@@ -36,7 +36,7 @@ class PlannedParameters(CriteriaParameters, kw_only=True):
     ) = None
     explain: Annotated[bool, Meta(description="Include how the page was found.")] = False
     read_token: Annotated[
-        bool, Meta(description="Include the token for a transaction. The query has one shard and one page then.")
+        bool, Meta(description="Include a read token for a transaction. The query must fit in one shard and one page.")
     ] = False
 
 
@@ -55,7 +55,9 @@ class PlanJson(ExplanationJson, kw_only=True):
     """
 
     index: str | None
-    indexes: Annotated[list[str], Meta(description="All that were read. The branches of an $or may have their own.")]
+    indexes: Annotated[
+        list[str], Meta(description="All indexes that were read. Each branch of an $or may use its own.")
+    ]
     advice: str
     sorted_by: list[str]
     skipped: int

@@ -31,7 +31,7 @@ from .parameters import Parameters, Stale, ValueType
 from .values import Fields, consistency_of, decode_json, index_name, json_value, only_one, parameter_value, raw_bytes
 
 IndexName: TypeAlias = Annotated[str, Meta(min_length=1, description="The name of the index, percent-encoded.")]
-PageToken: TypeAlias = Annotated[models.Token, Meta(description="`next_page_token` of the previous answer.")]
+PageToken: TypeAlias = Annotated[models.Token, Meta(description="`next_page_token` of the previous response.")]
 Descending: TypeAlias = Annotated[bool, Meta(description="Reverse the order.")]
 Limit: TypeAlias = Annotated[
     int, Meta(ge=0, le=2**32 - 1, description="The size of a page. If omitted or 0, it is 100.")
@@ -44,20 +44,16 @@ class PageParameters(Parameters, kw_only=True):
 
 
 class RangeParameters(PageParameters, kw_only=True):
-    prefix: Annotated[str, Meta(description="Select what begins with this.")] | None = None
-    start: Annotated[str, Meta(description="The start of a range. It is included.")] | None = field(
+    prefix: Annotated[str, Meta(description="Select keys or index values with this prefix.")] | None = None
+    start: Annotated[str, Meta(description="The start of a range, inclusive.")] | None = field(
         default=None, name="from"
     )
-    end: Annotated[str, Meta(description="The end of a range. It is not included.")] | None = field(
-        default=None, name="to"
-    )
+    end: Annotated[str, Meta(description="The end of a range, exclusive.")] | None = field(default=None, name="to")
     filter: (
         Annotated[str, Meta(description='JSON such as {"age": {"$gte": 18}}: select only records that match it.')]
         | None
     ) = None
-    after: Annotated[str, Meta(description="The start of a range, in place of `from`. It is not included.")] | None = (
-        None
-    )
+    after: Annotated[str, Meta(description="The start of a range, exclusive. Replaces `from`.")] | None = None
 
     def lower_bound(self) -> str | None:
         if self.start is not None and self.after is not None:
@@ -403,7 +399,7 @@ class QueryParameters(MatchParameters, kw_only=True):
 
 
 class NodeWorkJson(models.AnswerModel, kw_only=True):
-    """One answer of a node."""
+    """The work that one node did for a page."""
 
     node: str
     partitions: int

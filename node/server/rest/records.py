@@ -51,10 +51,19 @@ VALUE = r"([!-$&-+\x2d-~]|%[0-9A-Fa-f]{2})"
 
 Key: TypeAlias = Annotated[str, Meta(min_length=1, description="The key: at least one byte, percent-encoded.")]
 RequestId: TypeAlias = Annotated[
-    str, text("Up to 64 bytes in hexadecimal digits, or a UUID.", "[0-9a-fA-F]{2}(-?[0-9a-fA-F]{2}){0,67}")
+    str,
+    text(
+        "Idempotency key: up to 64 bytes in hexadecimal, or a UUID. Requires an anchor.",
+        "[0-9a-fA-F]{2}(-?[0-9a-fA-F]{2}){0,67}",
+    ),
 ]
 Anchor: TypeAlias = Annotated[
-    int, Meta(ge=1, le=models.INT64_MAX, description="The number in this header of an earlier answer for the same key.")
+    int,
+    Meta(
+        ge=1,
+        le=models.INT64_MAX,
+        description="The anchor from an earlier response for the key. Keep it the same in every attempt.",
+    ),
 ]
 Ttl: TypeAlias = Annotated[
     str, text("When the record expires: 500ms, 2s, 5m, 1h, 7d, or never.", f"{NEVER}|{DURATION}")
@@ -80,7 +89,10 @@ class GetParameters(Parameters, kw_only=True):
     stale: Stale = False
     output: Annotated[Literal["raw", "json"], Meta(description="`raw` is the value, `json` the whole record.")] = "raw"
     index_headers: (
-        Annotated[bool, Meta(description="Send the index entries as headers. By default, unless they are too large.")]
+        Annotated[
+            bool,
+            Meta(description="Whether to send index entries as headers. By default, they are sent unless too large."),
+        ]
         | None
     ) = None
     if_match: EntityTags = field(default="", name="If-Match")
@@ -99,7 +111,8 @@ class GetJson(OperationModel, kw_only=True, tag="get"):
 async def get(call: RestCall, given: GetParameters) -> web.Response | models.RecordJson:
     """Read a record.
 
-    The body is its value, and the headers have the rest. With `output=json` the body is the whole record.
+    The body is the value, and the headers carry the metadata. With `output=json`, the body is the whole record. The
+    status is 304 if `If-None-Match` lists the current ETag.
     """
     key = raw_bytes(given.key)
     record = await call.run(kv_pb2.GetRequest(key=key, consistency=consistency_of(stale=given.stale)))
@@ -178,10 +191,13 @@ class MutationParameters(TransactionParameters, kw_only=True):
     key: Key
     if_match: Annotated[
         str,
-        text('Only if the record has this one ETag, such as "17", or with * if it exists.', f"\\*|{VERSION}|{TAG}"),
+        text(
+            "Write only if the record has this one ETag (quotes optional), or with `*` if it exists.",
+            f"\\*|{VERSION}|{TAG}",
+        ),
     ] = field(default="", name="If-Match")
     if_none_match: (
-        Annotated[Literal["*"], Meta(description="A write takes only *: there must be no record.")] | None
+        Annotated[Literal["*"], Meta(description="A write takes only *: the record must not exist.")] | None
     ) = field(default=None, name="If-None-Match")
 
     def fields(self) -> Fields:
@@ -285,11 +301,13 @@ def list_of(item: str) -> str:
 
 class SetParameters(DeleteParameters, kw_only=True):
     ttl: Ttl = field(default=NEVER, name=TTL)
-    keep_ttl: Annotated[bool, Meta(description=f"Keep the expiry of a record. {TTL} is then for a new one.")] = False
+    keep_ttl: Annotated[
+        bool, Meta(description=f"Keep the current expiration. {TTL} then applies only to a new record.")
+    ] = False
     index: Annotated[
         str,
         text(
-            "Index entries: NAME=VALUE, percent-encoded, separated by commas.",
+            "Index entries as percent-encoded NAME=VALUE. Use commas or repeat the header.",
             list_of(f"{NAME}={VALUE}*"),
             "city=Paris, tag=a%2Cb",
         ),
@@ -305,7 +323,10 @@ class SetParameters(DeleteParameters, kw_only=True):
 
 
 class SetJson(MutationModel, kw_only=True, tag="set"):
-    """Replace the value, the index entries and the TTL of a record. With `keep_ttl`, `ttl_s` is for a new one."""
+    """Replace the value, the index entries and the TTL of a record. With `keep_ttl`, `ttl_s` is for a new one.
+
+    `indexes` maps each name to a value or an array of values.
+    """
 
     value: models.Bytes
     indexes: dict[str, models.WrittenIndexValue | list[models.WrittenIndexValue]] = field(default_factory=dict)
@@ -356,7 +377,8 @@ def index_entries(entries: Iterator[tuple[str, IndexValue]], limits: Limits) -> 
 
 class IncrementParameters(DeleteParameters, kw_only=True):
     by: Annotated[
-        int, Meta(ge=models.INT64_MIN, le=models.INT64_MAX, description="The whole number to add, of 64 bits.")
+        int,
+        Meta(ge=models.INT64_MIN, le=models.INT64_MAX, description="The whole number to add (64 bits). Default: 1."),
     ] = 1
     ttl: Ttl = field(default=NEVER, name=TTL)
 
@@ -405,7 +427,7 @@ class PatchParameters(MutationParameters, kw_only=True):
         str,
         text("Numbers to add: PATH=NUMBER, separated by commas.", "([^,]+=[^,=]+(,[^,]+=[^,=]+)*)?", "total=5"),
     ] = ""
-    upsert: Annotated[bool, Meta(description=f"Create the record if there is none. {TTL} is for that.")] = False
+    upsert: Annotated[bool, Meta(description=f"Create the record if it is missing, with the given {TTL}.")] = False
     ttl: Ttl = field(default=NEVER, name=TTL)
     return_record: Annotated[bool, Meta(description="Include the new record.")] = False
 
@@ -426,7 +448,10 @@ Bounds: TypeAlias = Annotated[
 
 
 class ChangesJson(models.RequestModel, kw_only=True):
-    """A JSON Merge Patch, and then edits by dotted paths, in this order. Without `keep_ttl` a record gets `ttl_s`."""
+    """A JSON Merge Patch in `merge`, followed by edits in the order listed, each mapping dotted paths to operands.
+
+    `ttl_s` applies to a new record, or to any record if `keep_ttl` is false.
+    """
 
     merge: JsonObject = field(default_factory=Raw)
     add: Amounts = field(default_factory=dict)
@@ -451,7 +476,7 @@ else:  # a struct can inherit fields from only one base
 
 
 class PatchJson(MutationWithChanges, kw_only=True, tag="patch"):
-    """Change fields of a JSON record; see ChangesJson. With `keep_ttl`, `ttl_s` is for a new record."""
+    """Change fields of a JSON record, as described for `Changes`."""
 
     upsert: bool = False
 
@@ -483,12 +508,12 @@ def patch_fields(changes: ChangesJson | PatchJson) -> Fields:
 
 
 class EditParameters(MutationParameters, kw_only=True):
-    upsert: Annotated[bool, Meta(description="Create the record if there is none. `ttl_s` is for that.")] = False
+    upsert: Annotated[bool, Meta(description="Create the record if it is missing, with the given `ttl_s`.")] = False
     return_record: Annotated[bool, Meta(description="Include the new record.")] = False
 
 
 async def edit(call: RestCall, given: EditParameters) -> ResultJson:
-    """Change some fields of a JSON record, also lists, minimums and maximums, or its TTL."""
+    """Update fields of a JSON record, including lists, minimums and maximums, or its TTL."""
     body = decode_json(call.body, ChangesJson, "the body")
     own: Fields = {"upsert": given.upsert, "return_record": given.return_record}
     return await mutate(call, kv_pb2.PatchRequest(**patch_fields(body), **own, **given.fields()))

@@ -35,7 +35,10 @@ class AboutJson(AnswerModel, kw_only=True):
 
 
 async def about(_call: RestCall, _given: Parameters) -> AboutJson:
-    """Say what this server is."""
+    """Describe the server and list its routes.
+
+    No token is required.
+    """
     return AboutJson(
         name="Ringhold",
         description="A sharded, replicated key-value store with secondary indexes",
@@ -51,7 +54,10 @@ async def about(_call: RestCall, _given: Parameters) -> AboutJson:
 
 
 async def openapi(call: RestCall, _given: Parameters) -> web.Response:
-    """Describe these routes in OpenAPI 3.1."""
+    """Describe these routes in OpenAPI 3.1.
+
+    No token is required.
+    """
     return web.Response(body=openapi_document(), headers=call.headers, content_type=JSON_TYPE)
 
 

@@ -21,10 +21,12 @@ from .values import decode_json, raw_bytes
 class UsageParameters(Parameters, kw_only=True):
     prefix: Annotated[str, Meta(description="The root of the tree. Default: all keys.")] = ""
     depth: Annotated[int, Meta(description="The levels below the root.", ge=0, le=DEPTH_MAX)] = DEPTH_DEFAULT
-    limit: Annotated[int, Meta(description="The most children of a prefix. Default: 20.", ge=0, le=PREFIXES_MAX)] = 0
+    limit: Annotated[
+        int, Meta(description="The maximum number of children per prefix. Default: 20.", ge=0, le=PREFIXES_MAX)
+    ] = 0
     separators: Annotated[str, Meta(description="Each of these bytes ends a prefix.", min_length=1)] = "/:"
     partition: Annotated[int, Meta(description="Count only this partition.", ge=0, lt=PARTITIONS_MAX)] | None = None
-    max_age: Annotated[str, text("Accept a count that this node began so long ago: 30s or 5m.", DURATION)] = ""
+    max_age: Annotated[str, text("Accept a cached count up to this age, such as 30s or 5m.", DURATION)] = ""
 
 
 class QuotaParameters(Parameters, kw_only=True):
@@ -51,7 +53,7 @@ class UsageJson(models.AnswerModel, kw_only=True):
 
 
 class QuotaLimitJson(models.RequestModel, kw_only=True):
-    """The most bytes and index bytes under the prefix."""
+    """The maximum size of the records and index entries under the prefix."""
 
     bytes_max: (
         Annotated[int, Meta(ge=0, le=QUOTA_BYTES_MAX)] | Annotated[float, Meta(ge=0, le=QUOTA_BYTES_MAX, multiple_of=1)]
@@ -66,7 +68,7 @@ class ChangedQuotaJson(models.AnswerModel, kw_only=True):
 
 
 class QuotaJson(models.AnswerModel, kw_only=True):
-    """`age_s` is that of the oldest figure of a partition, and null while one has not been counted yet."""
+    """A quota and its usage. `age_s` is the age of the oldest partition count, or null until all are counted."""
 
     prefix: models.Written
     bytes_max: int
@@ -94,7 +96,7 @@ def prefix_usage_json(usage: usage_pb2.PrefixUsage) -> PrefixUsageJson:
 async def count_usage(call: RestCall, given: UsageParameters) -> UsageJson:
     """Count records, bytes and index bytes as a tree of prefixes.
 
-    If the time ends first, the error is `INCOMPLETE` and the node goes on: ask it again with a `max_age`.
+    On a timeout, the error is `INCOMPLETE` and the node keeps counting. Ask the same node again with a `max_age`.
     """
     request = usage_pb2.CountUsageRequest(
         prefix=raw_bytes(given.prefix),

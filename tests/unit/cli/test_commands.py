@@ -190,7 +190,7 @@ def test_typed_arguments(ringhold: RunCommand) -> None:
         (["find", "i", "--type", "date", "31.1.2026"], "'31.1.2026' is not a date: write 2026-01-31"),
         (["find", "i", "--type", "datetime", "--from", "2026-01-31T12:30"], "with a time zone"),
         (["find", "i", "--type", "uuid", "5"], "'5' is not a uuid"),
-        (["find", "i", "--type", "number", "--prefix", "1"], "--prefix is for texts only"),
+        (["find", "i", "--type", "number", "--prefix", "1"], "--prefix is for strings only"),
     ],
     ids=range(9),
 )
@@ -371,7 +371,7 @@ def test_usage(ringhold: RunCommand) -> None:
         (["find", "i", "x", "--where", "j"], "--where: 'j' is not of the form"),
         (["find", "i", "x", "--where", "j>1", "--where", "j>=2"], "one lower and one upper bound"),
         (["find", "i", "x", "--where", "j=1", "--where", "j<2"], "can have `=`"),
-        (["find", "i", "x", "--typed-where", "j^=number:1"], "with a text"),
+        (["find", "i", "x", "--typed-where", "j^=number:1"], "with a string"),
         (["watch", "k", "--prefix", "a"], "give either a KEY"),
         (["watch", "--type", "number"], "--type needs --index"),
         (["watch", "--resume", "a", "--resume-file", "f"], "give either --resume or"),

@@ -37,7 +37,7 @@ class AuthServicer(object):
     """
 
     def WhoAmI(self, request, context):
-        """WhoAmI returns the user of the call, with all rights.
+        """WhoAmI returns the calling user and their permissions.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -94,30 +94,32 @@ class BackupsServicer(object):
     """
 
     def BeginInstant(self, request, context):
-        """BeginInstant makes all partitions keep their state of one instant, until its lease ends. It needs a leader in every
-        partition, and holds writes for as long as a commit takes. A cluster keeps at most four instants.
+        """BeginInstant creates a consistent snapshot (an "instant") that all partitions keep until its lease ends. It needs a
+        leader in every partition, and pauses writes for the duration of one commit. A cluster keeps at most four
+        snapshots.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ReadInstant(self, request, context):
-        """ReadInstant returns the next records that one partition had at the instant. It slows down while it delays writes.
-        It fails with INSTANT_LOST if the partition no longer keeps the instant.
+        """ReadInstant returns the next records of one partition in the snapshot. It slows down when it delays writes, and
+        fails with INSTANT_LOST if the partition no longer keeps the snapshot.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def KeepInstant(self, request, context):
-        """KeepInstant renews the lease in all partitions, which reading does not. It fails with INSTANT_LOST.
+        """KeepInstant renews the snapshot's lease in all partitions; reading does not renew it. It can fail with
+        INSTANT_LOST.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def EndInstant(self, request, context):
-        """EndInstant frees the space of an instant. It succeeds if the instant has ended before.
+        """EndInstant releases a snapshot. It succeeds if the snapshot has already ended.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -131,7 +133,7 @@ class BackupsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def PrepareRestore(self, request, context):
-        """PrepareRestore raises the revisions of the partitions to those of a backup, so that no version goes back. Watches
+        """PrepareRestore raises the revisions of the partitions to match a backup, so that versions never decrease. Watches
         of a partition whose revision is raised end with COMPACTED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -146,9 +148,9 @@ class BackupsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def TakePoint(self, request, context):
-        """TakePoint ends the current intervals of a journal at one instant, and renews its lease. It holds writes as
-        BeginInstant does. It fails with JOURNAL_LOST. This method and the
-        following ones need feature level 3.
+        """TakePoint creates a restore point by ending a journal's current intervals consistently, and renews its lease. It
+        pauses writes as BeginInstant does, and can fail with JOURNAL_LOST. This method and the following ones need feature
+        level 3.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -169,7 +171,7 @@ class BackupsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RecordPoint(self, request, context):
-        """RecordPoint stores that a point is durable, for Cluster.Status and the metrics.
+        """RecordPoint records that a restore point is durable, for Cluster.Status and the metrics.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

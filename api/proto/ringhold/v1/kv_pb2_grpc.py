@@ -6,7 +6,8 @@ from ringhold.api.proto.ringhold.v1 import kv_pb2 as ringhold_dot_api_dot_proto_
 
 
 class KVStub(object):
-    """KV reads and writes records, and queries them by secondary index.
+    """KV reads and writes records, and queries them by secondary index. Operations on one record are linearizable, and a
+    write takes effect at most once. Scan, GetByIndex and ListIndexes return complete results, but not a snapshot.
     """
 
     def __init__(self, channel):
@@ -93,7 +94,8 @@ class KVStub(object):
 
 
 class KVServicer(object):
-    """KV reads and writes records, and queries them by secondary index.
+    """KV reads and writes records, and queries them by secondary index. Operations on one record are linearizable, and a
+    write takes effect at most once. Scan, GetByIndex and ListIndexes return complete results, but not a snapshot.
     """
 
     def Get(self, request, context):
@@ -157,7 +159,8 @@ class KVServicer(object):
 
     def Transact(self, request, context):
         """Transact compares records, and executes one of two lists of operations, all in one atomic step. If an operation is
-        refused, the call fails with its error, and nothing changes.
+        refused, the call fails with its error, and nothing changes. It is strictly serializable, and takes effect at most
+        once.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -165,7 +168,8 @@ class KVServicer(object):
 
     def Batch(self, request, context):
         """Batch executes several operations. Each operation succeeds or fails on its own; there is no isolation between them.
-        Mutations of one key under the same request_id take effect in the order of the request.
+        Mutations of one key under the same request_id take effect in the order of the request. It accepts Get, Set,
+        Delete, Increment, Touch and Patch, without `return_previous` or `return_record`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -195,9 +199,10 @@ class KVServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def Watch(self, request_iterator, context):
-        """Watch reports the changes of selected records. Each request begins or cancels one watch, and a stream can have any
-        number of them. For a single watch, send one request without a `watch_id`; the sending side may then be closed. If
-        the stream fails, any node continues each watch from its last token.
+        """Watch reports each change of the selected records once, in the order of its partition. Each request begins or
+        cancels one watch, and a stream can have any number of them. For a single watch, send one request without a
+        `watch_id`; the sending side may then be closed. If the stream fails, any node continues each watch from its last
+        token.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -297,7 +302,8 @@ def add_KVServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class KV(object):
-    """KV reads and writes records, and queries them by secondary index.
+    """KV reads and writes records, and queries them by secondary index. Operations on one record are linearizable, and a
+    write takes effect at most once. Scan, GetByIndex and ListIndexes return complete results, but not a snapshot.
     """
 
     @staticmethod

@@ -47,41 +47,44 @@ class QueriesServicer(object):
     """
 
     def Query(self, request, context):
-        """Query returns one page of the records that meet the criteria, each once, or their number. It fails with INDEX_NEEDED
-        if no index serves the filter, or if none gives the order and the records are too many to sort.
+        """Query returns one page of the records that meet the criteria, each once, or their number. It fails with
+        INDEX_NEEDED if no index serves the filter, or if none gives the order and the records are too many to sort. With
+        `with_read_token`, it also returns a token that Transact can compare.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def Aggregate(self, request, context):
-        """Aggregate adds up the next records that meet the criteria. The result is the merge of the parts of all pages. Each
-        record is in it once, also if it changes meanwhile.
+        """Aggregate returns partial results for the next records that meet the criteria. Call it until `next_page_token` is
+        empty, and merge the groups of all `parts` by key: add counts and sums, and keep the lowest minimum and highest
+        maximum. Each record counts once, even if it changes in the meantime.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PatchMatches(self, request, context):
-        """PatchMatches patches each record that meets the criteria once, one page after the other. It is not atomic. The first
-        call changes nothing, and a call with the same page token takes effect at most once. It also needs the right to write.
+        """PatchMatches patches each record that meets the criteria once, one page after the other. It is not atomic. The
+        first call changes nothing, and a call with the same page token takes effect at most once. A token is valid for
+        five minutes. It requires the write permission.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PatchFirst(self, request, context):
-        """PatchFirst patches the first record that meets the criteria, and returns it. It is a mutation like Patch: with the same
-        request_id and anchor it takes effect at most once, and returns the same record. It needs feature level 4, and also the
-        right to write.
+        """PatchFirst patches the first record that meets the criteria, and returns it. It is a mutation like Patch: with the
+        same request_id and anchor it takes effect at most once, and returns the same record. It needs feature level 4, and
+        the write permission.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def DeleteByCriteria(self, request, context):
-        """DeleteByCriteria deletes each record that meets the criteria, in pages like those of PatchMatches. It needs feature
-        level 4, and also the right to write.
+        """DeleteByCriteria deletes each record that meets the criteria, with the same paging as PatchMatches. It needs
+        feature level 4, and the write permission.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -41,7 +41,7 @@ class UsageServicer(object):
         changes during the count is counted as it was before or after.
 
         If the count is not complete at the deadline, the call fails with INCOMPLETE. If that error has the detail `counted`,
-        the node goes on for 30 s: repeat the call on the same node with the same `count_id`, or with a `max_age_ms`.
+        the node continues for 30 s: repeat the call on the same node with the same `count_id`, or with a `max_age_ms`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -56,7 +56,7 @@ class UsageServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListQuotas(self, request, context):
-        """ListQuotas returns the quotas of the prefixes for which the user has RIGHT_READ or RIGHT_QUOTA.
+        """ListQuotas returns the quotas on prefixes for which the user has RIGHT_READ or RIGHT_QUOTA.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
