@@ -398,8 +398,8 @@ client-check: .venv/checks/ready ## Fail if the blocking client is stale.
 	$(CHECKS)/python scripts/client.py --check
 
 .PHONY: reference
-reference: installed ## Write the tables of settings, errors, metrics and log events in docs/reference from the code.
-	$(CHECKS)/python scripts/reference.py
+reference: installed ## Write the generated parts of docs/reference; after a change of routes, run make openapi first.
+	$(CHECKS)/python -m scripts.reference
 
 .PHONY: openapi
 openapi: installed ## Write api/openapi.json from the routes and models in node/server/rest.

@@ -18,8 +18,10 @@ def test_the_reference_is_complete() -> None:
     page = REFERENCE.read_text()
     rows = [line for line in page.splitlines() if line.startswith("|")]
     for route in ROUTES:
-        (row,) = [row for row in rows if f" {route.path}`" in row and f"`{route.method}" in row]
+        _, after_heading = page.split(f"### `{route.method.replace('HEAD', 'GET')} {route.path}`\n")
+        section = after_heading.partition("\n#")[0]
         for parameter in ParameterParser(route).parameters:
-            assert parameter.place == "path" or f"`{parameter.name}" in (row if parameter.place == "query" else page)
+            text = section if parameter.place == "query" else page
+            assert parameter.place == "path" or f"`{parameter.name}`" in text
     for reason, status in (*STATUS_BY_REASON.items(), *(("", status) for status in STATUS_BY_CODE.values())):
         assert any(row.startswith(f"| {status} |") and reason in row for row in rows)

@@ -1,0 +1,20 @@
+"""The settings of a node, from the fields of NodeConfig."""
+
+from itertools import groupby
+
+from ringhold.node.cli.described_settings import Setting, described_settings
+
+from .markdown import code_list, table
+
+
+def settings_tables() -> str:
+    sections = groupby(described_settings().values(), lambda setting: setting.shown.section)
+    head = ("setting", "default", "meaning")
+    return "".join(table(head, map(setting_row, rows), section and f"### {section}") for section, rows in sections)
+
+
+def setting_row(setting: Setting) -> tuple[str, str, str]:
+    _, _, span = setting.allowed.partition(" from ")
+    meaning = " ".join(filter(None, (setting.summary, setting.details, span and f"Allowed: {span}.")))
+    default = "required" if setting.is_required else setting.default or "none"
+    return code_list(filter(None, (setting.name, setting.flag))), default, meaning
