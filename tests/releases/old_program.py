@@ -60,7 +60,7 @@ def fill(client, notes):
 
 
 def fill_declared_indexes(client, notes):
-    """A unique and a compound index, a patch, and a transaction over partitions. Returns the keys."""
+    """The kinds of index that the release has, a patch, and a transaction over partitions. Returns the keys."""
     members = [b"member/%d" % number for number in range(6)]
     for number, key in enumerate(members):
         client.set(key, json.dumps({"email": f"m{number}", "tags": ["a", "b"], "age": number}))
@@ -68,6 +68,15 @@ def fill_declared_indexes(client, notes):
     client.create_index("by_tag", prefix="member/", fields=["tags", "age"])
     client.transact().then(*(ringhold.Patch(key, {"age": 50}) for key in members[:4])).commit()
     notes["declared"] = ["by_email", "by_tag"]
+    level = client.admin.status().feature_level
+    if level >= 3:
+        client.create_index("adults", prefix="member/", fields=["email"], filter={"age": {"$gte": 18}})
+        client.rebuild_index("by_tag")
+        client.admin.set_quota("member/", 1_000_000)
+        notes["declared"].append("adults")
+    if level >= 4:
+        client.create_index("second_tag", prefix="member/", fields=["tags.1"])
+        notes["declared"].append("second_tag")
     return members
 
 

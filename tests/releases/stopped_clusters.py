@@ -1,6 +1,6 @@
 """Clusters that an earlier release has written and that were then killed: made now, or unpacked from `fixtures/`.
 
-`make release-fixtures` runs this module, which writes the fixtures again.
+`make release-fixtures` runs this module, which writes the fixtures that are missing.
 """
 
 import json
@@ -16,7 +16,7 @@ from pathlib import Path
 
 from support.nodes import NodeProcess, running_nodes
 from support.ports import free_ports
-from support.releases import FORMAT_1, FORMAT_2, FORMAT_3
+from support.releases import FORMAT_1, FORMAT_2, FORMAT_3, FORMAT_4, FORMAT_5
 
 from ringhold import Client
 from ringhold.api.proto.ringhold.storage.v1.records_pb2 import GroupState, LogEntry
@@ -26,7 +26,7 @@ from ringhold.node.storage.keyspace import Kind
 from ringhold.node.upgrade.old_engines import open_old_engine
 
 HERE = Path(__file__).parent
-RELEASES = {1: FORMAT_1, 2: FORMAT_2, 3: FORMAT_3}
+RELEASES = {1: FORMAT_1, 2: FORMAT_2, 3: FORMAT_3, 4: FORMAT_4, 5: FORMAT_5}
 ENGINES = ("sqlite", "rocksdb")
 PARTITIONS = 4
 ATTEMPTS_MAX = 4
@@ -168,4 +168,5 @@ def write_fixture(version, engine):
 if __name__ == "__main__":
     for each_version in RELEASES:
         for each_engine in ENGINES:
-            write_fixture(each_version, each_engine)
+            if not fixture_path(each_version, each_engine).exists():
+                write_fixture(each_version, each_engine)

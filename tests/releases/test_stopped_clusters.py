@@ -14,6 +14,7 @@ from support.ports import free_ports
 from support.releases import FORMAT_1
 
 from ringhold import DuplicateValue, RequestOutcome, RingholdError
+from ringhold.ring.topology import FEATURE_LEVEL
 
 MONTH_S = 30 * 24 * 3600
 
@@ -64,20 +65,26 @@ def test_format_2_is_served(source, engine, tmp_path):
 
 @SOURCES
 @pytest.mark.parametrize("engine", ENGINES)
-def test_format_3_is_served_before_and_after_the_level_is_raised(source, engine, tmp_path):
+@pytest.mark.parametrize(("version", "stored_level"), [(3, 2), (4, 3), (5, 4)])
+def test_later_formats_are_served_before_and_after_the_level_is_raised(version, stored_level, source, engine, tmp_path):
     """Declared indexes keep their entries and their claims, and a scrub agrees with all of them."""
-    cluster = source(tmp_path, 3, engine)
+    cluster = source(tmp_path, version, engine)
     assert cluster.has_log_tails()
     nodes, token = cluster.nodes(3), tmp_path / "token"
     token.write_text(cluster.notes["tokens"]["root"])
     with running_nodes(nodes), cluster.client(nodes) as client:
-        for level in (2, 4):
+        for level in sorted({stored_level, FEATURE_LEVEL}):
             assert client.admin.status().feature_level == level
             cluster.assert_is_served(nodes)
             assert [match.key for match in client.find("by_tag", ("b", 50))] == [b"member/%d" % n for n in range(4)]
             with pytest.raises(DuplicateValue) as refusal:
                 client.set("member/new", '{"email": "m1"}')
             assert refusal.value.other_key == b"member/0"
+            if stored_level >= 3:
+                assert client.count_matches("adults") == 4
+                assert [(each.prefix, each.bytes_max) for each in client.admin.quotas()] == [(b"member/", 1_000_000)]
+            if stored_level >= 4:
+                assert client.count_matches("second_tag", "b") == 6
             for command in (["scrub", "--all"], ["cluster", "upgrade"]):
                 done = run_ringhold(*command, "--endpoints", nodes[0].grpc, "--token-file", str(token))
                 assert done.returncode == 0, done.stdout + done.stderr
