@@ -4,7 +4,7 @@ from itertools import islice
 
 import grpc
 import pytest
-from support.nodes import run_ringhold
+from support.nodes import run_ringhold, wait_until
 
 from ringhold import AsyncClient, ChangeRefused, Client, ClientConfig, Conflict, InvalidRequest, Set
 from ringhold.api.client._core import page_calls
@@ -20,8 +20,14 @@ def test_an_index_is_built_maintained_and_dropped(shared_three):
         view.set("bad", b'{"tags": {}}', indexes={"declared_taken": "x"})
         with pytest.raises(ChangeRefused, match="explicit"):
             view.create_index("declared_taken", fields=["tags"])
-        with pytest.raises(Conflict, match="declared/bad"):
-            view.create_index("declared_tag", fields=["tags"])
+
+        def build_names_the_record():
+            """On a busy machine, the record's partition can answer too late. The error must then say so."""
+            with pytest.raises(Conflict, match=r"declared/bad|did not answer") as refusal:
+                view.create_index("declared_tag", fields=["tags"])
+            return "declared/bad" in str(refusal.value)
+
+        wait_until(build_names_the_record, "the error names the bad record")
         view.set("bad", b'{"tags": "t1"}')
         assert view.create_index("declared_tag", fields=["tags"]).state == "READY"
         assert len(list(client.find("declared_tag", "t1"))) == 151
