@@ -1,6 +1,6 @@
 # One command per need, the same on a laptop and in CI. Each makes the virtual environment that it uses below .venv/
-# and needs Python >= 3.11, git, make, bash and pip's index, nothing else; a change of setup.cfg or pyproject.toml
-# rebuilds the environments. Checks and tests run against the built wheel, never against the clone itself.
+# and needs Python >= 3.11, git, make, bash and pip's index, nothing else; a change of PYTHON, setup.cfg or
+# pyproject.toml rebuilds the environments. Checks and tests run against the built wheel, never against the clone itself.
 
 # `make help` and `make demo` also work on macOS: with make 3.81, which ignores .SHELLFLAGS, bash 3.2 and BSD sed.
 SHELL := bash
@@ -52,6 +52,7 @@ INTERPRETER := $(shell for name in $(PYTHON) python3.14 python3.13 python3.12 py
 	$$name -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' >/dev/null 2>&1 \
 	&& echo $$name && break; done)
 ENVIRONMENT_PYTHON = $(INTERPRETER)
+PYTHON_STAMP := .venv/made-with-$(lastword $(if $(INTERPRETER),$(shell $(INTERPRETER) --version)))
 
 # The newest such Python of another version. pyenv puts only its selected versions on the PATH.
 OTHER_PYTHON ?= $(shell own=$$($(INTERPRETER) -c 'import sys; print(sys.version_info[1])'); \
@@ -94,7 +95,7 @@ CHECKS := .venv/checks/bin
 pytest_in = RINGHOLD_TEST_INSTALLED=1 .venv/$(1)/bin/pytest --confcutdir=tests --every=$(EVERY)
 PYTEST = $(call pytest_in,checks)
 # Whole files side by side, those that take longest (tests/cluster) first.
-SIDE_BY_SIDE := --numprocesses=$(WORKERS) --dist=loadfile --no-loadscope-reorder
+SIDE_BY_SIDE = --numprocesses=$(WORKERS) --dist=loadfile --no-loadscope-reorder --durations=15
 # Without one of these, pytest runs only the tests that have no marker.
 TIERS_OF_CI := -m "not exhaustive"
 ALL_TIERS := -m ""
@@ -102,14 +103,23 @@ ALL_TIERS := -m ""
 # Builds the wheel from nothing (setuptools would ship what an earlier build left in build/lib).
 build_wheel = rm -rf build/lib build/bdist.* build/wheel/$(1) && \
 	.venv/$(1)/bin/python -m pip wheel -q --no-deps --no-build-isolation --wheel-dir build/wheel/$(1) .
-reinstall = $(call build_wheel,$(1)) && \
-	.venv/$(1)/bin/python -m pip install -q --no-deps --force-reinstall build/wheel/$(1)/*.whl
+# An environment that this run has made has the current wheel already.
+reinstall = $(if $(filter $(1),$(NEW_ENVIRONMENTS)),:,$(call build_wheel,$(1)) && \
+	.venv/$(1)/bin/python -m pip install -q --no-deps --force-reinstall build/wheel/$(1)/*.whl)
 
-# The groups of `make help`, each a title and patterns of names. A target stands in the first group that it matches.
+# uv installs several times faster than pip, but ignores pip's configuration. So pip does the work if it is configured
+# with an index, or if uv fails, for example behind a proxy that only pip knows.
+install = { ! .venv/$(1)/bin/python -m pip config list | grep index >/dev/null && \
+	.venv/$(1)/bin/python -m pip install -q --only-binary uv --constraint constraints.txt uv && \
+	.venv/$(1)/bin/uv pip install -q --python .venv/$(1) $(2); } || \
+	{ .venv/$(1)/bin/python -m pip install -q --upgrade pip && .venv/$(1)/bin/python -m pip install -q --no-compile $(2); }
+
+# The groups of the help, each a title and patterns of names. A target stands in the first group that it matches.
+EVERYDAY_GROUP := Everyday targets: demo test ci test-all dev lint docs image clean help-all
 HELP_GROUPS := \
-	Start here: demo test dev test-long lint types docs image clean; \
+	$(EVERYDAY_GROUP); \
 	Install programs: .*-tools; \
-	More tests: test-.* layers coverage mutants; \
+	More tests: test-.* types layers coverage mutants; \
 	Faults and random input: sim sim-.* fuzz chaos power durability upgrade-crashes; \
 	Release: release release-check dist dist-test release-fixtures surface; \
 	Tests with other programs: .*-test openapi-check; \
@@ -119,19 +129,27 @@ HELP_GROUPS := \
 
 .PHONY: help
 help:
+	@awk -F ':.*## ' -v groups='$(EVERYDAY_GROUP)' -f scripts/help.awk $(MAKEFILE_LIST)
+
+.PHONY: help-all
+help-all: ## List all targets.
 	@awk -F ':.*## ' -v groups='$(HELP_GROUPS)' -f scripts/help.awk $(MAKEFILE_LIST)
 
-.venv/%/ready: setup.cfg pyproject.toml constraints.txt
+$(PYTHON_STAMP):
 	@test -n "$(INTERPRETER)" || { echo "Ringhold needs Python 3.11 or newer with its venv module (Debian: apt install" \
 		"python3-venv); neither $(PYTHON) nor python3.14 to python3.11 on the PATH is. Name one: make PYTHON=..." >&2; exit 1; }
+	mkdir -p .venv
+	rm -f .venv/made-with-*
+	touch $@
+
+.venv/%/ready: setup.cfg pyproject.toml constraints.txt $(PYTHON_STAMP)
 	@echo "Installing Ringhold and its dependencies into .venv/$* ..."
 	rm -rf .venv/$*
 	$(ENVIRONMENT_PYTHON) -m venv .venv/$*
-	.venv/$*/bin/python -m pip install -q --upgrade pip setuptools
+	.venv/$*/bin/python -m pip install -q --no-compile --upgrade setuptools
 	$(call build_wheel,$*)
 	sed -n 's/^    \([a-z0-9-]*\)>=/\1==/p' setup.cfg >build/lowest.txt
-	.venv/$*/bin/python -m pip install -q --no-compile $(call constraint,$*) $(GROUPS_$*) \
-		"$$(echo build/wheel/$*/*.whl)$(EXTRAS_$*:%=[%])"
+	$(call install,$*,$(call constraint,$*) $(GROUPS_$*) "$$(echo build/wheel/$*/*.whl)$(EXTRAS_$*:%=[%])")
 	touch $@
 	$(eval NEW_ENVIRONMENTS += $*)
 
@@ -147,10 +165,9 @@ dev: .venv/dev/ready ## An environment in .venv/dev that runs this clone's sourc
 	ln -sfn ../.. .venv/source/ringhold
 	echo "Try: .venv/dev/bin/pytest tests/unit/ring"
 
-# An environment that this run has made has the current wheel already.
 .PHONY: demo
 demo: .venv/demo/ready ## Three nodes on this machine with a real data set; Ctrl-C stops them.
-	$(if $(filter demo,$(NEW_ENVIRONMENTS)),,$(call reinstall,demo))
+	$(call reinstall,demo)
 	.venv/demo/bin/python -m scripts.demo
 
 .PHONY: demo-scale
@@ -158,13 +175,18 @@ demo-scale: .venv/scale/ready ## From 1 node to 7 and back to 3 under load, with
 	$(call reinstall,scale)
 	.venv/scale/bin/python -m scripts.demo_scale $(DEMO_SCALE)
 
-# The checks of the source use one core, and the first tests mostly wait for their nodes. So both run side by side.
+# The checks of the source use one core, and so does the collection of the tests. So both run side by side.
 .PHONY: test
-test: installed ## Lint, types, layers and the tests without a marker, against the built wheel: about ten minutes.
+test: WORKERS = 2
+test: installed ## Lint, types and the quick tests: about five minutes.
 	$(MAKE) --keep-going --old-file=installed lint layers types >build/source-checks.log 2>&1 & checks=$$!; status=0; \
 	$(PYTEST) $(SIDE_BY_SIDE) tests || status=$$?; \
 	if wait $$checks; then echo "Lint, layers and types have passed."; else status=$$?; cat build/source-checks.log; fi; \
 	exit $$status
+
+.PHONY: ci
+ci: ## What CI runs: make test on the oldest Python, and the long tests on the newest: about half an hour.
+	.ci/run
 
 .PHONY: test-busy
 test-busy: ## make test, RUNS times in a row, next to one busy loop for each core.
@@ -175,7 +197,7 @@ test-busy: ## make test, RUNS times in a row, next to one busy loop for each cor
 .PHONY: test-long
 test-long: installed docs ## The rest of CI: the site, more seeds of the simulator, and the tests marked `long`.
 	$(PYTEST) --seeds=$(CI_SEEDS) tests/simulation/test_seeds.py
-	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" --durations=25 $(LONG_TESTS)
+	$(PYTEST) $(SIDE_BY_SIDE) -m "long and not exhaustive" $(LONG_TESTS)
 
 NEEDS_ALL_CORES := tests/cluster/test_large_cluster.py
 # Hosts x nodes on each.
@@ -294,7 +316,7 @@ upgrade-crashes: installed ## Kill `ringhold upgrade` at every step, on both eng
 	$(PYTEST) --numprocesses=$(WORKERS) -m exhaustive --every-step --timeout=900 tests/releases/test_upgrade_crashes.py
 
 .PHONY: release-fixtures
-release-fixtures: installed ## Let the earlier releases write the data folders in tests/releases/fixtures again.
+release-fixtures: installed ## Let the earlier releases write the data directories that tests/releases/fixtures lacks.
 	cd tests && ../$(CHECKS)/python -m releases.stopped_clusters
 
 .PHONY: sim

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
-from support import doses, logged_failures
+from support import cpu_times, doses, logged_failures, tiers
 from support.late_connections import close_late_connections
 from support.reruns import RerunPolicy
 from support.skips import SkipGuard
@@ -39,7 +39,8 @@ settings.load_profile("quick")
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
-    pluginmanager.register(doses)
+    for plugin in (cpu_times, doses, tiers):
+        pluginmanager.register(plugin)
     parser.addoption("--seeds", type=int, default=2, help="the number of simulation seeds")
     parser.addoption("--first-seed", type=int, default=0, help="the first simulation seed")
     parser.addoption("--schemathesis-seconds", type=int, default=20, help="the time for testing api/openapi.json")

@@ -25,6 +25,8 @@ ROOT = Path(__file__).resolve().parent.parent
 PRODUCT_FOLDERS = ("api", "ring", "gossip", "node", "integrations", "testing")
 CODE_FOLDERS = (*PRODUCT_FOLDERS, "tests", "benchmarks", "scripts", "examples", "ringhold-client")
 GENERATED = ROOT / "api" / "proto"
+BENCHMARK_RESULTS = ROOT / "benchmarks" / "results"
+"""Benchmarks unpack earlier releases there."""
 FUNCTION_LINES_MAX = 70
 PARAMETERS_MAX = 7
 ONE_PARAMETER_PER_CONDITION = {
@@ -83,7 +85,7 @@ TEXT_SUFFIXES = {".py", ".md", ".proto", ".yaml", ".toml", ".cfg", ".txt", ""}
 
 def python_files(*folders: str) -> list[Path]:
     found = chain.from_iterable((ROOT / folder).rglob("*.py") for folder in folders)
-    return sorted(path for path in found if GENERATED not in path.parents)
+    return sorted(path for path in found if {GENERATED, BENCHMARK_RESULTS}.isdisjoint(path.parents))
 
 
 PRODUCT = [*sorted(ROOT.glob("*.py")), *python_files(*PRODUCT_FOLDERS)]
@@ -101,11 +103,17 @@ def tree_of(path: Path) -> ast.Module:
     return ast.parse(path.read_text())
 
 
+@cache
+def nodes_of(tree: ast.Module) -> list[ast.AST]:
+    return list(ast.walk(tree))
+
+
 @pytest.fixture(scope="module", autouse=True)
 def _release_trees() -> Iterator[None]:
     """The trees have millions of objects, which would slow down the garbage collector in later tests."""
     yield
     tree_of.cache_clear()
+    nodes_of.cache_clear()
 
 
 def trees(paths: list[Path]) -> Iterator[tuple[Path, ast.Module]]:
@@ -114,7 +122,7 @@ def trees(paths: list[Path]) -> Iterator[tuple[Path, ast.Module]]:
 
 
 def definitions(tree: ast.Module) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
-    return [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+    return [node for node in nodes_of(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
 
 
 def core_files() -> list[Path]:
@@ -303,7 +311,7 @@ def test_reasons_are_members_of_the_enum() -> None:
     written = [
         f"{name_of(path)}:{node.lineno}: {node.value}"
         for path, tree in trees([path for path in PRODUCT if name_of(path) not in homonyms])
-        for node in ast.walk(tree)
+        for node in nodes_of(tree)
         if isinstance(node, ast.Constant) and node.value in Reason.__members__
     ]
     assert written == []
@@ -320,7 +328,7 @@ def imports_of(module: str, tree: ast.Module, modules: Container[str]) -> set[st
     """Which `modules` are imported anywhere in one. A package is named with its `__init__`."""
     found = set()
     exempt = client_types_in(tree) if module.startswith("ringhold.api.client.") else []
-    for node in ast.walk(tree):
+    for node in nodes_of(tree):
         if isinstance(node, ast.ImportFrom) and node not in exempt:
             base = ".".join([*(module.split(".")[: -node.level] if node.level else ()), *filter(None, [node.module])])
             for alias in node.names:
@@ -409,7 +417,7 @@ def test_constructors_take_their_parameters_by_name() -> None:
     positional = {
         f"{name_of(path)}: {kind.name}"
         for path, tree in trees(PRODUCT)
-        for kind in ast.walk(tree)
+        for kind in nodes_of(tree)
         if isinstance(kind, ast.ClassDef) and not is_exception(kind)
         for function in kind.body
         if isinstance(function, ast.FunctionDef) and function.name == "__init__"
@@ -441,8 +449,8 @@ def test_the_root_holds_two_modules() -> None:
 
 def imported_names(tree: ast.Module) -> set[str]:
     """First parts of the absolute imports of a module."""
-    plain = {alias.name for node in ast.walk(tree) if isinstance(node, ast.Import) for alias in node.names}
-    froms = {node.module for node in ast.walk(tree) if isinstance(node, ast.ImportFrom) and not node.level}
+    plain = {alias.name for node in nodes_of(tree) if isinstance(node, ast.Import) for alias in node.names}
+    froms = {node.module for node in nodes_of(tree) if isinstance(node, ast.ImportFrom) and not node.level}
     return {name.split(".")[0] for name in plain | froms if name}
 
 
@@ -577,6 +585,12 @@ def test_ci_runs_the_same_commands() -> None:
         "make test-long",
     ]
     assert os.access(script, os.X_OK)
+
+
+def test_ci_covers_the_oldest_and_the_newest_python() -> None:
+    supported = re.findall(r"Python :: (3\.\d+)", (ROOT / "setup.cfg").read_text())
+    used = re.findall(r"^use_python (.+)", (ROOT / ".ci" / "run").read_text(), re.MULTILINE)
+    assert used == [supported[0], supported[-1]]
 
 
 def test_ci_runs_the_test_command_of_the_readme() -> None:

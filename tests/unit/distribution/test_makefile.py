@@ -6,6 +6,8 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[3]
 
 
@@ -21,22 +23,27 @@ def make(folder: Path, *arguments: str) -> str:
 
 def test_help_lists_each_target_once() -> None:
     """A few targets come first, and the groups neither lose nor repeat one."""
-    groups = [re.findall(r"^  (\S+)", text, re.MULTILINE) for text in make(ROOT, "help").split("\n\n")]
+    groups = [re.findall(r"^  (\S+)", text, re.MULTILINE) for text in make(ROOT, "help-all").split("\n\n")]
     described = re.findall(r"^([\w-]+):.*## ", (ROOT / "Makefile").read_text(), re.MULTILINE)
-    assert groups[0][:2] == ["demo", "test"]
+    assert groups[0][:4] == ["demo", "test", "ci", "test-all"]
+    assert re.findall(r"^  (\S+)", make(ROOT, "help"), re.MULTILINE) == groups[0]
     assert sorted(name for group in groups for name in group) == sorted(described)
 
 
-def test_demo_builds_the_wheel_once(tmp_path: Path) -> None:
-    """A new environment gets the wheel only once, and an existing one gets the current code."""
+@pytest.mark.parametrize(("target", "environment"), [("demo", "demo"), ("installed", "checks")])
+def test_the_wheel_is_built_once(target: str, environment: str, tmp_path: Path) -> None:
+    """A new environment gets the wheel only once. An existing one gets the current code, unless Python has changed."""
     for name in ("Makefile", "setup.cfg", "pyproject.toml", "constraints.txt"):
         shutil.copy2(ROOT / name, tmp_path)
-    assert make(tmp_path, "--dry-run", "demo").count("pip wheel") == 1
-    (tmp_path / ".venv" / "demo").mkdir(parents=True)
-    (tmp_path / ".venv" / "demo" / "ready").touch()
-    again = make(tmp_path, "--dry-run", "demo")
+    assert make(tmp_path, "--dry-run", target).count("pip wheel") == 1
+    (tmp_path / ".venv" / environment).mkdir(parents=True)
+    make(tmp_path, "--touch", target)
+    again = make(tmp_path, "--dry-run", target)
     assert again.count("pip wheel") == 1
     assert "-m venv" not in again
+    (stamp,) = tmp_path.glob(".venv/made-with-*")
+    stamp.rename(stamp.with_name("made-with-3.0.0"))
+    assert "-m venv" in make(tmp_path, "--dry-run", target)
 
 
 def test_a_release_has_every_stage_and_hands_its_dose_on(tmp_path: Path, monkeypatch) -> None:
