@@ -1,15 +1,14 @@
 """A transaction function that writes without `txn` gets a warning, and is not rerun because of its own write."""
 
-import asyncio
-from contextlib import asynccontextmanager
-from contextvars import Context
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 
 import pytest
 from model.cluster import client_of
+from support.rivals import as_rival
 from support.virtual_time import virtual_time
 
-from ringhold import Delete, Get, InvalidRequest, Patch
+from ringhold import ConditionNotMet, Delete, Get, InvalidRequest, Patch
 
 WARNING = "writes outside of the transaction"
 PAY = {"coins": -70}
@@ -44,6 +43,7 @@ async def coins(wallets):
         (lambda it: it.client.batch([Get("w/bob"), Patch("w/ann", add=PAY)]), 930),
         (lambda it: it.client.transact().then(Delete("w/ann")).commit(), None),
         (lambda it: it.transaction(lambda inner: inner.patch("ann", add=PAY)), 930),
+        (lambda it: it.transaction(lambda _: it.patch("ann", add=PAY)), 930),
         (lambda it: it.query({"coins": {"$gt": 0}}, allow_scan=True).patch(add=PAY), 930),
         (lambda it: it.patch_matches({"coins": {"$gt": 0}}, add=PAY, allow_scan=True), 930),
         (lambda it: it.client.delete_range(start="w/a", end="w/b"), None),
@@ -65,6 +65,22 @@ async def test_a_write_to_a_key_that_was_read_happens_once(write, left):
 
 
 @virtual_time
+async def test_a_write_before_the_read_is_not_repeated_after_a_conflict():
+    async with bank() as wallets:
+
+        async def pay(txn):
+            await wallets.patch("ann", add=PAY)
+            await txn.get("ann")
+            await txn.patch("bob", add={"coins": 70})
+            with as_rival():
+                await wallets.set("bob", Wallet(5))
+
+        with pytest.warns(UserWarning, match=WARNING), pytest.raises(InvalidRequest, match="w/ann"):
+            await wallets.transaction(pay)
+        assert await coins(wallets) == [930, 5]
+
+
+@virtual_time
 async def test_an_insert_into_a_queried_shard_happens_once():
     async with client_of(1) as client:
 
@@ -78,14 +94,17 @@ async def test_an_insert_into_a_queried_shard_happens_once():
 
 
 @virtual_time
-async def test_a_write_to_other_keys_only_warns_and_the_function_is_rerun():
+async def test_harmless_writes_only_warn_and_the_function_is_rerun():
     async with bank() as wallets:
 
         async def pay(txn):
             await txn.patch("ann", add=PAY)
-            await wallets.client.delete_range(prefix="cache/")
+            await wallets.client.delete_range(start="a", end="b")
+            with suppress(ConditionNotMet):
+                await wallets.set("ann", Wallet(0), if_absent=True)
             if await wallets.client.increment("runs") == 1:
-                await asyncio.create_task(wallets.set("ann", Wallet(500)), context=Context())
+                with as_rival():
+                    await wallets.set("ann", Wallet(500))
 
         with pytest.warns(UserWarning, match=WARNING):
             await wallets.transaction(pay)

@@ -23,7 +23,7 @@ from ...errors import (
 )
 from ...proto.ringhold.v1.kv_pb2 import IncrementRequest
 from .._core.conflicts import transaction_pause_s
-from .._core.outside_calls import FunctionRun, running
+from .._core.outside_calls import FunctionRun, current_run, running
 from .._core.read_sets import ReadSet, Records
 from .._core.record_changes import incremented_number
 from .._core.retry_state import without_doubt
@@ -271,7 +271,7 @@ def run_transaction(
     try:
         for runs in count(1):
             reads, started_at = ReadSet(newer or {}), now_s()
-            run = FunctionRun(reads, client._core.routing)
+            run = FunctionRun(reads, client._core.routing, outer=current_run())
             has_waited = False
             try:
                 with closing(reads), running(run):

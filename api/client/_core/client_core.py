@@ -49,7 +49,7 @@ from .calls import (
 )
 from .cluster_operations import ClusterOperation
 from .config import ClientConfig
-from .outside_calls import note_bulk_request, note_query, note_writes, written_keys
+from .outside_calls import note_bulk_request, note_mutation, note_query, note_writes, written_keys
 from .pages import Pages
 from .retry_state import ChangeRetryState, ReadRetryState, draw_request_id, is_drawn, warn_of_missing_anchor
 from .routing import Routing
@@ -155,7 +155,7 @@ class ClientCore:
         patch._fill(request)
         fill_condition(request, patch.if_absent, patch.if_present, patch.if_version)
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(patch.request_id, patch.anchor)
-        note_writes(self.routing, (request.key,))
+        note_mutation(self.routing, request)
         return PreviousRecordCall(
             self._context, request.key, timeout_s, request, wire.patched_record, request_id, check_anchor(patch.anchor)
         )
@@ -183,9 +183,8 @@ class ClientCore:
         if with_previous is not False and check_bool("return_previous", with_previous):
             request.return_previous, kind, parse = True, PreviousRecordCall, wire.with_previous
         timeout_s, request_id = self.call_timeout_s(timeout), self._request_id(request_id, anchor)
-        key = request.key
-        note_writes(self.routing, (key,))
-        return kind(self._context, key, timeout_s, request, parse, request_id, check_anchor(anchor))
+        note_mutation(self.routing, request)
+        return kind(self._context, request.key, timeout_s, request, parse, request_id, check_anchor(anchor))
 
     def transact(
         self, parts: kv_pb2.TransactRequest, request_id: bytes | None, anchor: int | None, timeout: Duration | None

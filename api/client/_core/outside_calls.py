@@ -6,10 +6,10 @@ They are not part of the transaction, which is rarely what the application means
 from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
-from os.path import commonprefix
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, TypeAlias
 
+from ..._internal.keys import prefix_end
 from ...errors import InvalidRequest, Reason, format_key
 from ...proto.ringhold.v1.kv_pb2 import DeleteMatchesRequest, DeleteRangeRequest, TransactRequest
 from .hints import warn_program
@@ -30,28 +30,35 @@ WRITE_OUTSIDE = (
 )
 
 
+KeyRange: TypeAlias = tuple[bytes, bytes | None]
+"""The first key, and the key after the last. None stands for no upper bound."""
+
+
 @dataclass(slots=True)
 class FunctionRun:
-    """One run of a transaction function."""
+    """One run of a transaction function, and what it has written without `txn`. Transactions can be nested."""
 
     reads: "ReadSet"
     routing: "Routing"
-    overwritten: str = ""
-    """Describes what the function has read through `txn` and then written without it."""
+    outer: "FunctionRun | None"
+    keys: list[bytes] = field(default_factory=list)
+    ranges: list[KeyRange] = field(default_factory=list)
+    """The client doesn't learn which keys a bulk write changes, so every key in its range counts."""
 
     def check_can_rerun(self) -> None:
         """A function that conflicts with its own write would repeat the write in every rerun."""
-        if self.overwritten:
+        written = list(self.keys)
+        for start, end in self.ranges:
+            candidates = [start, *self.reads.seen_keys]  # `start` may be in a queried shard
+            written += [key for key in candidates if start <= key and (end is None or key < end)]
+        key = next(filter(self.reads.depends_on, written), None)
+        if key is not None:
             raise InvalidRequest(
                 Reason.TRANSACTION_INVALID,
-                f"the transaction function read {self.overwritten} through txn, and then wrote there without txn. "
-                "That write is not rolled back, and a rerun would repeat it. The writes through txn were not "
-                "committed. Use txn.set, txn.patch, txn.increment or txn.delete",
+                f"the transaction function depends on {format_key(key)}, and also made a write without txn that "
+                "covers this key. That write is not rolled back, and a rerun would repeat it. The writes through txn "
+                "were not committed. Use txn.set, txn.patch, txn.increment or txn.delete",
             )
-
-    def uses_cluster_of(self, routing: "Routing") -> bool:
-        """A client that has not connected yet doesn't know its cluster, which may be the same one."""
-        return routing.cluster_id in ("", self.routing.cluster_id)
 
 
 _RUNNING: ContextVar[FunctionRun | None] = ContextVar("ringhold_transaction", default=None)
@@ -78,7 +85,7 @@ def note_query() -> None:
         warn_program(QUERY_OUTSIDE)
 
 
-def note_writes(routing: "Routing", keys: Iterable[bytes]) -> None:
+def note_writes(routing: "Routing", keys: Iterable[bytes], *, can_repeat: bool = True) -> None:
     """Outside of a transaction function, `keys` is not consumed."""
     run = current_run()
     if run is None:
@@ -86,19 +93,27 @@ def note_writes(routing: "Routing", keys: Iterable[bytes]) -> None:
     written = list(keys)
     if written:
         warn_program(WRITE_OUTSIDE)
-    overwritten = next(filter(run.reads.depends_on, written), None)
-    if overwritten is not None and run.uses_cluster_of(routing):
-        run.overwritten = format_key(overwritten)
+    while can_repeat and run is not None:
+        # A client that has not connected yet doesn't know its cluster, which may be the same one.
+        if routing.cluster_id in ("", run.routing.cluster_id):
+            run.keys.extend(written)
+        run = run.outer
 
 
-def note_bulk_write(prefix: bytes) -> None:
-    """The client doesn't learn which keys such a write changes, so every key with the prefix counts."""
+def note_mutation(routing: "Routing", request: Any) -> None:
+    """A write that only creates its record succeeds at most once, so a rerun is harmless."""
+    if current_run() is not None:
+        only_creates = request.condition.absent or request.condition.wrapped.absent
+        note_writes(routing, [request.key], can_repeat=not only_creates)
+
+
+def note_bulk_write(keys: KeyRange) -> None:
     run = current_run()
-    if run is None:
-        return
-    warn_program(WRITE_OUTSIDE)
-    if run.reads.depends_on_prefix(prefix):
-        run.overwritten = f"records under {format_key(prefix)}" if prefix else "records"
+    if run is not None:
+        warn_program(WRITE_OUTSIDE)
+    while run is not None:
+        run.ranges.append(keys)
+        run = run.outer
 
 
 def note_bulk_request(request: Any) -> None:
@@ -106,18 +121,22 @@ def note_bulk_request(request: Any) -> None:
     if getattr(request, "dry_run", False):
         note_query()
     else:
-        note_bulk_write(selected_prefix(request))
+        note_bulk_write(selected_range(request))
 
 
-def selected_prefix(request: Any) -> bytes:
-    """A prefix of all keys that a bulk request can change."""
+def selected_range(request: Any) -> KeyRange:
     if isinstance(request, DeleteMatchesRequest):
-        return request.key_prefix
-    if isinstance(request, DeleteRangeRequest):
-        keys = request.filtered if request.HasField("filtered") else request
-        return keys.prefix or commonprefix([keys.range.start, keys.range.end])  # noqa: RUF071 - keys, not paths
-    prefix: bytes = request.criteria.prefix
-    return prefix
+        return range_of(request.key_prefix)
+    if not isinstance(request, DeleteRangeRequest):
+        return range_of(request.criteria.prefix)
+    keys = request.filtered if request.HasField("filtered") else request
+    if keys.HasField("prefix"):
+        return range_of(keys.prefix)
+    return keys.range.start, keys.range.end if keys.range.HasField("end") else None
+
+
+def range_of(prefix: bytes) -> KeyRange:
+    return prefix, prefix_end(prefix) if prefix.strip(b"\xff") else None
 
 
 def written_keys(request: TransactRequest) -> Iterator[bytes]:
@@ -130,7 +149,7 @@ def written_keys(request: TransactRequest) -> Iterator[bytes]:
 def acting_on_matches(prefix: bytes, *, writes: bool) -> AbstractContextManager[None]:
     """Warns once for the whole action, instead of once for each request that it makes."""
     if writes:
-        note_bulk_write(prefix)
+        note_bulk_write(range_of(prefix))
     else:
         note_query()
     return running(None)

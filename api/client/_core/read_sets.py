@@ -118,10 +118,10 @@ class ReadSet:
             queries = self._queries.values()
             return key in self.read or any(is_in_shard(key, each.prefix, each.hash_tag) for each in queries)
 
-    def depends_on_prefix(self, prefix: bytes) -> bool:
-        """Whether `depends_on` may hold for a key with the prefix."""
-        with self.lock:
-            return self.depends_on(prefix) or any(key.startswith(prefix) for key in (*self.depended_on, *self._found))
+    @property
+    def seen_keys(self) -> list[bytes]:
+        """The keys of `depended_on`, and the keys that queries have returned."""
+        return [*self.depended_on, *self._found]
 
     @property
     def changed(self) -> set[bytes]:
