@@ -5,6 +5,7 @@ it must ask this instead. See docs/operate/kubernetes.md, "Readiness".
 """
 
 from collections.abc import Callable, Iterable
+from math import inf
 
 from ...ring.topology import NodeState, Topology
 from ..context import NodeContext
@@ -16,6 +17,10 @@ PATIENCE_S = 90.0
 """How long a node waits for links to living peers, and for groups without a majority. After that their absence is the
 failure of others. Lower: a name that DNS has cached with its old address counts as such a failure. Higher: after a
 restart, the partitions that have a majority get no clients for longer."""
+
+LAG_S_MAX = 5.0
+"""A replica that has not been current for this long makes the cluster DEGRADED. Lower: ordinary lag under full load
+does so too. Higher: writes can pause for longer when the next node stops."""
 
 
 class CatchingUp:
@@ -35,12 +40,14 @@ class CatchingUp:
         self._waiting_since: float | None = None
         self._held: set[int] | None = None
         """The groups with a voter here since the node has caught up. None until then."""
+        self._cut_off_at = -inf
+        self._lag_s_max = LAG_S_MAX * context.settings.timeout_factor
 
     def waiting_for(self) -> str:
         """Why no other node may stop now; empty if one may. Requires that the node serves."""
         topology, now = self._store.topology, self._clock.now()
         if self._liveness.is_isolated:
-            self._held, self._waiting_since = None, None
+            self._held, self._waiting_since, self._cut_off_at = None, None, now
             return "it has no connection to other nodes"
         targeted = [group for group in topology.groups if self._node_id in topology.targets_of(group)]
         voting = {group for group in self._replica_set.replicas if self._is_voter(group)}
@@ -58,11 +65,12 @@ class CatchingUp:
         topology, replicas = self._store.current, self._replica_set.replicas
         if topology is None:
             return {}
+        since = self._clock.now() - self._lag_s_max
         return {
             group: replicas[group].applied_index if group in replicas else 0
             for group in topology.groups
             if group in replicas or self._node_id in topology.targets_of(group)
-            if not self._has_caught_up(group)
+            if not self._has_caught_up(group, since)
         }
 
     def _what_is_missing(self, topology: Topology, targeted: Iterable[int], *, is_patient: bool) -> str:
@@ -76,7 +84,8 @@ class CatchingUp:
         behind = [
             group
             for group in {*targeted, *followed}
-            if not self._has_caught_up(group) and (is_patient or self._may_have_majority(topology, group))
+            if not self._has_caught_up(group, self._cut_off_at)
+            and (is_patient or self._may_have_majority(topology, group))
         ]
         if behind:
             return f"{counted(behind, 'replica has', 'replicas have')} not caught up"
@@ -102,15 +111,15 @@ class CatchingUp:
         replica_set = self._replica_set
         return replica_set.is_healthy(group) and self._node_id in replica_set.replicas[group].configuration.voting_nodes
 
-    def _has_caught_up(self, group: int) -> bool:
-        """Whether the replica has applied all that was committed at some moment since the node was last cut off."""
+    def _has_caught_up(self, group: int, since: float) -> bool:
+        """Whether the replica has applied all that was committed at some moment after `since`."""
         if not self._is_voter(group):
             return False
         replica = self._replica_set.replicas[group]
         if replica.is_leader:
             return replica.has_applied_current_term
         as_of = replica.staleness_bound.as_of(replica.applied_index)
-        return as_of is not None and as_of > self._liveness.disconnected_at
+        return as_of is not None and as_of > since
 
     def _may_have_majority(self, topology: Topology, group: int) -> bool:
         replica = self._replica_set.replicas.get(group)

@@ -71,18 +71,18 @@ class ClusterReport:
 
     @cached_property
     def lagging(self) -> Mapping[tuple[str, int], int]:
-        """By (node id, group), the committed entries that a voter still has to apply after its node was away.
+        """By (node id, group), the committed entries that a voter which is catching up still has to apply.
 
-        The number is 0 if the leader runs a release that doesn't report its commit index.
+        The number is 0 if it is unknown: the leader has just changed, or its release doesn't report a commit index.
         """
         leaders = {led.group: led for each in self.descriptions.values() for led in each.led_groups}
         lagging = {}
         for node, described in self.descriptions.items():
             for group, applied_index in described.catching_up.items():
                 led = leaders.get(group)
-                if led is None or node not in self.voters_of(group) or (node, group) in self.unhealthy:
+                if group not in self.led or node not in self.voters_of(group) or (node, group) in self.unhealthy:
                     continue
-                if not led.HasField("commit_index"):
+                if led is None or not led.HasField("commit_index"):
                     lagging[node, group] = 0
                 elif applied_index < led.commit_index:
                     lagging[node, group] = led.commit_index - applied_index

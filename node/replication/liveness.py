@@ -2,7 +2,6 @@
 
 import random
 from collections.abc import Container, Iterable, Sequence
-from math import inf
 
 from ...gossip.alignment import aligned_pause_s
 from ..raft.support import HEARTBEAT_INTERVAL_S, LinkState, Support
@@ -38,8 +37,6 @@ class Liveness:
         self._peers: Sequence[str] = ()
         self._link_states: dict[str, LinkState] = {}
         self._rounds_without_peers = 0
-        self.disconnected_at = -inf
-        """When this node was last isolated, or resumed after a pause. Others may have committed entries until then."""
         self._witness = ""
         """A peer that shows that this node is not isolated, while no member of its groups does."""
 
@@ -97,13 +94,9 @@ class Liveness:
 
     async def run(self) -> None:
         """Send a heartbeat to each peer in regular intervals, rarely over a resting link, until cancelled."""
-        previous_round_at = self._clock.now()
         while True:
             now = self._clock.now()
             self._rounds_without_peers = 0 if self.has_contact(now) else self._rounds_without_peers + 1
-            if self.is_isolated or now - previous_round_at > self._support.support_s:
-                self.disconnected_at = now
-            previous_round_at = now
             refuses = self._transfers.refuses_leadership
             for peer in self._transport.due_heartbeats(self._peers, self._needed_peers(now)):
                 heartbeat = self._heartbeats.make_heartbeat(peer, now, refuses_leadership=refuses)

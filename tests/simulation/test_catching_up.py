@@ -53,7 +53,7 @@ async def problems(cluster: FaultFreeCluster, gateway: Machine) -> dict[str, str
     return {each.reason: each.message for each in status.problems}
 
 
-@pytest.mark.parametrize("absence", ["restart", "isolation"])
+@pytest.mark.parametrize("absence", ["restart", "isolation", "blocked log"])
 def test_the_cluster_is_degraded_until_a_returned_node_has_caught_up(absence: str) -> None:
     """Through every gateway, and also if nobody has asked the node while it was away."""
 
@@ -63,8 +63,10 @@ def test_the_cluster_is_degraded_until_a_returned_node_has_caught_up(absence: st
         assert await problems(cluster, first) == {}
         if absence == "restart":
             late.crash(0, silently=False)
-        else:
+        elif absence == "isolation":
             cluster.isolate(late)
+        else:
+            cluster.isolate(late, Channel.RAFT)
         await pass_time(5)
         await cluster.client(first).set(b"missed")
         cluster.simulator.network.heal_all()
