@@ -184,12 +184,12 @@ class NodeConfig(BaseModel):
     """Longest round trip between two nodes.
 
     The timeouts between nodes grow in proportion, and so does the time of a
-    [failover](../operate/deploy.md#distant-nodes)."""
+    [failover](../operate/deploy.md#multi-region-clusters-and-high-latency)."""
 
     name: Annotated[NodeName, Help(PLACEMENT, "NAME", "a random name that is kept")] = ""
     """Name of the node, unique in the cluster.
 
-    A new node with the name of a dead one [replaces it](../operate/troubleshoot.md#a-node-does-not-come-back)."""
+    A new node with the name of a dead one [replaces it](../operate/troubleshoot.md#replace-a-dead-node)."""
     cluster: Annotated[Name, Help(PLACEMENT, "NAME")] = "ringhold"
     """Name of the cluster.
 
@@ -233,13 +233,13 @@ class NodeConfig(BaseModel):
 
     Without TLS, data and tokens cross the network unencrypted. Without users, every client may do everything."""
     cors_origins: Annotated[tuple[Origin, ...], BeforeValidator(split_list), Help(SECURITY)] = ()
-    """Web pages that may use the [REST API](rest.md#browsers), such as `https://app.example.com`.
+    """Web pages that may use the [REST API](rest.md#browsers-and-cors), such as `https://app.example.com`.
 
     Requests of all other pages are refused."""
     http_host_names: Annotated[tuple[Name, ...], BeforeValidator(split_list), Help(SECURITY)] = ()
     """Public DNS names under which a node without users and TLS serves the REST API and the console.
 
-    Other names are refused, as a defence against [DNS rebinding](rest.md#browsers)."""
+    Other names are refused, as a defence against [DNS rebinding](rest.md#browsers-and-cors)."""
     console: Annotated[bool, Help(SECURITY)] = True
     """Serve the [console](../operate/console.md) to browsers at `http`."""
 
@@ -253,7 +253,8 @@ class NodeConfig(BaseModel):
     ] = PARTITIONS_DEFAULT
     """Number of partitions, a power of two. Can't be changed later.
 
-    The default is for up to 10 nodes. [Larger clusters need more](../operate/deploy.md#how-many-partitions)."""
+    The default is for up to 10 nodes.
+    [Larger clusters need more](../operate/capacity-planning.md#how-many-partitions)."""
     replication_factor: Annotated[int, Field(ge=1, le=REPLICATION_FACTOR_MAX), Help(NEW_CLUSTER, "N")] = (
         REPLICATION_FACTOR_DEFAULT
     )
@@ -294,11 +295,12 @@ class NodeConfig(BaseModel):
     row_cache_bytes: Annotated[int, Field(ge=0, le=64 * GIB), Help(STORAGE)] = CACHE_BYTES_MAX
     """Memory for records that are read often. 0 disables the cache."""
     snapshot_bytes_per_s_max: Annotated[int, Field(ge=0, le=TIB), Help(STORAGE)] = 64 * MIB
-    """Limit for sending and for receiving [snapshots](../operate/scale.md#snapshots). 0 means unlimited.
+    """Limit for sending and for receiving [snapshots](../operate/scale.md#rebalancing-and-snapshot-transfers).
+    0 means unlimited.
 
     A lower limit leaves more disk and network throughput for requests, but replicas take longer to copy."""
     scrub_bytes_per_s: Annotated[int, Field(ge=0, le=TIB), Help(STORAGE)] = 1 * MIB
-    """Rate of the [background scrub](../operate/troubleshoot.md#damaged-data). 0 disables it.
+    """Rate of the [background scrub](../operate/troubleshoot.md#data-corruption). 0 disables it.
 
     A pass doubles it after three, four and five days, so 1 MiB/s reads 2 TiB in a week. Each record and index entry
     counts as 1 KiB more than its size. A higher rate finds damage earlier and slows down requests."""
@@ -332,9 +334,9 @@ class NodeConfig(BaseModel):
     slow_request_ms: Annotated[float, Field(ge=0, le=3_600_000), Help(PROCESS, "MS")] = 100.0
     """Record requests that take at least this long. 0 records none.
 
-    `ringhold top` shows [where their time went](../operate/diagnose.md#slow-requests)."""
+    `ringhold top` shows [where their time went](../operate/monitor.md#slow-query-log)."""
     trace_keys: Annotated[bool, Help(PROCESS)] = False
-    """Put the keys of requests into [traces](../operate/diagnose.md#traces).
+    """Put the keys of requests into [traces](../operate/monitor.md#distributed-tracing-with-opentelemetry).
 
     Everybody who can read the traces then sees them."""
 

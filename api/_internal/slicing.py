@@ -6,7 +6,7 @@ from typing import TypeAlias, TypeVar
 Result = TypeVar("Result")
 
 Sliced: TypeAlias = Generator[int, None, Result]
-"""Yields wherever it may pause: the work since the last time, in bytes (docs/internals/cost.md)."""
+"""Yields wherever it may pause: the work since the last time, in bytes (docs/internals/network.md)."""
 
 WORK_PER_SLICE = 32 * 1024
 """A node pauses after so much (node/runtime/slices.py): less than half a millisecond, which a Get may have to wait.

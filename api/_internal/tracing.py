@@ -1,4 +1,4 @@
-"""OpenTelemetry for nodes and clients. It is imported only if traces are wanted. See docs/operate/diagnose.md."""
+"""OpenTelemetry for nodes and clients. It is imported only if traces are wanted. See docs/operate/monitor.md."""
 
 import atexit
 import os

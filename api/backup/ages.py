@@ -1,6 +1,6 @@
 """Tells the ages of backups by the log time of their cluster, which no wrong clock advances.
 
-The writers, `prune` and a local folder may all share one clock. See docs/internals/timeline.md.
+The writers, `prune` and a local folder may all share one clock. See docs/internals/backup.md.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,7 +1,7 @@
 """What every file of a backup has around its content: a version, compression, encryption and a checksum.
 
 The checksum and the encryption also cover the file's name, which has the id of the backup and the position in it. So a
-file is valid in one place only. See docs/reference/backup-format.md.
+file is valid in one place only. See docs/internals/formats.md.
 """
 
 import struct

@@ -1,7 +1,7 @@
 """Tells the backups of one cluster from those of another in the same destination.
 
 Otherwise a cluster that was installed again, empty, would add its backups until the real ones are pruned. Version 0.2.0
-recorded no cluster. See docs/operate/backup-destinations.md.
+recorded no cluster. See docs/operate/backup.md.
 """
 
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Keeps `prune` away from the backups that a restore reads (P23). See docs/internals/timeline.md.
+"""Keeps `prune` away from the backups that a restore reads (P23). See docs/internals/backup.md.
 
 A pin is an empty file in the folder of a backup. Its age is judged by what the destination has stored since.
 """

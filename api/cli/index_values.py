@@ -1,4 +1,4 @@
-"""Parses index entries and conditions on them, and shows index values. See docs/reference/index-values.md."""
+"""Parses index entries and conditions on them, and shows index values. See docs/internals/formats.md."""
 
 import json
 import os

@@ -597,7 +597,7 @@ class SilentNode:
 
 @dataclass(frozen=True, slots=True)
 class RequestStages:
-    """Where the time of a request went. See docs/operate/diagnose.md."""
+    """Where the time of a request went. See docs/operate/monitor.md."""
 
     queue_s: float
     forward_s: float

@@ -1,4 +1,4 @@
-"""What this node is busy with, and the same for the whole cluster. See docs/operate/diagnose.md.
+"""What this node is busy with, and the same for the whole cluster. See docs/operate/monitor.md.
 
 A node records only the requests for which it is the gateway, so that sums over the nodes count each once. Nothing is
 sent or computed until an operator asks.

@@ -1,6 +1,6 @@
 """Sums the tallies of all leaders for each quota, and tells this node's leaders which quotas are used up.
 
-See docs/internals/usage.md.
+See node/gateway/usage/.
 """
 
 import asyncio

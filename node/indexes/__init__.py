@@ -1,1 +1,1 @@
-"""Declared indexes: their catalog across the cluster, and their builds. See docs/internals/declared-indexes.md."""
+"""Declared indexes: their catalog across the cluster, and their builds. See docs/internals/indexes.md."""

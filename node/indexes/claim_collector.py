@@ -1,7 +1,7 @@
 """Finds the void claims in the partitions that this node leads, and has them removed (P16).
 
 What it reads is only a hint: the attempt that removes a key from a claim probes its record under a lock. See
-docs/internals/declared-indexes.md.
+docs/internals/indexes.md.
 """
 
 import asyncio

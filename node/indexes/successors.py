@@ -1,7 +1,7 @@
 """The entries that one name has in the catalog, and how a rebuild changes them.
 
 A name has one current entry, at most one successor, and dropped entries until the partitions have removed them. See
-docs/internals/declared-indexes.md.
+docs/internals/indexes.md.
 """
 
 from collections import defaultdict

@@ -1,6 +1,6 @@
 """Gives existing records their entries in a unique index, which only a command with claims may do (P16).
 
-See docs/internals/declared-indexes.md.
+See docs/internals/indexes.md.
 """
 
 import random

@@ -1,6 +1,6 @@
 """Gives all groups of a recovered cluster the last mode that any survivor knows, so that a standby stays one.
 
-A group may have missed a change of the mode, or restart empty. See docs/internals/continuous-backup.md.
+A group may have missed a change of the mode, or restart empty. See docs/internals/backup.md.
 """
 
 from collections.abc import Iterator, Sequence

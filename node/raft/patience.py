@@ -1,7 +1,7 @@
 """Lets the timeouts that replace leaders follow the measured delay of this process (P13).
 
 A process that has not run has not read its sockets either, so the silence of its peers proves nothing yet. Leases do
-not depend on this. See docs/internals/consensus.md#starved-machines.
+not depend on this. See docs/internals/consensus.md#cpu-starvation.
 """
 
 from math import inf

@@ -1,1 +1,1 @@
-"""Reads the pages, counts and aggregates of a partition from its rows (pure). See docs/internals/pages.md."""
+"""Reads the pages, counts and aggregates of a partition from its rows (pure). See docs/internals/query-execution.md."""

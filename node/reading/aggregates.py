@@ -1,4 +1,4 @@
-"""Adds up the records of some groups of one node, for one page of an aggregate. See docs/internals/pages.md.
+"""Adds up the records of some groups of one node, for one page of an aggregate. See docs/internals/query-execution.md.
 
 A group is read in the order of its keys, also if an index finds the records. A key can't move, so a record counts once
 however many entries it has, and however they change between two pages.

@@ -8,7 +8,7 @@ always holds, because a key can't move. A count's *mark* names its way:
     BY_SORTING     `last` is a key. Each page sorts all selected entries.
     BY_SCANNING    `last` is a key. They are too many, or of all indexes, so the records are scanned.
 
-See docs/internals/pages.md.
+See docs/internals/query-execution.md.
 """
 
 from bisect import bisect_right

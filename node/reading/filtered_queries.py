@@ -1,7 +1,7 @@
 """Finds the first matches of an index query or a scan that has a filter, in many groups of one node.
 
 A filter may reject nearly all records, and testing one costs far more than reading its key. So records are tested about
-in the order of the page, and no further than the page needs. See docs/internals/pages.md.
+in the order of the page, and no further than the page needs. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,7 +1,7 @@
 """Reads several ranges of a compound index as one, in the order of the fields after those in which they differ.
 
 The pairs of such a query lack these leading fields, in its bounds and in its answer. So gateways merge and page them
-like any others. The ranges may also be those of united indexes. See docs/internals/pages.md.
+like any others. The ranges may also be those of united indexes. See docs/internals/query-execution.md.
 """
 
 from bisect import insort

@@ -1,6 +1,6 @@
 """The rows that a leader expects after its pending commands, so that many patches of a record share a write cycle.
 
-Only commands that name a recently patched key are followed. See docs/internals/patches.md.
+Only commands that name a recently patched key are followed. See docs/internals/query-execution.md.
 """
 
 from collections import OrderedDict

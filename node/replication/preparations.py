@@ -1,7 +1,7 @@
 """Lets a leader prepare commands in slices: derive their index entries, and compute their patches (P8).
 
 Most commands are prepared at once. Only when an iteration of the event loop has had its slice of that work, the rest
-waits in the queue of its group. See docs/internals/cost.md.
+waits in the queue of its group. See docs/internals/network.md.
 
 Groups take turns. A light command may overtake the queue unless it has patches, names a recently patched key, must
 follow another command, or would lock a waiting command's key. A retry joins the waiting command, so that the work is

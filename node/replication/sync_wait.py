@@ -2,7 +2,7 @@
 
 Being woken takes more processor time than a sync of a fast disk does. But the sync always runs in its thread, and the
 wait has a limit. So a disk that suddenly hangs costs the loop that limit once, and heartbeats, gossip, health probes
-and signals are handled as ever (P8). See docs/internals/consensus.md#write-cycles.
+and signals are handled as ever (P8). See docs/internals/consensus.md#group-commit.
 """
 
 from math import inf

@@ -1,7 +1,7 @@
 """The one way in which a node runs a long computation: in slices, between which other callbacks run (P8).
 
 Counted work ends a slice at the same place on every machine, and in the simulator. Elapsed time ends it where the count
-is too low, or the disk or the processor is slow. No result depends on either. See docs/internals/cost.md.
+is too low, or the disk or the processor is slow. No result depends on either. See docs/internals/network.md.
 
 Write a long computation as a `Sliced` generator, and run it with `await with_pauses(steps)` or with `yield from` in
 another such generator. In a plain loop, call `Slice.spend` for each item or use `in_portions`. Methods that return

@@ -2,7 +2,7 @@
 
 In all other fields, each condition of a filter speaks of the same value, so a leader may use them all (P19). Replicas
 parse no JSON, so they compare the entries of a record. The result is a part of `GroupState`: it is undone with a branch
-that is only tried, and is copied with the rows. See docs/internals/pages.md.
+that is only tried, and is copied with the rows. See docs/internals/query-execution.md.
 """
 
 from bisect import bisect_left

@@ -1,7 +1,7 @@
 """The catalog of declared indexes as a group stores it, and what a partition does with it (P15).
 
 The system group has the original. Each partition has a copy, and the state of each index in its own rows. See
-docs/internals/declared-indexes.md.
+docs/internals/indexes.md.
 
 Looping over a large catalog in every partition would stall the node. An *outline* is a copy without the positions and
 counters of builds, so it is identical in all partitions whose indexes have the same states. A node checks each outline

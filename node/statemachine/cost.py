@@ -2,7 +2,7 @@
 
 A command of a few bytes can rewrite a large record, and each index entry repeats the key of its record. So the size of
 a request says little. Slices, the disk reserve, the memory budget and the limits of roles all charge this measure
-instead. See docs/internals/cost.md.
+instead. See docs/internals/network.md.
 """
 
 from collections.abc import Iterable

@@ -3,7 +3,7 @@
 A transaction of 2 kB can delete 96 records with 4,096 entries each, and must change all records in one engine write. So
 a replica may *postpone* index rows: with a record it stores which entries the index still has for it, and writes the
 difference in the next slices. Until then it applies nothing else of the partition, and answers no index query of it.
-See docs/internals/cost.md.
+See docs/internals/network.md.
 
 A row of the kind POSTPONED has the key of its record. Its payload is a content (encoding.py) without a value.
 """

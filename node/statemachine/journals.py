@@ -1,4 +1,4 @@
-"""The journals that a partition keeps for continuous backups (P20). See docs/internals/continuous-backup.md.
+"""The journals that a partition keeps for continuous backups (P20). See docs/internals/backup.md.
 
 An instant keeps the old row of each record that changes, and a journal the new one. Points divide a journal into
 numbered *intervals*. Each has one row for a key, however often that was written, so it is the net effect of its time.

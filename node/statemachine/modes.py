@@ -1,4 +1,4 @@
-"""Which commands a frozen cluster and a standby refuse. See docs/internals/continuous-backup.md.
+"""Which commands a frozen cluster and a standby refuse. See docs/internals/backup.md.
 
 Replicas check the mode when they apply a command, so no write that was under way can slip in behind a change of it.
 """

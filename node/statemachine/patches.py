@@ -1,4 +1,6 @@
-"""The operand of a PATCH, as the client has sent it and as the leader has computed it. See docs/internals/patches.md.
+"""The operand of a PATCH, as the client has sent it and as the leader has computed it.
+
+See docs/internals/query-execution.md.
 
     requested   flags (1) | size of the merge patch (4) | merge patch | the numbers to add, a JSON object of texts
     computed    flags with COMPUTED (1) | result

@@ -1,7 +1,7 @@
 """What a leader is asked for by any scan, query, count or aggregate: a source, a test, a result and limits.
 
 These are structs because each layer narrows them, and `dataclasses.replace` would be a twentieth of a small query.
-See docs/internals/pages.md.
+See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""Runs a command on the rows that a leader expects, to compute its patches. See docs/internals/patches.md.
+"""Runs a command on the rows that a leader expects, to compute its patches. See docs/internals/query-execution.md.
 
 Nothing here decides an outcome. If a rehearsal differs from what the replicas do, a guard fails.
 """

@@ -1,4 +1,4 @@
-"""Whole simulated nodes die and return, and the cluster heals or says why it does not. See docs/operate/healing.md."""
+"""Whole simulated nodes die and return, and the cluster heals or says why it does not. See docs/operate/scale.md."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,4 +1,4 @@
-"""Small requests that cause much work or much data, on whole nodes (P8, P12). See docs/internals/cost.md."""
+"""Small requests that cause much work or much data, on whole nodes (P8, P12). See docs/internals/network.md."""
 
 import asyncio
 import json

@@ -27,5 +27,5 @@ def test_declared_indexes_are_complete_and_never_stale():
     ],
 )
 def test_the_model_follows_the_manual(fields, value, entries):
-    """The model that the checkers trust gives what the table in docs/internals/declared-indexes.md says."""
+    """The model that the checkers trust gives what the table in docs/internals/indexes.md says."""
     assert entries_under(Definition(b"k", fields), b"key", value) == entries

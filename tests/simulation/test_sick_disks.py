@@ -1,4 +1,4 @@
-"""Whole simulated nodes whose disks hang for good, or are far slower than the others. See docs/operate/healing.md."""
+"""Whole simulated nodes whose disks hang for good, or are far slower than the others. See docs/operate/scale.md."""
 
 import asyncio
 from collections.abc import AsyncIterator

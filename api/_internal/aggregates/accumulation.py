@@ -1,4 +1,4 @@
-"""Adds records up by group: the part of an aggregate that a leader computes. See docs/internals/pages.md.
+"""Adds records up by group: the part of an aggregate that a leader computes. See docs/internals/query-execution.md.
 
 Records arrive in batches, and each field is handled for a whole batch (columns.py). A group is a *slot*: a number
 under which every measure keeps its result.

@@ -1,1 +1,1 @@
-"""Filters on the fields of JSON records, in MongoDB's notation. See docs/reference/filters.md."""
+"""Filters on the fields of JSON records, in MongoDB's notation. See docs/reference/query-language.md."""

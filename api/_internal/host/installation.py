@@ -1,6 +1,7 @@
 """Tells which of the distributions `ringhold` and `ringhold-client` is installed. Both provide this package.
 
-It looks at the files, because `importlib.metadata` is slow to import. See docs/guide/start.md, "The light client".
+It looks at the files, because `importlib.metadata` is slow to import.
+See docs/reference/python.md, "Installing only the client".
 """
 
 from collections.abc import Iterator

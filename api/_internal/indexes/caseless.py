@@ -1,4 +1,4 @@
-"""Folds a text so that its case and its Unicode form do not count. See docs/reference/index-values.md.
+"""Folds a text so that its case and its Unicode form do not count. See docs/internals/formats.md.
 
 This is the "compatibility caseless match" (Unicode Standard, section 3.13, D146) of Unicode 14, in every version of
 Python: folded texts are stored (P15). Unicode never changes how it folds a character that it has assigned, so it is

@@ -1,4 +1,4 @@
-"""Derives the entries of declared indexes from the value of a record. See docs/reference/index-values.md.
+"""Derives the entries of declared indexes from the value of a record. See docs/internals/formats.md.
 
 The entries that a version of the rules gives must never change, because they are stored (P15).
 """

@@ -1,6 +1,6 @@
 """A field of a declared index, and the text in which all fronts, the catalog and backups have it.
 
-See docs/guide/declared-indexes.md. Functions raise InvalidRequest.
+See docs/guide/indexes.md. Functions raise InvalidRequest.
 """
 
 import json

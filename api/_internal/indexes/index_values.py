@@ -1,4 +1,4 @@
-"""Encodes index values, so that the order of the bytes is the order of the values. See docs/reference/index-values.md.
+"""Encodes index values, so that the order of the bytes is the order of the values. See docs/internals/formats.md.
 
 An index value is a sequence of bytes. Bytes are stored unchanged, and str as UTF-8. Each other type has a tag: a first
 byte that UTF-8 never contains. So a typed value is never equal to a text, and texts sort before all typed values.

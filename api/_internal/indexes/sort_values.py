@@ -1,4 +1,4 @@
-"""Gives a record its place in an order that no index has. See docs/internals/pages.md.
+"""Gives a record its place in an order that no index has. See docs/internals/query-execution.md.
 
 The fields are read and encoded by the code that derives index entries, so both orders agree (P19).
 """

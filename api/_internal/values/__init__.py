@@ -1,1 +1,1 @@
-"""What a path names and how values compare, for all features. See docs/reference/paths.md."""
+"""What a path names and how values compare, for all features. See docs/reference/query-language.md."""

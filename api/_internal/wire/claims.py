@@ -1,4 +1,4 @@
-"""What clients and gateways both need to know about lookups through claims. See docs/internals/pages.md."""
+"""What clients and gateways both need to know about lookups through claims. See docs/internals/query-execution.md."""
 
 from collections.abc import Sequence
 

@@ -1,6 +1,6 @@
 """Finds the hash tag that all results of a query or a scan have, so that clients and gateways ask only its partition.
 
-See docs/internals/pages.md.
+See docs/internals/query-execution.md.
 """
 
 from ....ring.hashing import hashed_part

@@ -1,7 +1,7 @@
 """Makes one request of equalities that differ only in their values, and divides its response among them.
 
 The request is an ordinary one for any of the values, so all rights and limits apply to it, and a leader needs to know
-nothing of this. A response that can't be divided with certainty is dropped. See docs/internals/pages.md.
+nothing of this. A response that can't be divided with certainty is dropped. See docs/internals/query-execution.md.
 """
 
 import re

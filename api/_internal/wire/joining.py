@@ -1,4 +1,6 @@
-"""Decides which concurrent equalities are joined, in a client or in a gateway. No I/O. See docs/internals/pages.md.
+"""Decides which concurrent equalities are joined, in a client or in a gateway. No I/O.
+
+See docs/internals/query-execution.md.
 
 The first member of a *party* sends its request, so there is no task or thread of its own. A party is closed before
 that request is sent, so its answer is of a moment within the call of each member (P4).

@@ -1,6 +1,6 @@
 """Follows a cluster: takes a point from time to time, and stores the records that have changed since the last one.
 
-It keeps nothing but its files, so any process on any machine can continue. See docs/internals/continuous-backup.md.
+It keeps nothing but its files, so any process on any machine can continue. See docs/internals/backup.md.
 """
 
 import dataclasses

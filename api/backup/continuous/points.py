@@ -1,4 +1,4 @@
-"""The names and the contents of the files of a continuous backup. docs/reference/backup-format.md specifies them.
+"""The names and the contents of the files of a continuous backup. docs/internals/formats.md specifies them.
 
 Every later release must read what this one writes (P14).
 """

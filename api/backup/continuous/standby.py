@@ -1,4 +1,4 @@
-"""Brings a standby from one point to another. See docs/internals/continuous-backup.md.
+"""Brings a standby from one point to another. See docs/internals/backup.md.
 
 Each step of its mode takes the standby away from every other process, and from the late batches of this one.
 """

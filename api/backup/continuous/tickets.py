@@ -1,7 +1,7 @@
 """The ticket by which `freeze` tells `promote` which point has all writes, however late the destination gets it.
 
 A lagging destination may also hide an `unfreeze`. So the ticket lets `promote` tell a point that was taken after it had
-begun, without the clock of the archiver. See docs/internals/continuous-backup.md.
+begun, without the clock of the archiver. See docs/internals/backup.md.
 """
 
 import re

@@ -1,6 +1,6 @@
 """Says what a destination can restore (P23), as a pure function of its listing. All commands ask it, so they agree.
 
-Order comes from predecessors and witnesses, and times only name states. See docs/internals/timeline.md.
+Order comes from predecessors and witnesses, and times only name states. See docs/internals/backup.md.
 """
 
 from bisect import bisect_right

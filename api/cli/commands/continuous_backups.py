@@ -1,4 +1,7 @@
-"""The commands of `ringhold backup` for a continuous backup and a standby. See docs/operate/continuous-backup.md."""
+"""The commands of `ringhold backup` for a continuous backup and a standby.
+
+See docs/operate/point-in-time-recovery.md.
+"""
 
 from typing import Annotated, NamedTuple
 

@@ -1,4 +1,4 @@
-"""The commands that create, list, rebuild and drop declared indexes. See docs/guide/declared-indexes.md."""
+"""The commands that create, list, rebuild and drop declared indexes. See docs/guide/indexes.md."""
 
 import time
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""`du` and `quota`: commands that show which prefixes take the space, and limit it. See docs/operate/usage.md."""
+"""`du` and `quota`: commands that show which prefixes take the space, and limit it. See docs/operate/quotas.md."""
 
 import re
 from decimal import Decimal

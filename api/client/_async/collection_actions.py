@@ -1,4 +1,4 @@
-"""The actions of a collection's query, in the terms of its model (P21). See docs/internals/models.md."""
+"""The actions of a collection's query, in the terms of its model (P21). See docs/internals/query-execution.md."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence

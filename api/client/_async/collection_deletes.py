@@ -1,4 +1,7 @@
-"""Deletes the records of a collection whose objects the client must test (P21). See docs/internals/models.md."""
+"""Deletes the records of a collection whose objects the client must test (P21).
+
+See docs/internals/query-execution.md.
+"""
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, TypeAlias

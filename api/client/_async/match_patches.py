@@ -1,4 +1,7 @@
-"""Runs the pages of `patch_matches`, and patches the records that only a model can. See docs/internals/patches.md."""
+"""Runs the pages of `patch_matches`, and patches the records that only a model can.
+
+See docs/internals/query-execution.md.
+"""
 
 from collections.abc import Callable, Sequence
 from hashlib import blake2b

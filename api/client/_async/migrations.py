@@ -1,4 +1,4 @@
-"""Rewrites the records of a collection page by page, while others change them. See docs/guide/changing-models.md."""
+"""Rewrites the records of a collection page by page, while others change them. See docs/guide/schema-migrations.md."""
 
 import asyncio
 from collections.abc import Sequence

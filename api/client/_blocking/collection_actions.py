@@ -1,5 +1,5 @@
 # Written by `make client` from _async/collection_actions.py: change that module instead.
-"""The actions of a collection's query, in the terms of its model (P21). See docs/internals/models.md."""
+"""The actions of a collection's query, in the terms of its model (P21). See docs/internals/query-execution.md."""
 
 import time
 from collections.abc import Callable, Mapping, Sequence

@@ -1,5 +1,8 @@
 # Written by `make client` from _async/collection_deletes.py: change that module instead.
-"""Deletes the records of a collection whose objects the client must test (P21). See docs/internals/models.md."""
+"""Deletes the records of a collection whose objects the client must test (P21).
+
+See docs/internals/query-execution.md.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, TypeAlias

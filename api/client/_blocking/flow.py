@@ -1,5 +1,6 @@
 # Written by `make client` from _async/flow.py: change that module instead.
-"""Lets a call join others (docs/internals/pages.md), and wait for its place in a window (docs/internals/network.md).
+"""Lets a call join others (docs/internals/query-execution.md),
+and wait for its place in a window (docs/internals/network.md).
 
 No wait lasts longer than a share of the call's timeout, so a call that hangs, or is interrupted, can only delay others.
 """

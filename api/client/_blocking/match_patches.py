@@ -1,5 +1,8 @@
 # Written by `make client` from _async/match_patches.py: change that module instead.
-"""Runs the pages of `patch_matches`, and patches the records that only a model can. See docs/internals/patches.md."""
+"""Runs the pages of `patch_matches`, and patches the records that only a model can.
+
+See docs/internals/query-execution.md.
+"""
 
 from collections.abc import Callable, Sequence
 from hashlib import blake2b

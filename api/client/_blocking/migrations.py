@@ -1,5 +1,5 @@
 # Written by `make client` from _async/migrations.py: change that module instead.
-"""Rewrites the records of a collection page by page, while others change them. See docs/guide/changing-models.md."""
+"""Rewrites the records of a collection page by page, while others change them. See docs/guide/schema-migrations.md."""
 
 import time
 from collections.abc import Sequence

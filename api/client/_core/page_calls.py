@@ -2,7 +2,8 @@
 
 Each leader sends its *share*: the first matches of the partitions that it leads, and which those are. The client merges
 shares only if they have each partition exactly once (P4, P5). It asks a busy leader again. Whatever else is
-unusual, it drops the shares and asks a gateway, which knows how to wait for a leader. See docs/internals/pages.md.
+unusual, it drops the shares and asks a gateway, which knows how to wait for a leader. See
+docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Hashable, Sequence

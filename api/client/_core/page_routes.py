@@ -1,4 +1,4 @@
-"""Sends a query that needs only one leader straight to it, as a Get is sent. See docs/internals/pages.md.
+"""Sends a query that needs only one leader straight to it, as a Get is sent. See docs/internals/query-execution.md.
 
 Any node can answer any query, so a wrong choice costs a hop and never gives a wrong result.
 """

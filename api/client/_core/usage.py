@@ -1,4 +1,4 @@
-"""The requests and results of `Admin.usage` and of quotas. See docs/operate/usage.md."""
+"""The requests and results of `Admin.usage` and of quotas. See docs/operate/quotas.md."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""Collections of a program's classes, without I/O. See docs/internals/models.md.
+"""Collections of a program's classes, without I/O. See docs/internals/query-execution.md.
 
 A client that has widened conditions lists the indexes once a minute, and after INDEX_NEEDED, to learn of indexes that
 the model does not declare. To find the stored form of an equality's operand, it runs the field's serializer in an

@@ -1,4 +1,4 @@
-"""Times without an offset around the hour that the clocks of their zone skip. See docs/internals/models.md.
+"""Times without an offset around the hour that the clocks of their zone skip. See docs/internals/query-execution.md.
 
 Python compares them as a clock shows them. The nodes compare moments, and take a skipped 02:30 for 03:30.
 

@@ -1,4 +1,4 @@
-"""Finds the records that a model can't load, and those that its indexes miss. See docs/guide/changing-models.md.
+"""Finds the records that a model can't load, and those that its indexes miss. See docs/guide/schema-migrations.md.
 
 An index has what is stored, and `get` shows what the model makes of that. No list says where the two differ: the
 values of the loaded object are looked up among the entries that the cluster derives from the record.

@@ -1,7 +1,7 @@
 """The one description of a model's field, for filters, orders, measures and edits (P21).
 
 It says where a record has the field, and how far the nodes read there what the model shows. See
-docs/internals/models.md. Methods raise ModelMismatch.
+docs/internals/query-execution.md. Methods raise ModelMismatch.
 """
 
 import math

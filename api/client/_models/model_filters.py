@@ -1,4 +1,4 @@
-"""Translates a filter on the objects of a model into one on its stored records. See docs/reference/queries.md.
+"""Translates a filter on the objects of a model into one on its stored records. See docs/reference/query-planning.md.
 
 The result is right for what the model writes, and follows aliases, earlier names and known defaults. For other
 records, model_selections.py widens it. It also says which fields are no arrays, because only then can an index use two

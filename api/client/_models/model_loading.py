@@ -1,4 +1,6 @@
-"""Loads a record as an object, and gives what the model has written its computed fields. See docs/internals/models.md.
+"""Loads a record as an object, and gives what the model has written its computed fields.
+
+See docs/internals/query-execution.md.
 
 Functions raise ModelMismatch.
 """

@@ -1,4 +1,4 @@
-"""What a migration makes of each record, and what it has done so far. See docs/guide/changing-models.md."""
+"""What a migration makes of each record, and what it has done so far. See docs/guide/schema-migrations.md."""
 
 import json
 from collections.abc import Callable, Iterator, Sequence

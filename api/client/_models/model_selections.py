@@ -1,4 +1,4 @@
-"""Divides a filter of a collection between the nodes and the client (P21). See docs/internals/models.md.
+"""Divides a filter of a collection between the nodes and the client (P21). See docs/internals/query-execution.md.
 
 Functions raise ModelMismatch, and InvalidRequest for a filter that is none.
 """

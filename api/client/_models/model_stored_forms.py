@@ -1,7 +1,7 @@
 """Tells whether an operand is a value of the object, or what a serializer writes for one, if both have the same type.
 
 Version 0.3.0 has taken only the second, and its programs must select the same records. The model decides: "user:ann"
-is a stored form if it loads as "ann", and is written as "user:ann" again. See docs/internals/models.md.
+is a stored form if it loads as "ann", and is written as "user:ann" again. See docs/internals/query-execution.md.
 """
 
 import math

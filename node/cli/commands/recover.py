@@ -1,6 +1,6 @@
 """`recover`: turns the surviving nodes into a working cluster after a quorum is lost.
 
-See docs/operate/lost-quorum.md.
+See docs/operate/disaster-recovery.md.
 """
 
 import sys

@@ -1,1 +1,1 @@
-"""The checks of `ringhold doctor`. See docs/operate/diagnose.md."""
+"""The checks of `ringhold doctor`. See docs/operate/monitor.md."""

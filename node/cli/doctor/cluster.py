@@ -12,7 +12,7 @@ from .findings import Finding, connection_problems, judge_certificate, judge_des
 from .usage import check_usage
 
 SQLITE_BYTES_WARNING = 2 * 1024**3
-"""About twice the largest node of the drill on sqlite. See docs/operate/sizing.md."""
+"""About twice the largest node of the drill on sqlite. See docs/operate/capacity-planning.md."""
 
 HEALTH_ADVICE = {
     "NO_LEADER": "Start the missing nodes. If they are gone, see `ringhold recover`.",
@@ -102,7 +102,7 @@ def check_healing(status: ClusterStatus) -> Iterator[Finding]:
         yield Finding("ok", "healing", "it is off: a dead node keeps its replicas until it is removed", advice)
     for wait in status.healing.waits:
         if not wait.is_blocked:  # otherwise it is among the problems of health
-            yield Finding("warning", "healing", wait.message, "See docs/operate/healing.md.")
+            yield Finding("warning", "healing", wait.message, "See docs/operate/scale.md.")
     if marked := sorted(each.node.name for each in status.nodes if each.node.in_maintenance):
         advice = "When the work is done, run `ringhold node maintenance NAME --end`."
         yield Finding("warning", "healing", f"in maintenance, and so never vacated: {', '.join(marked)}", advice)
@@ -168,6 +168,6 @@ def judge_engine(engine: str, disk_bytes: int) -> Finding:
     message = f"{engine} has {size_text(disk_bytes)} on disk"
     if engine != "sqlite" or disk_bytes < SQLITE_BYTES_WARNING:
         return Finding("ok", "engine", message)
-    advice = "Change to rocksdb, which writes far less for each Set, or add nodes. See docs/operate/sizing.md."
+    advice = "Change to rocksdb, which writes far less per Set, or add nodes. See docs/operate/capacity-planning.md."
     limit = size_text(SQLITE_BYTES_WARNING)
     return Finding("warning", "engine", f"{message}; from {limit} on, a node has outgrown it", advice)

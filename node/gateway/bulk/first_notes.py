@@ -1,7 +1,7 @@
 """Gives all attempts of a PatchFirst the same choice of a record, at whichever gateway they arrive (P3).
 
 Before a gateway patches a record, it stores its choice as a *note*: the outcome of a command in the request's home.
-Only the first note of a round is stored, and every attempt obeys that one. See docs/internals/patches.md.
+Only the first note of a round is stored, and every attempt obeys that one. See docs/internals/query-execution.md.
 """
 
 from typing import Annotated

@@ -1,6 +1,6 @@
 """Lets the PatchFirst calls at one gateway wait for each other, instead of all trying the same record.
 
-That only saves work: the conditions of a patch keep it correct. See docs/internals/patches.md.
+That only saves work: the conditions of a patch keep it correct. See docs/internals/query-execution.md.
 
 Clients send all calls for one home to one gateway. A call skips a record only if another call's result has a later
 version and fails its own filter, which proves that the record stopped matching during the call. Calls with the same

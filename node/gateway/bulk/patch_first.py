@@ -1,6 +1,6 @@
 """Answers PatchFirst in rounds: it finds the first match, notes that choice, and patches the record if it is unchanged.
 
-The notes make all attempts of a request send the same commands (first_notes.py). See docs/internals/patches.md.
+The notes make all attempts of a request send the same commands (first_notes.py). See docs/internals/query-execution.md.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """Answers PatchMatches: each call patches the keys in its token if they still match, and finds those of the next one.
 
 The token determines the commands, so a repeated page finds their outcomes (P3). No key is in two tokens of a run
-(queries/key_walk.py), and of two tokens for the same page only one can be used. See docs/internals/patches.md.
+(queries/key_walk.py), and of two tokens for the same page only one can be used. See docs/internals/query-execution.md.
 
 A collection gets back the keys that the cluster has refused, or all keys if its model requires that. It writes them
 conditionally, under request ids derived from the page, the key and the attempt, so a repeated page finds those too.

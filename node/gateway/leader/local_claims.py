@@ -1,7 +1,7 @@
 """Finds the record that has a value in a unique index, as the leader of the value's claim (P19).
 
 The gateway has made sure that the index was ready in all partitions. From then on a record has an entry only if its
-claim names it (P16). Whatever is in doubt gets no answer here. See docs/internals/pages.md.
+claim names it (P16). Whatever is in doubt gets no answer here. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,7 @@
 """Narrows an index query by what only its leader knows: the fields in which no record has had several values (P19).
 
 The gateway's ranges allow for arrays. Only entries whose records can't match are left out here, so the answer and its
-page token stay the same, and the first array may arrive between any two pages. See docs/internals/pages.md.
+page token stay the same, and the first array may arrive between any two pages. See docs/internals/query-execution.md.
 
 The first field that varies within the ranges cuts them. Later fields are tested on the entry before the record is read.
 The record is still tested, because `[[5]]` has the entry 5 but does not match 5. Conditions on values that leave no

@@ -1,7 +1,7 @@
 """Lets the queries that arrive in one iteration of the event loop share a check of leases and a view of the engine.
 
 A query joins the pass that has not begun yet, and yields once. The first one that continues begins the pass for all of
-them. So the view is never older than the arrival of a query that reads it (P4). See docs/internals/pages.md.
+them. So the view is never older than the arrival of a query that reads it (P4). See docs/internals/query-execution.md.
 
 Permissions, admission, limits and errors stay separate for each query. The last query to leave closes the view, so a
 cancelled one affects no other. A query opens its own view if it is large, a lease must be confirmed, index rows are

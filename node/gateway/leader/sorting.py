@@ -1,7 +1,7 @@
 """Sorts the matches of any source on a leader, which keeps only those that the page can have.
 
 The answer looks like that of an index on the order's fields, so gateways merge and page it like any other. See
-docs/internals/pages.md.
+docs/internals/query-execution.md.
 """
 
 from bisect import bisect_right, insort

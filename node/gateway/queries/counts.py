@@ -4,7 +4,7 @@ A count needs no order. It covers one partition after the other, so that nodes r
 token has the next group (4 bytes), and the last pair that was counted there, if there is one.
 
 That suffices unless a page ends within a partition whose records can move in the index. Then the token has a `Begun`,
-and holds the partition's numbers back until it is known that none has moved. See docs/internals/pages.md.
+and holds the partition's numbers back until it is known that none has moved. See docs/internals/query-execution.md.
 """
 
 from collections import Counter

@@ -2,7 +2,7 @@
 
 The gateway plans by the catalog that it has last seen. The query names the version of that catalog, and a leader that
 has a later one sends it instead of an answer. So an index that was ready before a call is considered for it, and no
-call pays for that while nothing changes. See docs/internals/pages.md.
+call pays for that while nothing changes. See docs/internals/query-execution.md.
 """
 
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,8 @@
 """Finds values of one field of an index among which every record that matches a filter has an entry (P19).
 
 The result may be wider than the filter, because leaders test each record that they find. It must never be narrower, so
-a condition that this module does not understand bounds nothing. docs/internals/pages.md has the reasons for each rule.
+a condition that this module does not understand bounds nothing. docs/internals/query-execution.md has the reasons for
+each rule.
 """
 
 from collections.abc import Callable, Iterable, Sequence

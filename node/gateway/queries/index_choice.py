@@ -1,6 +1,6 @@
 """Decides whether an index can serve a filter and an order, and which of several does it best.
 
-The rule is stated in docs/reference/queries.md. It uses no statistics, so each gateway makes the same choice.
+The rule is stated in docs/reference/query-planning.md. It uses no statistics, so each gateway makes the same choice.
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,6 +1,6 @@
 """Joins the concurrent equalities that arrive at a gateway, so that callers without Ringhold's client gain too.
 
-Each has passed the admission, the rights and the rate limit by itself. See docs/internals/pages.md.
+Each has passed the admission, the rights and the rate limit by itself. See docs/internals/query-execution.md.
 
 Only linearizable first pages are coalesced, and only without `where`, `fields`, `order_by`, a hash tag or a filter on a
 `find`. A `find` must have one value for the first field, and a `query` must compare one top-level field with a string

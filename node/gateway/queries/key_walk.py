@@ -2,7 +2,7 @@
 
 A write can move a record's entries forward or back in an index, but not its key. So a walk takes some partitions at a
 time, and their matches in the order of the keys. Its position does not depend on an index.
-See docs/internals/patches.md.
+See docs/internals/query-execution.md.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Reads a page of any selection, by the cheapest of its routes (P19). See docs/internals/pages.md.
+"""Reads a page of any selection, by the cheapest of its routes (P19). See docs/internals/query-execution.md.
 
 Scan (scan.py), GetByIndex (index_query.py) and Query (query_pages.py) are its edges. Each checks a request, makes a
 `Selection` of it, and translates the tokens and the result. Nothing here knows a request.

@@ -1,7 +1,7 @@
 """Plans a query by the catalog that this gateway has last seen, and again if a partition knows better.
 
 Each partition checks what was assumed, so a page never mixes partitions that disagree, and the cache needs no expiry.
-See docs/internals/pages.md.
+See docs/internals/query-execution.md.
 """
 
 from collections.abc import Awaitable, Callable

@@ -1,4 +1,4 @@
-"""Counts the pages of queries, counts and scans by their routes. See docs/internals/pages.md."""
+"""Counts the pages of queries, counts and scans by their routes. See docs/internals/query-execution.md."""
 
 
 class RouteCounts:

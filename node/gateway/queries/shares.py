@@ -1,7 +1,7 @@
 """Serves clients that merge pages themselves: this node answers for the partitions that it leads, and names them.
 
 It asks no other node and repeats nothing. If a partition is in no share, the client asks a gateway for the page.
-See docs/internals/pages.md.
+See docs/internals/query-execution.md.
 
 A client asks for shares once a gateway has offered them, which needs feature level 2, or 4 for `query`. There are none
 for stale or partial pages, in-memory sorts, offsets, other routes, segments, counts by value or explanations. For a

@@ -1,7 +1,7 @@
 """Answers the query for one whole value of a unique index through the value's claim, not by all partitions (P19).
 
 The leader of the claim finds the record (leader/local_claims.py). This module decides whether a query may go there, and
-makes of the record the page that all partitions would have given. See docs/internals/pages.md.
+makes of the record the page that all partitions would have given. See docs/internals/query-execution.md.
 
 Responses name the stored index, and for `query` its paths, so that clients can compute the claim's partition and send
 later lookups straight to its leader.

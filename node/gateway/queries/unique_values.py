@@ -2,7 +2,7 @@
 
 Partitions answer at different moments, so they can all lack a value that moves between records, or two can have it.
 Claims alone would miss a record that moves between two of the values. So the partitions are read, and then only the
-values in doubt. See docs/internals/pages.md.
+values in doubt. See docs/internals/query-execution.md.
 """
 
 import asyncio

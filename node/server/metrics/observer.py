@@ -1,6 +1,6 @@
 """Records slow requests, and samples keys and callers. The dispatcher calls it for few requests, which keeps it cheap.
 
-See docs/operate/diagnose.md.
+See docs/operate/monitor.md.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
 """The spans of a node, as a gateway and as a leader. It is imported only if traces are wanted.
 
-Spans have no values, no messages of errors, and keys only with `trace_keys`. See docs/operate/diagnose.md.
+Spans have no values, no messages of errors, and keys only with `trace_keys`. See docs/operate/monitor.md.
 """
 
 from collections.abc import Iterable

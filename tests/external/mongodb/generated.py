@@ -1,7 +1,7 @@
 """Random documents and filters, from so few names and values that most filters match some documents and not all.
 
 They have Python's types. MongoDB gets them as BSON, and Ringhold as JSON, in which decimals, times and UUIDs are text.
-Nothing is drawn that docs/reference/filters.md lists as a difference.
+Nothing is drawn that docs/reference/query-language.md lists as a difference.
 """
 
 import re

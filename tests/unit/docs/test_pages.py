@@ -90,7 +90,7 @@ def test_guides_describe_a_new_cluster() -> None:
     )
     assert len(earlier.findall("A node of 0.2.0, or at\nlevel 3. Not ringhold:0.3.0, 127.0.0.1 or 0.0.0.0.")) == 2
     guides = [page for page in PAGES if page.parent.name in {"guide", "operate"} and page.name != "upgrade.md"]
-    assert len(guides) > 40
+    assert len(guides) > 30
     assert [(page.name, found) for page in guides for found in earlier.findall(page.read_text())] == []
 
 

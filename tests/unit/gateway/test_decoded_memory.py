@@ -1,4 +1,4 @@
-"""Only a few requests of a node hold a large record decoded (P12). See docs/internals/cost.md."""
+"""Only a few requests of a node hold a large record decoded (P12). See docs/internals/network.md."""
 
 import asyncio
 import json
