@@ -300,7 +300,7 @@ class NodeConfig(BaseModel):
 
     A lower limit leaves more disk and network throughput for requests, but replicas take longer to copy."""
     scrub_bytes_per_s: Annotated[int, Field(ge=0, le=TIB), Help(STORAGE)] = 1 * MIB
-    """Rate of the [background scrub](../operate/troubleshoot.md#data-corruption). 0 disables it.
+    """Rate of the [background scrub](../operate/troubleshoot.md#verify-data-integrity-with-a-scrub). 0 disables it.
 
     A pass doubles it after three, four and five days, so 1 MiB/s reads 2 TiB in a week. Each record and index entry
     counts as 1 KiB more than its size. A higher rate finds damage earlier and slows down requests."""

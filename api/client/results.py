@@ -421,8 +421,8 @@ class HealthProblem:
 class HealingWait:
     """Why healing has not yet moved replicas off dead `nodes`, or back onto nodes that have returned.
 
-    `reason` is a code such as "NOT_DUE" or "NO_ROOM"; docs/operate/scale.md lists them. `remaining_s` is None if no
-    timer is running. If `is_blocked` is true, the delay has passed, but the cluster cannot act until the cause is
+    `reason` is a code such as "NOT_DUE" or "NO_ROOM"; docs/operate/troubleshoot.md lists them. `remaining_s` is None if
+    no timer is running. If `is_blocked` is true, the delay has passed, but the cluster cannot act until the cause is
     fixed.
     """
 

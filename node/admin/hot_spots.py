@@ -1,4 +1,4 @@
-"""Finds partitions that are far larger or busier than the others: pure functions. See docs/operate/quotas.md.
+"""Finds partitions that are far larger or busier than the others: pure functions. See docs/operate/troubleshoot.md.
 
 A hash spreads keys evenly, so such a partition has a hash tag or a single key that takes most of it.
 """

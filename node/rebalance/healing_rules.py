@@ -39,7 +39,7 @@ NAMES_SHOWN_MAX = 8
 
 
 class WaitReason(StrEnum):
-    """See `HealingWait` in api/proto/ringhold/v1/cluster.proto, and docs/operate/scale.md."""
+    """See `HealingWait` in api/proto/ringhold/v1/cluster.proto, and docs/operate/troubleshoot.md."""
 
     NOT_DUE = "NOT_DUE"
     OFF = "OFF"

@@ -18,7 +18,7 @@ RATE_COVERED_S_MIN = 1.0
 
 
 class HoldReason(StrEnum):
-    """What holds a copy up. docs/operate/monitor.md says what to do about each."""
+    """What holds a copy up. docs/operate/troubleshoot.md says what to do about each."""
 
     NO_ROOM = "NO_ROOM"
     SLOW_DISK = "SLOW_DISK"

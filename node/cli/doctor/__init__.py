@@ -1,1 +1,1 @@
-"""The checks of `ringhold doctor`. See docs/operate/monitor.md."""
+"""The checks of `ringhold doctor`. See docs/operate/troubleshoot.md."""
