@@ -1,6 +1,6 @@
 """The data folder of a node: a lock against a second process, and the identity of the node.
 
-See docs/internals/storage.md.
+See docs/internals/formats.md.
 """
 
 import json

@@ -1,7 +1,7 @@
 """Creates a new node in the folder of a node that the cluster has removed.
 
 The engine of the removed node is renamed and kept for operators. If the process crashes at any step, the folder is
-still marked as left, and the next start repeats the steps. See docs/internals/storage.md.
+still marked as left, and the next start repeats the steps. See docs/internals/formats.md.
 """
 
 import shutil

@@ -1,7 +1,7 @@
 """Stores the terms and sizes of the applied part of a long log, so that a start need not read its entries.
 
 Applied entries are never replaced, only deleted. So a summary stays true however old it is, also if a release that does
-not know it has used the folder since. See docs/internals/storage.md.
+not know it has used the folder since. See docs/internals/formats.md.
 """
 
 from itertools import pairwise

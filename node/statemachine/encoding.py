@@ -1,4 +1,4 @@
-"""The format of records and outcomes. See docs/internals/storage.md.
+"""The format of records and outcomes. See docs/internals/formats.md.
 
 Numbers are unsigned and big-endian.
 

@@ -1,4 +1,4 @@
-"""The commands of a log and their operations: the one table of opcodes, and their format (docs/internals/storage.md).
+"""The commands of a log and their operations: the one table of opcodes, and their format (docs/internals/formats.md).
 
 A command contains the *content* of a record exactly as the row stores it (encoding.py). Replicas therefore copy it as
 it is: nothing that a client has sent is parsed and encoded again. Numbers are unsigned and big-endian.

@@ -1,7 +1,7 @@
 """The state machine of a partition: rows, index entries, versions and counters.
 
 It applies each command at most once (P3). A row, the deduplication record and the state of the group are written
-atomically, and no query sees them without the index rows (P4). See docs/internals/storage.md.
+atomically, and no query sees them without the index rows (P4). See docs/internals/formats.md.
 """
 
 from collections.abc import Sequence

@@ -1,6 +1,6 @@
 """The envelope of stored values: a format byte and a checksum, so that damage is detected before a value is used.
 
-Only index entries have none, because their values are empty. See docs/internals/storage.md.
+Only index entries have none, because their values are empty. See docs/internals/formats.md.
 
     format (1 byte) | xxh3_64 of the payload (8 bytes, big-endian) | payload
 """

@@ -1,7 +1,7 @@
 """The interface of storage engines: an ordered map of bytes with atomic batches and an explicit sync.
 
 A node has one engine, which all groups share. One conformance suite tests every implementation
-(tests/unit/storage/test_engine_conformance.py). docs/internals/storage.md describes what is stored.
+(tests/unit/storage/test_engine_conformance.py). docs/internals/formats.md describes what is stored.
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -1,7 +1,7 @@
 """The encoding of stored keys, and the bounds of index queries and scans.
 
 Stored keys sort like the tuples that they encode. A group therefore has one range for each kind of row, and an index
-can be read in order. See docs/internals/storage.md.
+can be read in order. See docs/internals/formats.md.
 
     kind (1 byte) | group (4 bytes, big-endian) | components
 

@@ -1,7 +1,7 @@
 """The replicas of a node and their status: one record for each group.
 
 The record of a destroyed replica stays as a tombstone, so that its id is never used for a new replica. See
-docs/internals/storage.md.
+docs/internals/formats.md.
 """
 
 from ...api.proto.ringhold.storage.v1.records_pb2 import (

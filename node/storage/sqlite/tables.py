@@ -1,4 +1,4 @@
-"""The tables of the SQLite engine, and the statements that read and write them. See docs/internals/storage.md.
+"""The tables of the SQLite engine, and the statements that read and write them. See docs/internals/formats.md.
 
 `rows` is one tree in the order of the keys (WITHOUT ROWID). Compared with the table that sqlitedict creates, a get
 takes 5 µs instead of 6, a scan of 100 rows 40 µs instead of 120, and writes take 15 % longer. But to compare a key of
