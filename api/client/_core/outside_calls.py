@@ -136,7 +136,7 @@ def selected_range(request: Any) -> KeyRange:
 
 
 def range_of(prefix: bytes) -> KeyRange:
-    return prefix, prefix_end(prefix) if prefix.strip(b"\xff") else None
+    return prefix, prefix_end(prefix) or None
 
 
 def written_keys(request: TransactRequest) -> Iterator[bytes]:
