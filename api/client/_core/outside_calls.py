@@ -101,7 +101,7 @@ def note_writes(routing: "Routing", keys: Iterable[bytes], *, can_repeat: bool =
 
 
 def note_mutation(routing: "Routing", request: Any) -> None:
-    """A write that only creates its record succeeds at most once, so a rerun is harmless."""
+    """A write that only creates its record succeeds at most once per key, so it does not prevent a rerun."""
     if current_run() is not None:
         only_creates = request.condition.absent or request.condition.wrapped.absent
         note_writes(routing, [request.key], can_repeat=not only_creates)
