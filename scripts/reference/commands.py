@@ -14,6 +14,7 @@ from .markdown import paragraphs, table
 from .shared_rows import Row, shared_rows
 
 PANELS = ("Records", "Cluster", "Access", "Nodes")
+OFFLINE_OUTPUT = "`backup verify`, `backup list` and `backup prune` need no cluster, and accept only `-o`."
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -88,7 +89,9 @@ def command_sections() -> str:
     commands = sorted(all_commands(), key=lambda command: (PANELS.index(command.panel), command.name))
     common = shared_rows(row for command in commands for row in command.common_options)
     shared = shared_rows(row for command in commands for row in command.options)
-    text = paragraphs("## Common options", "Every command that connects to a cluster accepts these options.")
+    text = paragraphs(
+        "## Common options", "Every command that connects to a cluster accepts these options.", OFFLINE_OUTPUT
+    )
     text += table(("option", "description"), common)
     text += paragraphs("## Shared options", "Each command below lists which of these options it accepts.")
     text += table(("option", "description"), shared)

@@ -21,6 +21,9 @@ from .protos import definitions
 Rename: TypeAlias = tuple[str, str, str]
 """The old name, its replacement, and where it occurs."""
 
+COMMON_KEYWORDS = {"timeout_s"}
+"""Old arguments of many methods, which are listed once instead of for each method."""
+
 
 def member_renames(kind: type) -> Iterator[tuple[str, str]]:
     """The aliases that api/_internal/deprecated.py has added to a class."""
@@ -33,7 +36,11 @@ def member_renames(kind: type) -> Iterator[tuple[str, str]]:
             yield name, member.__doc__.removeprefix("Deprecated: use ").strip("`.")
         else:
             keywords = getattr(member, "old_keywords", {})
-            yield from ((f"{old}=", f"{new}=") for old, new in keywords.items() if old not in old_members)
+            for old, new in keywords.items():
+                if old in COMMON_KEYWORDS:
+                    yield f"{old}=", f"{new}="
+                elif old not in old_members:
+                    yield f"{name}({old}=…)", f"{name}({new}=…)"
 
 
 def python_renames() -> Iterator[Rename]:

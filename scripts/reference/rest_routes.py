@@ -26,7 +26,7 @@ def parameter_row(parameter: Json) -> Row:
     name = f"`{parameter['name']}`" + (" (header)" if parameter["in"] == "header" else "")
     sentences = [parameter["description"]]
     choices = parameter.get("schema", {}).get("enum", ())
-    if any(f"`{choice}`" not in parameter["description"] for choice in choices):
+    if len(choices) > 1 and any(f"`{choice}`" not in parameter["description"] for choice in choices):
         sentences.append(f"One of {code_list(choices)}.")
     if schemas := schema_names(parameter):
         sentences.append(f"See {code_list(schemas)} under [JSON objects](#json-objects).")
@@ -76,7 +76,8 @@ def field_text(name: str, field: Json, is_required: bool) -> str:
 def schema_row(name: str, schema: Json) -> tuple[str, str, str]:
     required = schema.get("required", ())
     fields = [field_text(key, field, key in required) for key, field in schema["properties"].items()]
-    return f"`{name}`", ", ".join(fields), " ".join(schema.get("description", "").split())
+    notes = [f"`{key}`: {each['description']}" for key, each in schema["properties"].items() if "description" in each]
+    return f"`{name}`", ", ".join(fields), " ".join([*schema.get("description", "").split(), *notes])
 
 
 def status_table() -> str:

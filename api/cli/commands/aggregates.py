@@ -20,7 +20,7 @@ app = Commands(PANEL)
 class MeasureOptions(NamedTuple):
     """The options that each add a column."""
 
-    sums: Annotated[list[str] | None, option("--sum FIELD", "Add up a field. Repeatable, as are the next four.")] = None
+    sums: Annotated[list[str] | None, option("--sum FIELD", "Add up a field. Repeatable, like all measures.")] = None
     averages: Annotated[list[str] | None, option("--avg FIELD", "Show the average of a field.")] = None
     minimums: Annotated[list[str] | None, option("--min FIELD", "Show the minimum of a field.")] = None
     maximums: Annotated[list[str] | None, option("--max FIELD", "Show the maximum of a field.")] = None

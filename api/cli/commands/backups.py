@@ -81,7 +81,7 @@ class RestoreFlags(NamedTuple):
     ] = False
     ttl: Annotated[
         TtlChoice | None,
-        option("--ttl", "`elapsed` counts the time since the backup against TTLs. Default: `remaining`."),
+        option("--ttl MODE", "`elapsed` counts the time since the backup against TTLs. Default: `remaining`."),
     ] = None
     retry_for: Annotated[
         str, option("--retry-for TIME", "How long to retry while the cluster is overloaded or unavailable.")
@@ -249,9 +249,9 @@ def prune_backups(
 ) -> None:
     """Remove old backups, after confirmation. No cluster or key is needed.
 
-    A backup is kept while a retained incremental backup depends on it, and until a newer backup has been verified.
-    Restore points are kept as long as an earlier backup is, and files are kept while a restore reads them. An
-    unfinished backup is removed after an hour without writes.
+    A backup is kept while a retained incremental backup depends on it, and until `prune` has read a newer backup and
+    found it intact. Restore points are kept as long as an earlier backup is, and files are kept while a restore reads
+    them. An unfinished backup is removed after an hour without writes.
     """
     from ... import backup
     from ...backup.continuous.listings import TimelineReader

@@ -88,7 +88,7 @@ def import_file(
     *,
     table: TableOptions,
     form: Annotated[
-        Format | None, option("--format FORMAT", "jsonl, json, csv, parquet or xlsx, if FILE does not say.")
+        Format | None, option("--format FORMAT", "jsonl, json, csv, parquet or xlsx, overriding the extension.")
     ] = None,
     encoding: Annotated[
         str | None, option("--encoding NAME", "Text encoding, such as windows-1252. UTF-8 and UTF-16 are detected.")
@@ -148,7 +148,9 @@ def export_file(
     file: Annotated[str, argument("FILE", "A .jsonl, .csv or .parquet file. `-` is stdout.")],
     *,
     selection: KeySelection,
-    form: Annotated[Format | None, option("--format FORMAT", "jsonl, csv or parquet, if FILE does not say.")] = None,
+    form: Annotated[
+        Format | None, option("--format FORMAT", "jsonl, csv or parquet, overriding the extension.")
+    ] = None,
     resume: Annotated[bool, option("--resume", "Continue an export that was interrupted.")] = False,
     consistent: Annotated[
         bool, option("--consistent", "Export a consistent snapshot. Requires the backup permission.")

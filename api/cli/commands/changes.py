@@ -124,7 +124,7 @@ def mark_maintenance(
 ) -> None:
     """Keep the replicas of a node in place while it is down.
 
-    A node in maintenance is not vacated, however long it is dead. After `--end`, `heal_after_s` counts from the start.
+    A node in maintenance is not vacated, however long it is dead. After `--end`, the `heal_after_s` timer restarts.
     """
     if (name is None) == (host is None):
         raise UsageError("give either the name of a node or --host")

@@ -118,7 +118,7 @@ def freeze_cluster(
     wait: Annotated[str, option("--wait TIME", "How long to wait for the final restore point.")] = "1m",
     ticket_only: Annotated[bool, option("--ticket-only", "Print nothing but the ticket, for a script.")] = False,
 ) -> None:
-    """Make the cluster read-only, and wait until DEST has all its writes.
+    """Make all records read-only, and wait until DEST has the last writes.
 
     This starts a planned switchover, which `promote --ticket` completes. `follow` must be running.
     """

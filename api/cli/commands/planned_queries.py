@@ -98,7 +98,7 @@ def query_records(
     """Find JSON records by a filter.
 
     The cluster chooses a declared index, and sorts the matches if no index provides the order. If the query needs a new
-    index, the error says which one to create.
+    index, the error says which one to create. `-o csv` prints one column per field.
     """
     if count and (explain or any(shown)):
         raise UsageError(

@@ -125,7 +125,7 @@ def set_record(
     ] = None,
     ttl: Ttl = NEVER,
     keep_ttl: Annotated[
-        bool, option("--keep-ttl", "Keep the TTL of the record. `--ttl` is then only for a new one.")
+        bool, option("--keep-ttl", "Keep the current TTL. `--ttl` then applies only to a new record.")
     ] = False,
     conditions: WriteConditions,
     previous: Previous = False,

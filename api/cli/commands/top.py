@@ -21,7 +21,7 @@ def show_top(
     options: ClientOptions,
     limit: Annotated[int, option("--limit N", "Show this many keys, callers and slow requests.", min=1, max=100)] = 5,
     interval: Annotated[float, option("--interval SECONDS", "Measure rates over this time.", min=0.1, max=3_600)] = 1.0,
-    once: Annotated[bool, option("--once", "Print one table, also on a terminal.")] = False,
+    once: Annotated[bool, option("--once", "Print one table, even on a terminal.")] = False,
 ) -> None:
     """Show load, hot keys, heavy callers and slow requests.
 

@@ -44,8 +44,9 @@ def dev(
     The cluster runs until Ctrl-C. When all nodes serve, `ready` and the endpoints are printed to stdout. The logs go to
     stderr, and so does the address of the console; each line starts with the name of its node.
 
-    The nodes are named node-1, node-2 and so on, and use all settings in the environment except TLS. One or two nodes
-    keep that many replicas. If you reuse a `--data-dir`, start the same number of nodes.
+    The nodes are named node-1, node-2 and so on, and use all settings in the environment except TLS. With one or two
+    nodes, the replication factor equals the number of nodes. If you reuse a `--data-dir`, start the same number of
+    nodes.
 
     Ctrl-C or SIGTERM stops all nodes, and a second signal kills them. If one node exits, the others keep running.
     """

@@ -18,7 +18,9 @@ app = Commands("Nodes")
     "ringhold upgrade --delete-old /var/lib/ringhold",
 )
 def upgrade(
-    directories: Annotated[list[Path], argument("DIR", "The data directory of each node, or that of `ringhold dev`.")],
+    directories: Annotated[
+        list[Path], argument("DIR", "The data directory of each node, or the data directory of `ringhold dev`.")
+    ],
     *,
     dry_run: Annotated[bool, option("--dry-run", "Only show what would be done.")] = False,
     yes: Annotated[bool, option("--yes", "Skip the confirmation.")] = False,

@@ -18,7 +18,7 @@ def copy_metrics(copies: Sequence[CopyState]) -> Iterable[Family]:
     recent = "Rate of a running snapshot, over about ten seconds."
     yield gauge("ringhold_copy_bytes_per_second", recent, rates, labels=["partition"])
     times = {label: copy.remaining_s for label, copy in running.items() if copy.HasField("remaining_s")}
-    until = "Estimate of the time until a snapshot is complete; absent unless it is moving."
+    until = "Estimate of the time until a snapshot is complete; absent without progress."
     yield gauge("ringhold_copy_remaining_seconds", until, times, labels=["partition"])
     stalled = {(partition_label(copy), copy.reason): 1 for copy in copies if copy.is_stalled}
     rule = "1 for a snapshot that has made no progress for a minute, or has begun three times."

@@ -147,7 +147,7 @@ class NodeCollector:
         yield gauge("ringhold_requests_in_flight", "Client requests being processed.", self._calls.in_flight)
         yield gauge("ringhold_direct_connections", "Direct connections of clients.", self._calls.direct_connections)
         watches = self._node.gateway.watches
-        yield gauge("ringhold_watchers", "Watches of all streams.", watches.count)
+        yield gauge("ringhold_watchers", "Open watches.", watches.count)
         yield gauge("ringhold_watch_streams", "Streams that carry watches.", len(watches.streams))
         invalid = "Responses of other nodes with changes that could not be read."
         yield counter("ringhold_watch_replies_invalid", invalid, watches.feed.invalid_replies)
@@ -201,12 +201,12 @@ class NodeCollector:
         yield gauge("ringhold_outcomes", "Outcomes of recent requests in the partitions led.", described.outcomes)
         size = "Size of the outcomes in the partitions led."
         yield gauge("ringhold_outcome_bytes", size, described.outcome_bytes)
-        fullest = "Use of the fullest table of outcomes. From 0.5 on, requests may fail with DEDUPE_FULL."
+        fullest = "Usage of the fullest outcome table. From 0.5 on, requests may fail with DEDUPE_FULL."
         yield gauge("ringhold_outcomes_fullest_ratio", fullest, described.fullest_outcomes_ratio)
         yield gauge("ringhold_commands_pending", "Commands without an outcome.", pending.pending_commands)
         yield gauge("ringhold_commands_pending_bytes", "Size of commands without an outcome.", pending.pending_bytes)
         yield gauge("ringhold_replicas", "Replicas on this node.", described.replicas)
-        yield gauge("ringhold_replicas_leaderless", "Replicas that know no leader.", replication.leaderless_replicas)
+        yield gauge("ringhold_replicas_leaderless", "Replicas with no known leader.", replication.leaderless_replicas)
         yield gauge("ringhold_log_entries_max", "Entries in the longest Raft log.", replication.longest_log_entries)
         yield gauge("ringhold_log_bytes", "Size of all Raft logs.", replication.log_bytes)
         yield from self._snapshots()
@@ -262,7 +262,7 @@ class NodeCollector:
         counts = dict.fromkeys(names.values(), 0) | self._node.faulty_peers.counts()
         yield counter("ringhold_peer_messages_invalid", invalid, counts, labels=["peer"])
         trips = {names[peer]: times for peer, times in self._node.membership.round_trips.items()}
-        probed = "Time until a peer has answered a probe of gossip."
+        probed = "Time until a peer has answered a gossip probe."
         yield histogram("ringhold_peer_round_trip_seconds", probed, trips, labels=["peer"])
 
     def _snapshots(self) -> Iterable[Family]:

@@ -44,7 +44,7 @@ class AggregationJson(CriteriaJson, kw_only=True):
 class AggregateGroupJson(models.AnswerModel, kw_only=True):
     """The `count` records that have the values in `key`. `counts` says how many values each measure has used.
 
-    Numbers have all their digits. Those of a field with `:number` are strings.
+    Numbers have all their digits. Results for a field with `:number` are strings.
     """
 
     key: list[Any]

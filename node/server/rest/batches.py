@@ -71,7 +71,7 @@ def result_json(executed: tuple[kv_pb2.Operation, kv_pb2.OperationResult]) -> Re
 
 
 class BatchJson(RequestModel, kw_only=True):
-    """Operations that succeed or fail one by one."""
+    """Operations that succeed or fail independently."""
 
     operations: list[AnyOperation]
 

@@ -25,7 +25,7 @@ class CriteriaParameters(PageParameters, kw_only=True):
     hash_tag: (
         Annotated[str, Meta(min_length=1, description="Select only keys with this hash tag, in one partition.")] | None
     ) = None
-    allow_scan: Annotated[bool, Meta(description="Read all records under the prefix if no index serves.")] = False
+    allow_scan: Annotated[bool, Meta(description="Read all records under the prefix if no index applies.")] = False
     stale: Stale = False
 
 

@@ -53,7 +53,7 @@ class DefinitionJson(models.RequestModel, kw_only=True):
 
 
 class RebuildJson(models.RequestModel, kw_only=True):
-    """The changes of a definition. What is left out stays as it is, and the filter `{}` removes the filter."""
+    """Changes to a definition. Omitted fields keep their values, and the filter `{}` removes the filter."""
 
     fields: Annotated[list[str], Meta(min_length=1, max_length=FIELDS_MAX)] | None = None
     prefix: models.Bytes | None = None

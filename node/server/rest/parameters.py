@@ -37,7 +37,7 @@ class Parameters(Struct, kw_only=True):
     timeout: Annotated[
         str,
         text(
-            "The timeout for the body, then for the method: 500ms, 2s, or at most 1m. Default: 10s.",
+            "A timeout such as 2s, applied to the upload and again to the operation. Default: 10s; at most 1m.",
             DURATION,
         ),
     ] = field(default="", name=TIMEOUT)

@@ -16,7 +16,7 @@ from .records import TransactionParameters, edits_of
 
 
 class PatchFirstJson(ChangesWithCriteria, kw_only=True):
-    """The records under `prefix` that match `filter`, their order, and the changes of the first."""
+    """The records under `prefix` that match `filter`, their order, and the changes to the first match."""
 
     order_by: list[str] = field(default_factory=list)
 

@@ -24,7 +24,7 @@ class PatchMatchesJson(ChangesWithCriteria, kw_only=True):
 
 
 class RefusedJson(models.AnswerModel, kw_only=True):
-    """A record that matches, but stays as it is."""
+    """A matching record that could not be patched."""
 
     key: models.Written
     reason: str
@@ -32,7 +32,7 @@ class RefusedJson(models.AnswerModel, kw_only=True):
 
 
 class PatchedPageJson(models.AnswerModel, kw_only=True):
-    """`count` has the records that this page has patched. All are patched only if there is no `next_page_token`."""
+    """`count` is the number of records that this page patched. Continue until there is no `next_page_token`."""
 
     count: int
     refused: list[RefusedJson]

@@ -24,7 +24,7 @@ from .values import consistency_of, raw_bytes
 
 class PlannedParameters(CriteriaParameters, kw_only=True):
     order_by: (
-        Annotated[str, Meta(description="Fields separated by commas, each with - before it for a descending order.")]
+        Annotated[str, Meta(description="Comma-separated sort fields. Prefix a field with - for descending order.")]
         | None
     ) = None
     limit: Limit = 0
@@ -64,7 +64,7 @@ class PlanJson(ExplanationJson, kw_only=True):
 
 
 class QueryPageJson(models.ReadModel, kw_only=True):
-    """A page of records, and the number of those that were tested for it. Either token continues the query."""
+    """A page of records, and the number of records examined for it. Either token continues the query."""
 
     records: list[models.RecordJson]
     examined: int
@@ -87,7 +87,7 @@ class LongFilterJson(models.RequestModel, kw_only=True):
 
 
 class DeletedPageJson(models.AnswerModel, kw_only=True):
-    """`count` has the records that this page has deleted. All are deleted only if there is no `next_page_token`."""
+    """`count` is the number of records that this page deleted. Continue until there is no `next_page_token`."""
 
     count: int
     next_page_token: str | UnsetType = UNSET
@@ -158,7 +158,7 @@ async def count_records(call: RestCall, given: CountWithFilter) -> CountJson:
 
 
 async def query_by_body(call: RestCall, given: PlannedParameters) -> QueryPageJson:
-    """Read a page of the records that match a long filter."""
+    """Read a page of the records that match a filter too long for a URL."""
     body = await json_body(call, LongFilterJson)
     return await read_page(call, given, bytes(body.filter))
 

@@ -248,7 +248,7 @@ class SelectionParameters(RangeParameters, kw_only=True):
     leading: (
         Annotated[
             str,
-            Meta(description="JSON: for each field before the selected one a value, or an array of them."),
+            Meta(description="A JSON array with a value, or an array of alternatives, for each leading field."),
         ]
         | None
     ) = None

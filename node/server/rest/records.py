@@ -323,7 +323,7 @@ class SetParameters(DeleteParameters, kw_only=True):
 
 
 class SetJson(MutationModel, kw_only=True, tag="set"):
-    """Replace the value, the index entries and the TTL of a record. With `keep_ttl`, `ttl_s` is for a new one.
+    """Replace the value, the index entries and the TTL of a record. With `keep_ttl`, `ttl_s` is for new records.
 
     `indexes` maps each name to a value or an array of values.
     """
@@ -384,7 +384,7 @@ class IncrementParameters(DeleteParameters, kw_only=True):
 
 
 class IncrementJson(MutationModel, kw_only=True, tag="increment"):
-    """Add to the number in a record. `ttl_s` is for a new one."""
+    """Add to the number in a record. `ttl_s` is for new records."""
 
     by: Delta = 1
     ttl_s: Seconds | None = None
@@ -397,7 +397,7 @@ class IncrementJson(MutationModel, kw_only=True, tag="increment"):
 async def increment(call: RestCall, given: IncrementParameters) -> ResultJson:
     """Add to the number in a record.
 
-    A missing record counts as 0, and gets the TTL. One that exists keeps its own.
+    A missing record counts as 0, and gets the TTL. An existing record keeps its own TTL.
     """
     fields = {**given.fields(), "delta": given.by, "ttl_ms": (ttl := ttl_ms(given.ttl))}
     request = kv_pb2.IncrementRequest(return_previous=given.return_previous, **wrapped(fields, needed=ttl > 0))
