@@ -3,7 +3,7 @@
     python scripts/find_mutants.py [PATTERN ...]      such as 'ringhold.node.raft.log*'; without: all
 
 The tool is mutmut. It runs in build/mutants, where the package has its usual name. Each mutant that survives is shown
-with its difference; docs/internals/testing.md says which kinds remain.
+with its difference; tests/README.md says which kinds remain.
 """
 
 import shutil

@@ -2,7 +2,7 @@
 
 Each target runs in a process of its own, beginning with its corpus. What it finds is added to the corpus, so that
 test_corpus.py repeats it: first inputs that reach new lines, and then one that causes an error. The exit code is 1 if
-there was any. See docs/internals/testing.md.
+there was any. See tests/README.md.
 """
 
 import argparse

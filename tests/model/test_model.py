@@ -1,4 +1,4 @@
-"""Fixed seeds of the model test. See docs/internals/testing.md."""
+"""Fixed seeds of the model test. See tests/README.md."""
 
 from functools import cache
 

@@ -1,4 +1,4 @@
-"""Decides which failed tests run once more. See docs/internals/testing.md."""
+"""Decides which failed tests run once more. See tests/README.md."""
 
 from collections.abc import Generator
 from pathlib import Path

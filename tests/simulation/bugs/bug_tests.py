@@ -1,4 +1,8 @@
-"""Which test detects which planted bug. Those that a script exposes are in script_tables.py."""
+"""Assigns planted bugs to the tests that detect them.
+
+Every bug must appear in `FOUND_BY_FEW_SEEDS`, `LONG_TESTS_ONLY`, `COPY_VIOLATIONS`, `RAFT_SCENARIOS` or a table in
+script_tables.py. An error such as `TypeError` is not a detection: it means that the patch no longer fits the code.
+"""
 
 from ..world.workers import WorkerPool
 from .backup_bugs import BACKUP_BUGS
@@ -51,7 +55,7 @@ FOUND_BY_FEW_SEEDS = frozenset(
         "voter_added_without_learner_phase",
     ]
 )
-"""Found by one of the first seeds: `make test-long` has time for them."""
+"""Bugs that one of the first seeds detects."""
 
 LONG_TESTS_ONLY = frozenset(
     [
@@ -85,7 +89,7 @@ LONG_TESTS_ONLY = frozenset(
         "vote_not_persisted",
     ]
 )
-"""Found by a dozen seeds, but not by the first few, or in a long run: `make test-exhaustive` has time for them."""
+"""Bugs that take about a dozen seeds or a long run to detect."""
 
 
 LIKELY_SEEDS = {
@@ -112,7 +116,7 @@ def assert_found(bug: str) -> None:
         found = first_detection(pool, bug, seeds)
     assert found is not None, (
         f"{TEST_SEEDS_MAX} seeds do not detect {bug}. From tests/, `python -m simulation bugs {bug}` looks for a seed "
-        "for LIKELY_SEEDS. If it needs many, write a script (docs/internals/testing.md)."
+        "for LIKELY_SEEDS. If it needs many, write a script (tests/README.md)."
     )
     print(f"{bug}: seed {found.seed}, {found.violations[0]}")
     assert not is_broken_patch(found), f"the patch of {bug} no longer fits the product: {found.violations[0]}"

@@ -1,4 +1,9 @@
-"""Planted bugs in transactions and unique indexes. A script of transaction_scripts.py exposes each."""
+"""Planted bugs in transactions and unique indexes. A script of transaction_scripts.py exposes each.
+
+Four of them need two features at once. test_where_features_meet.py and the model test also find those without a script.
+Hundreds of simulator seeds can miss `batch_goes_on_behind_a_failed_command`; look for a new seed among those with
+transactions, unique indexes and few other features.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,4 +1,15 @@
-"""Follows the records of each partition through its log, and tells whether a backup has those of one instant (P17)."""
+"""Follows each partition's records through its log, to check that backups are consistent snapshots (P17).
+
+Together with the backup and journal workloads, the ledger verifies that:
+
+* a backup has exactly the records, versions and TTLs that the logs had at its markers, all partitions were at those
+  markers at the same moment, and the chain of numbers has no gap;
+* a base backup plus the changes up to a restore point passes the same checks, and has as many records without a TTL as
+  the restore point reports;
+* a write rejected with `READ_ONLY` is never applied, and after a frozen restore point, records only expire until the
+  cluster is unfrozen;
+* no fault loses a snapshot or journal during its lease or leaves its rows behind, and no restore lowers a version.
+"""
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,4 +1,8 @@
-"""Checks replicas (P15) and the answers to queries of declared indexes (P4, P5) against the ledger and the model."""
+"""Checks replicas (P15) and the answers to queries of declared indexes (P4, P5) against the ledger and the model.
+
+Throughout a run, each undamaged replica must have exactly the model's entries in a ready index, and none in a dropped
+index. All pages of a query or a count by value must be correct under one definition that was ready in every partition.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence

@@ -2,6 +2,13 @@
 
 Every change must be what one request has asked for, and have the entries that the model derives (P15). The ledger then
 tells the checkers of answers and of replicas which states were possible during a call, or at an applied index.
+
+Together with the clients and index_checker.py, the ledger verifies that:
+
+* each change applies once, and a retry receives the first outcome;
+* a batch's writes to one key keep their order, and a transaction applies one whole branch or nothing;
+* the records and index definitions that existed during a call explain its result or rejection;
+* index builds and drops change no version, notify no watcher, and finish within a minute after the faults.
 """
 
 import asyncio

@@ -2,6 +2,11 @@
 
 Examples are a second leader in a term, another entry at a committed index, a request that is applied twice, or a lease
 that is still valid when a leader of a later term has committed.
+
+The clusters in tests/model/cluster.py and tests/support/{simulated,small,groups}_cluster.py also check invariants and
+snapshots, although the last two do not check the votes in frames. A test that breaks an invariant deliberately declares
+it with `cluster(violates="...")`. The checks are disabled only where the invariants need not hold: with forged messages
+(as in fuzz targets), after recovery from a minority, and with cloned data directories.
 """
 
 import asyncio

@@ -1,4 +1,8 @@
-"""Follows the users, the unique indexes and the locks of each partition through its log (P16)."""
+"""Follows the users, the unique indexes and the locks of each partition through its log (P16).
+
+No two records may share a unique value, and each entry must have its claim. No prepared part, decision or void claim
+may remain at the end of a run.
+"""
 
 import asyncio
 from collections import defaultdict

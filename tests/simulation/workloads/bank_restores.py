@@ -1,4 +1,7 @@
-"""The client that restores the backups of a run, in another cluster (P16, P17)."""
+"""Restores the last two backups of a run into a new cluster, one on top of the other (P16, P17).
+
+The bank's total must be correct, and a restored user's unique address must stay taken until that user is deleted.
+"""
 
 import json
 from collections.abc import Mapping

@@ -1,7 +1,13 @@
-"""A cluster of many hosts forms, loses a host and gains one under the mixed workload. No request may fail (P6).
+"""A large cluster forms, loses a host and gains one under the mixed workload. No request may fail (P6).
 
-The usual runs have at most five nodes, all of which share groups. Here most pairs of nodes share none, and most nodes
-are outside of the system group. See docs/internals/testing.md.
+In the usual runs of up to five nodes, nearly all pairs of nodes share a group. Here most pairs share none, and most
+nodes are outside the system group. The host of the system group's leader loses power, another host joins, and the first
+returns. Run it from tests/; the first command takes minutes:
+
+    RINGHOLD_SIMULATED_PARTITIONS=256 python -m simulation large
+    RINGHOLD_SIMULATED_PARTITIONS=32 python -m simulation large --hosts 4 --first 7
+
+tests/cluster/test_large_cluster.py takes real nodes through the same steps.
 """
 
 import asyncio

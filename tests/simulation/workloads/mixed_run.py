@@ -1,6 +1,9 @@
-"""The run of a seed: all that it has drawn works in one cluster, before, during and after the faults.
+"""Runs the mixed workload of one seed: all its features share a cluster before, during and after the faults.
 
-swarm.py makes the draw, and activities.py has the clients and checks of each feature. See docs/internals/testing.md.
+Most seeds begin with heavy traffic and no faults. In that phase, only a freeze may cause a request to fail, and a
+transaction must release its locks within half a second of its attempt's last step.
+
+swarm.py selects the features, and activities.py contains their clients and checks. See docs/internals/testing.md.
 """
 
 import asyncio

@@ -1,6 +1,8 @@
 """A queue in the mixed workload: workers add jobs, move them in their index, and take them with PatchFirst.
 
 Each call appends its name to the job that it takes. So the records tell at the end what every call has done (P3).
+
+Each job must be taken once. A call may take at most one job, and must not skip a waiting job.
 """
 
 import asyncio

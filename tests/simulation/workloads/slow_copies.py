@@ -1,6 +1,7 @@
-"""A replica is rebuilt while the clients write, so slowly that the copy outlasts any view and the log (P22).
+"""Rebuilds a replica under writes, so slowly that the snapshot transfer outlasts any view and the log (P22).
 
-When the writes have ended, every copy ends. So this one must end before, and at its first attempt.
+The transfer has a low rate limit or a slow link, which may break. Any transfer finishes once writes stop, so this one
+must finish while clients are still writing, on its first attempt, and without causing a request to fail.
 """
 
 import asyncio

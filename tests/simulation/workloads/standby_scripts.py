@@ -1,4 +1,8 @@
-"""Rivals apply batches to a standby and promote it, under all faults. Only the owner of the last step may write."""
+"""Two competing clients apply batches to a standby, stall, and promote it, while the nemesis injects faults.
+
+They compete for the serial numbers of the standby's mode. Each number must have one owner, and no batch may be applied
+after a later number has been taken.
+"""
 
 import asyncio
 from collections.abc import Iterator

@@ -92,7 +92,46 @@ FEATURES: Mapping[str, Feature] = {
     "queue": Feature(0.2, excludes=("previous_level",)),
     "unions": Feature(0.3, needs=("planned_queries", "plain_indexes")),
 }
-"""Each row comes after those that it names."""
+"""Each row must follow the features that it needs or excludes.
+
+Most features act on the documents, which are 12 to 48 JSON records under the same indexes. Their clients do this:
+
+* `documents`: set, delete and query documents, and retry old requests.
+* `patches`, `ttls`: patch documents, including one record concurrently, let them expire, and touch them.
+* `batches`: write a key several times in a batch, which may span several commands.
+* `transactions`: compare, read and write documents in two branches, across up to four partitions.
+* `plain_indexes`, `unique_indexes`: create, retry and drop indexes, reuse their names, and compete for unique values.
+* `rebuilds`: rebuild indexes with the same or a different definition, and cancel some rebuilds.
+* `deletes_by_query`, `aggregates`: delete or aggregate matches, pausing between pages.
+* `criteria`: count documents while they move within an index, merge partial results, and delete by query.
+* `quotas`: exhaust and raise a quota, and count usage.
+* `restores`: restore a backup while others write, and save and remove the restore position that the status must show.
+
+Other clients have their own keys, but share the partitions, backups, watches and indexes without a prefix:
+
+* `registers`: write, read and query records with explicit index entries, also without retries, and resolve requests.
+* `record_model`: check conditions, increments, TTLs, transactions and range deletes against a model of one record.
+* `applications`: run a single-partition bank, a counter, locks, ranges and watchers.
+* `lists`, `bank`: append to lists, transfer money and use leases in cross-partition transactions.
+* `queue`: add and move jobs, and take them with `patch_first`.
+* `bookings`: query a room and book it with the read token, while holds expire and an index is created and dropped.
+* `foreign_restores`: restore the backups of another cluster, whose versions are far ahead.
+
+These features affect the whole cluster:
+
+* `backups`, `watches`: clients back up all keys while a chain of numbers is written, or watch all keys.
+* `continuous_backup`: an archiver takes restore points, reads their changes, and forgets some as if it had crashed.
+* `freezes`: a second archiver freezes the cluster, takes a final restore point, and unfreezes the cluster.
+* `impatient_callers`: some attempts have a deadline of milliseconds, and some attempts and calls are cancelled.
+* `late_steps`: transaction steps, index build steps and backup holds are delayed.
+* `moves`: nodes join and leave, with and without faults.
+* `healing`: outages and hung disks last until the node is vacated, and nodes enter maintenance.
+* `slow_copies`: a replica of the busiest group is rebuilt under load before the faults (slow_copies.py).
+* `steady_writes`: clients continue until the cluster has recovered and its last replica move has finished.
+* `previous_level`, `raised_level`: the cluster starts at an earlier feature level, which may be raised under load. No
+  log entry may require a higher level than the cluster has.
+* `first_level`: nodes of two releases are upgraded from level 1.
+"""
 
 WITH_CLIENTS = frozenset(["documents", "registers", "record_model", "applications", "lists", "bank", "bookings"])
 """A seed that draws none of these gets the registers."""
@@ -238,6 +277,19 @@ LIMITS: Mapping[str, Limit] = {
     "intervals": Limit(0.3, constants("INTERVALS_MAX", 3, journals)),
     "rests": Limit(0.5, [*constants("REST_ROUNDS", 2, links), *constants("OVERDUE_ROUNDS", 6, links)]),
 }
+"""The less obvious rows have these effects:
+
+* `patch_budget`: a few small patches exceed the budget of one command.
+* `slices`: replicas, gateways and leaders yield after every record or two, and even within JSON objects.
+* `slow_steps`: time slices end at random places, which differ between the replicas of a partition.
+* `parts`: partitions allow few prepared transactions and lock waiters, and even small batches share their claims.
+* `waits`: transactions are considered stuck after a fraction of a second.
+* `kept_views`: a count keeps no view between pages, and soon falls back to key order.
+* `views`: the engine closes a view after a few writes, as SQLite does when its WAL has grown.
+* `caches`: reading an uncached key takes virtual time, so nodes prefetch rows.
+* `copies`: a snapshot's source keeps few chunks for resuming, and lets writers get only slightly ahead.
+* `rests`: a link between nodes that share no group goes idle after a fraction of a second without a frame.
+"""
 
 
 @dataclass(frozen=True, slots=True)

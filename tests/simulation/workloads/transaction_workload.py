@@ -1,4 +1,8 @@
-"""The clients whose transactions work on lists and on accounts (P16)."""
+"""The clients whose transactions work on lists and on accounts (P16).
+
+Every consistent read and backup must show the correct total, and a query must find all writes of an acknowledged
+transaction.
+"""
 
 import json
 from collections.abc import Iterator, Mapping, Sequence

@@ -1,6 +1,8 @@
 """Watchers that share a stream and run through all faults. What they have received is checked at the end.
 
 One watches everything. Its changes must be those of the history, and are the model for the others.
+
+Each change must arrive once, and a transaction's changes within a partition must arrive together.
 """
 
 import asyncio

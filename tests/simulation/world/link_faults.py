@@ -1,7 +1,7 @@
 """Faults of the links of one node, under which no call may fail or take longer than `CALL_S_MAX`.
 
 Each fault has a run of its own, with all checkers. The seed determines the node, the moment, and the size of the
-cluster. See docs/internals/testing.md.
+cluster. See tests/README.md.
 """
 
 import asyncio

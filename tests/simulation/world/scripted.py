@@ -1,7 +1,7 @@
 """Runs a script instead of the nemesis and the random workload, with all checkers.
 
 A script brings about one sequence of events that seeds meet too rarely. It waits for conditions and asks who leads, so
-that it works with any seed and any schedule. See docs/internals/testing.md.
+that it works with any seed and any schedule. See tests/README.md.
 """
 
 import asyncio

@@ -1,6 +1,7 @@
-"""One simulation: a cluster and its clients, the phases with and without faults, and the checks of every run.
+"""Runs one simulation: a cluster and its clients, the phases with and without faults, and the common checks.
 
-mixed_run.py makes the run of a seed from these. See docs/internals/testing.md.
+Logs, snapshot chunks and scrub intervals are small, so that a short run reaches their limits. mixed_run.py combines the
+phases into the run of a seed. See docs/internals/testing.md.
 """
 
 import asyncio

@@ -1,6 +1,6 @@
 """A stand-in for the kubelets of all machines and for a volume provisioner. It runs pods as processes.
 
-docs/internals/testing.md, "Kubernetes", says what it leaves out. It ends at any error, and so fails the tests.
+tests/README.md, "Kubernetes", says what it leaves out. It ends at any error, and so fails the tests.
 """
 
 import asyncio
