@@ -51,13 +51,15 @@ def batch_number(number: int) -> WriteBatch:
 
 def rows_after_batch(batch: WriteBatch, rows: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     """The rows after a batch."""
-
-    def stays(key: bytes) -> bool:
-        return key not in batch.changes and not any(start <= key < end for start, end in batch.range_deletes)
-
-    return {key: value for key, value in rows.items() if stays(key)} | {
-        key: value for key, value in batch.changes.items() if value is not None
-    }
+    after = dict(rows)
+    for start, end in batch.range_deletes:
+        after = {key: value for key, value in after.items() if not start <= key < end}
+    for key, value in batch.changes.items():
+        if value is None:
+            after.pop(key, None)
+        else:
+            after[key] = value
+    return after
 
 
 class ExpectedRows:

@@ -8,7 +8,7 @@ from functools import partial
 from random import Random
 from typing import Any, cast
 
-from simulation.world.loop import Process
+from simulation.world.loop import Process, SimulationLoop
 from support.gate import Gate
 from support.invariants import asserting_invariants
 from support.raft_network import NodeTransport, RaftNetwork
@@ -241,6 +241,16 @@ class SmallCluster:
     def deadline(self) -> float:
         """Ten seconds from now."""
         return self.clock.now() + 10
+
+    async def skip_time(self, seconds: float) -> None:
+        """Advance the clock in one jump, because the ticks of idle minutes cost seconds of CPU time.
+
+        The first second passes normally, for requests in flight. So do the last ones, in which leases are renewed.
+        """
+        await asyncio.sleep(1)
+        cast("SimulationLoop", asyncio.get_running_loop()).spend(seconds - 11)
+        await asyncio.sleep(10)
+        assert all(map(self.is_led, range(PARTITIONS)))
 
     async def store(self, *sets: kv_pb2.SetRequest) -> None:
         """Set records in one batch, through node "a"."""

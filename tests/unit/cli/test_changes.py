@@ -255,6 +255,7 @@ def test_node_remove_needs_force(ringhold: RunCommand, cluster: FakeCluster) -> 
         (None, 5, "the change may or may not have been applied, and can be repeated safely"),
     ],
 )
+@pytest.mark.usefixtures("_virtual_deadlines")
 def test_a_change_that_fails(ringhold: RunCommand, cluster: FakeCluster, fault: Any, code: int, words: str) -> None:
     """The exit code tells whether nothing was changed or the outcome is unknown."""
     cluster.faults.append(Fault("Change", times=1_000, error=fault))
@@ -373,6 +374,7 @@ def test_watch_of_a_settled_cluster_ends_at_once(ringhold: RunCommand, cluster: 
     assert len(cluster.calls_of("Status")) == 1
 
 
+@pytest.mark.usefixtures("_virtual_deadlines")
 def test_watch_ends_when_no_node_answers(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """`status --watch` respects the time limit, like every command."""
     cluster.faults.append(Fault("Status", times=1_000, error=error_for("NOT_READY", "not yet")))
@@ -499,6 +501,7 @@ def test_a_long_wait_outlasts_an_outage(monkeypatch: pytest.MonkeyPatch) -> None
         next(statuses)
 
 
+@pytest.mark.usefixtures("_virtual_deadlines")
 def test_wait_that_fails(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """If no status can be obtained, the message says that the decommission continues."""
     cluster.faults.append(Fault("Status", times=1_000, error=error_for("NOT_READY", "not yet")))

@@ -299,6 +299,7 @@ def test_unknown_outcome(ringhold: RunCommand, cluster: FakeCluster) -> None:
     assert "ringhold resolve --request-id " in ended.err
 
 
+@pytest.mark.usefixtures("_virtual_deadlines")
 def test_resolve(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """The `resolve` command in the error message finds the outcome, also when it is repeated."""
     cluster.faults.append(Fault("Set", times=1_000, applied=True))

@@ -81,6 +81,7 @@ def test_health_is_always_one_line(ringhold: RunCommand, cluster: FakeCluster) -
     assert ringhold("health").out.count(b"\n") == 1
 
 
+@pytest.mark.usefixtures("_virtual_deadlines")
 def test_health_when_no_node_answers(ringhold: RunCommand, cluster: FakeCluster) -> None:
     """If no node answers, the health is NOT_SERVING, in the usual format."""
     cluster.faults.append(Fault("Status", times=1_000, error=error_for("NOT_READY", "not yet")))

@@ -110,6 +110,7 @@ def test_import_of_a_rejected_record(ringhold: RunCommand, cluster: FakeCluster,
     assert ended == CommandResult(1, b"1\n", f"line {refused_line}: no such name\n")
 
 
+@pytest.mark.usefixtures("_virtual_deadlines")
 def test_import_stops(ringhold: RunCommand, cluster: FakeCluster, tmp_path: Path) -> None:
     """An error that is not caused by a record ends the import. The message says what was stored."""
     file = tmp_path / "rows.jsonl"
@@ -214,6 +215,7 @@ def test_a_long_list_of_lines_is_cut() -> None:
 
 @pytest.mark.usefixtures("one_leader")
 @pytest.mark.parametrize(("error", "code"), [(error_for("NO_QUORUM", "one of three is alive"), 4), (None, 5)])
+@pytest.mark.usefixtures("_virtual_deadlines")
 def test_a_failed_import_has_the_exit_code_of_its_error(
     ringhold: RunCommand, cluster: FakeCluster, error: RingholdError | None, code: int
 ) -> None:

@@ -329,9 +329,10 @@ async def test_one_small_disk_does_not_limit_the_cluster(monkeypatch: pytest.Mon
 
 
 @virtual_time
-async def test_deleting_records_frees_a_small_disk() -> None:
+async def test_deleting_records_frees_a_small_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its node replaces its records by those of the other nodes, which are fewer. It needs no space for the Sets that
     it has missed."""
+    monkeypatch.setattr("simulation.world.machines.SNAPSHOT_BYTES_PER_S_MAX", 10_000_000)
     async with cluster(sizes=(100_000_000, 100_000_000, 4_000_000)) as made:
         assert await fill(made, 120) == 120
         assert made.node(2).replication.transfers.leadership_blockers

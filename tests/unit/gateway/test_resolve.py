@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 from support.small_cluster import NOT_SENT, REPLY_LOST, REQUEST_LOST, SmallCluster, small_cluster
-from support.virtual_time import pass_time, virtual_time
+from support.virtual_time import virtual_time
 
 from ringhold.api._internal.wire.commands import MUTATIONS_PER_COMMAND_MAX
 from ringhold.api.errors import InDoubt, InvalidRequest, Overloaded, Unavailable
@@ -74,7 +74,7 @@ async def test_resolve_of_an_old_anchor_uses_the_log_time_in_the_log(owner: str)
     """The log time of the entry prevents all later leaders from accepting the request."""
     async with small_cluster() as cluster:
         key = cluster.key_at(owner)
-        await pass_time(1_000)
+        await cluster.skip_time(1_000)
         assert (await resolve(cluster, key, 5)).outcome == kv_pb2.REQUEST_OUTCOME_UNKNOWN
         group = group_of_partition(partition_of(key, cluster.topology.partitions))
         assert cluster.nodes[owner].groups.state_machine(group).state.log_time_ms - DEDUPE_WINDOW_MS > 5
@@ -85,7 +85,7 @@ async def test_unknown_request_is_rejected_by_the_next_leader() -> None:
     """The log time of the next leader can be lower, but not lower than in the log."""
     async with small_cluster(replication_factor=3) as cluster:
         key = cluster.key_at("b")
-        await pass_time(1_000)
+        await cluster.skip_time(1_000)
         assert (await resolve(cluster, key, 5)).outcome == kv_pb2.REQUEST_OUTCOME_UNKNOWN
         cluster.hang("b", NOT_SENT)
         with pytest.raises(InvalidRequest) as caught:

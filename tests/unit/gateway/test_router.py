@@ -303,7 +303,7 @@ async def test_read_never_fails_with_in_doubt() -> None:
 async def test_gateway_replaces_its_own_anchor_if_it_is_rejected() -> None:
     """It learns the log time from the error."""
     async with small_cluster() as cluster:
-        await pass_time(1_000)
+        await cluster.skip_time(1_000)
         key = cluster.key_at("b")
         asked = command(key)
         applied = await cluster.nodes["a"].router.propose(group_of(cluster, key), asked, cluster.deadline)
@@ -318,7 +318,7 @@ async def test_gateway_chooses_a_recent_anchor() -> None:
     async with small_cluster() as cluster:
         key, router = cluster.key_at("b"), cluster.nodes["a"].router
         await router.propose(group_of(cluster, key), command(key), cluster.deadline)
-        await pass_time(1_000)
+        await cluster.skip_time(1_000)
         asked = command(key, request_id=b"later")
         applied = await router.propose(group_of(cluster, key), asked, cluster.deadline)
         assert applied.log_time_ms - DEDUPE_WINDOW_MS < asked.anchor_ms <= applied.log_time_ms
@@ -338,7 +338,7 @@ async def test_gateway_never_chooses_the_anchor_zero() -> None:
 async def test_anchor_of_the_client_is_never_replaced() -> None:
     """If it is rejected, the request has expired."""
     async with small_cluster() as cluster:
-        await pass_time(1_000)
+        await cluster.skip_time(1_000)
         for key in (cluster.key_at("a"), cluster.key_at("b")):
             with pytest.raises(InvalidRequest) as caught:
                 await cluster.nodes["a"].router.propose(
@@ -357,8 +357,10 @@ async def test_in_doubt_if_the_anchor_is_rejected_after_a_lost_attempt(anchor_ms
         key = cluster.key_at("b")
         cluster.request_faults = first_times(1, REPLY_LOST, "propose")
         router, deadline = cluster.nodes["a"].router, cluster.clock.now() + 1_000
+        asked = command(key, anchor_ms=anchor_ms)
         with pytest.raises(InDoubt):
-            await router.propose(group_of(cluster, key), command(key, anchor_ms=anchor_ms), deadline)
+            await asyncio.gather(router.propose(group_of(cluster, key), asked, deadline), cluster.skip_time(399))
+        assert len(anchors_of(cluster, "b")) > 1
         assert len(set(anchors_of(cluster, "b"))) == 1
 
 

@@ -174,7 +174,7 @@ def test_warnings_about_avoidable_sharing_and_overload() -> None:
     )
 
 
-def test_hypothetical_nodes() -> None:
+def test_hypothetical_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
     """They have hosts of their own, are in the smallest zones, and get unused names."""
     nodes = [replace(node, name=f"new-{at + 1}") for at, node in enumerate(node_records(4, zones=3))]
     founded = initial_topology("demo", "c1", 64, 3, nodes[:2] + nodes[3:])
@@ -187,8 +187,9 @@ def test_hypothetical_nodes() -> None:
     ]
     assert {(node.state, node.weight) for node in newcomers} == {(NodeState.JOINING, 1)}
     assert with_added_nodes(founded, 0) is founded
-    with pytest.raises(InvalidTopology):
-        with_added_nodes(founded, 5_000)
+    monkeypatch.setattr("ringhold.ring.topology.NODES_MAX", len(grown.nodes))
+    with pytest.raises(InvalidTopology, match="the number of nodes"):
+        with_added_nodes(founded, 4)
 
 
 def test_a_plan_for_two_more_nodes() -> None:

@@ -316,9 +316,10 @@ async def scrub_during_writes(seed: int) -> None:
         assert (await scrubbed(engine, replication)).damage_found == 0
 
 
-def test_concurrent_writes_are_not_reported_as_damage() -> None:
+@pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 5), marks=pytest.mark.exhaustive)])
+def test_concurrent_writes_are_not_reported_as_damage(seeds: range) -> None:
     """Records are written, deleted and get other index entries during a slow scrub."""
-    for seed in range(5):
+    for seed in seeds:
         simulate(scrub_during_writes(seed))
 
 

@@ -183,8 +183,7 @@ async def test_a_copy_ends_even_if_each_write_cycle_takes_the_link_seconds():
         scene.chunk_s = 0.1
         await scene.begin()
         writers = [asyncio.ensure_future(scene.keep_writing()) for _ in range(15)]
-        await pass_time(60)
-        assert scene.counts.completed
+        await eventually(lambda: scene.counts.completed, 60)
         for writer in writers:
             assert writer.cancel()
 

@@ -2,7 +2,6 @@
 
 import shutil
 import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from typing import TypeAlias
@@ -10,6 +9,7 @@ from typing import TypeAlias
 import pytest
 from cryptography.hazmat.primitives import serialization
 from support.node_certificates import certificates, files_of
+from support.nodes import run_ringhold
 from support.ports import free_ports
 
 from ringhold.node.tls.creation import CertificateAuthority, create_authority
@@ -89,8 +89,7 @@ def test_a_node_with_unusable_files_does_not_start(tmp_path: Path) -> None:
 
     def serve(files: TlsFiles, *more: str) -> "subprocess.CompletedProcess[str]":
         flags = ["--tls-cert-file", files.certificate, "--tls-key-file", files.key, "--tls-ca-file", files.authority]
-        command = [sys.executable, "-m", "ringhold", "serve", "--data-dir", str(tmp_path / "data"), *map(str, flags)]
-        return subprocess.run([*command, *more], capture_output=True, text=True, timeout=60, check=False)
+        return run_ringhold("serve", "--data-dir", str(tmp_path / "data"), *map(str, flags), *more)
 
     mixed = serve(TlsFiles(folder / "n-1.crt", folder / "n-2.key", folder / "ca.crt"))
     assert (mixed.returncode, mixed.stderr.count("\n")) == (1, 1)
