@@ -896,7 +896,7 @@ class Replica(Generic[Pending]):
             # After the last entry of the message the logs may differ (figure 2, AppendEntries, rule 5).
             self.commit_index = max(commit_index, min(leader_commit, last_new))
         if sent_after is not None and leader_commit <= last_new and not message.without_lease:
-            self.staleness_bound.record(leader_commit, sent_after)
+            self.staleness_bound.record(leader_commit, sent_after, self.applied_index)
         if not message.commit_only:
             self._reply(source, message, APPEND_RESPONSE, index=max(last_new, self.commit_index))
 

@@ -193,8 +193,10 @@ class StalenessBound:
     pending: list[tuple[int, float]] = field(default_factory=list)
     """Commit indexes that are not applied yet, and their moments."""
 
-    def record(self, commit: int, moment: float) -> None:
+    def record(self, commit: int, moment: float, applied_index: int) -> None:
         """The leader's commit index was current at this moment, or later."""
+        if len(self.pending) == PENDING_BOUNDS_MAX:
+            self.as_of(applied_index)  # without readers, bounds that were applied long ago would fill the list
         if len(self.pending) == PENDING_BOUNDS_MAX:
             self.pending.pop()
         self.pending.append((commit, moment))

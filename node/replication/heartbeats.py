@@ -64,7 +64,7 @@ class Heartbeats:
         sent_at = self._support.acknowledged_heartbeat_sent_at(peer, heartbeat)
         if sent_at is not None:
             for replica in followers:
-                replica.staleness_bound.record(replica.commit_index, sent_at)
+                replica.staleness_bound.record(replica.commit_index, sent_at, replica.applied_index)
 
 
 def digest_of(replicas: Iterable[Replica[Any]]) -> int:

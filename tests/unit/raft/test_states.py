@@ -39,15 +39,15 @@ def test_rows_are_as_old_as_the_newest_applied_commit_index() -> None:
     """A stale read must not claim to include an entry that is committed, but not applied."""
     bound = StalenessBound()
     assert bound.as_of(9) is None
-    bound.record(5, 10.0)
+    bound.record(5, 10.0, applied_index=0)
     assert bound.as_of(4) is None
     assert bound.as_of(5) == 10.0
-    bound.record(5, 11.0)
-    bound.record(7, 12.0)
-    bound.record(8, 13.0)
+    bound.record(5, 11.0, applied_index=0)
+    bound.record(7, 12.0, applied_index=0)
+    bound.record(8, 13.0, applied_index=0)
     assert bound.as_of(6) == 11.0
     assert bound.as_of(7) == 12.0
-    bound.record(7, 9.0)
+    bound.record(7, 9.0, applied_index=0)
     assert bound.as_of(7) == 12.0, "a late message does not make the rows older"
     assert bound.as_of(8) == 13.0
 
@@ -56,7 +56,7 @@ def test_the_number_of_pending_bounds_is_limited() -> None:
     """P8: the oldest ones remain, because they take effect first."""
     bound = StalenessBound()
     for index in range(1, 2 * PENDING_BOUNDS_MAX):
-        bound.record(index, float(index))
+        bound.record(index, float(index), applied_index=0)
     assert len(bound.pending) == PENDING_BOUNDS_MAX
     assert bound.as_of(1) == 1.0
 
@@ -70,3 +70,11 @@ def test_a_compacted_log_is_within_its_limits() -> None:
     log.compact(2)
     for bounds in (LogBounds(9, 100 * size), LogBounds(100, 9 * size)):
         assert not bounds.are_exceeded_by(log)
+
+
+def test_a_small_steady_lag_gives_a_recent_bound_to_the_first_reader() -> None:
+    """Otherwise `health` would take a follower that applies half a second late for one that is a minute behind."""
+    bound = StalenessBound()
+    for commit in range(1, 6001):
+        bound.record(commit, commit / 100, applied_index=commit - 50)
+    assert 59 <= bound.as_of(5950) <= 59.5
