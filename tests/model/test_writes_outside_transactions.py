@@ -80,13 +80,14 @@ async def test_a_write_before_the_read_is_not_repeated_after_a_conflict():
         assert await coins(wallets) == [930, 5]
 
 
+@pytest.mark.parametrize("if_absent", [False, True])
 @virtual_time
-async def test_an_insert_into_a_queried_shard_happens_once():
+async def test_an_insert_into_a_queried_shard_happens_once(if_absent):
     async with client_of(1) as client:
 
         async def book(txn):
             count = await txn.query(prefix="b/{attic}/").count()
-            await client.set(f"b/{{attic}}/{count}", "{}")
+            await client.set(f"b/{{attic}}/{count}", "{}", if_absent=if_absent)
 
         with pytest.warns(UserWarning, match=WARNING), pytest.raises(InvalidRequest, match="attic"):
             await client.transaction(book)
@@ -98,10 +99,10 @@ async def test_harmless_writes_only_warn_and_the_function_is_rerun():
     async with bank() as wallets:
 
         async def pay(txn):
-            await txn.patch("ann", add=PAY)
             await wallets.client.delete_range(start="a", end="b")
             with suppress(ConditionNotMet):
                 await wallets.set("ann", Wallet(0), if_absent=True)
+            await txn.patch("ann", add=PAY)
             if await wallets.client.increment("runs") == 1:
                 with as_rival():
                     await wallets.set("ann", Wallet(500))

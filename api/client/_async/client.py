@@ -630,7 +630,7 @@ class AsyncClient:
         Calls made directly on a client are not part of the transaction, and such queries and writes trigger a warning.
         Such a write is never rolled back. If a retry is needed and the write targeted something that the function read,
         before or afterwards, the transaction raises InvalidRequest (TRANSACTION_INVALID) instead of retrying. A single
-        write with `if_absent` is exempt from this check.
+        write with `if_absent` that precedes the read is exempt from this check.
 
         `timeout` applies to each request, and TransactionConflict is raised if conflicts persist for that long. After
         InDoubt, use `resolve`: the transaction committed if the outcome is APPLIED, `succeeded` is true, and no result

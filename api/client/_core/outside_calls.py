@@ -85,7 +85,7 @@ def note_query() -> None:
         warn_program(QUERY_OUTSIDE)
 
 
-def note_writes(routing: "Routing", keys: Iterable[bytes], *, can_repeat: bool = True) -> None:
+def note_writes(routing: "Routing", keys: Iterable[bytes], *, only_creates: bool = False) -> None:
     """Outside of a transaction function, `keys` is not consumed."""
     run = current_run()
     if run is None:
@@ -93,18 +93,19 @@ def note_writes(routing: "Routing", keys: Iterable[bytes], *, can_repeat: bool =
     written = list(keys)
     if written:
         warn_program(WRITE_OUTSIDE)
-    while can_repeat and run is not None:
+    while run is not None:
+        # Creating a missing record before reading it causes no conflict, and a rerun doesn't create it again.
+        is_harmless = only_creates and not any(map(run.reads.depends_on, written))
         # A client that has not connected yet doesn't know its cluster, which may be the same one.
-        if routing.cluster_id in ("", run.routing.cluster_id):
+        if not is_harmless and routing.cluster_id in ("", run.routing.cluster_id):
             run.keys.extend(written)
         run = run.outer
 
 
 def note_mutation(routing: "Routing", request: Any) -> None:
-    """A write that only creates its record succeeds at most once per key, so it does not prevent a rerun."""
     if current_run() is not None:
         only_creates = request.condition.absent or request.condition.wrapped.absent
-        note_writes(routing, [request.key], can_repeat=not only_creates)
+        note_writes(routing, [request.key], only_creates=only_creates)
 
 
 def note_bulk_write(keys: KeyRange) -> None:
