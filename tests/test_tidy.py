@@ -91,7 +91,12 @@ def python_files(*folders: str) -> list[Path]:
 PRODUCT = [*sorted(ROOT.glob("*.py")), *python_files(*PRODUCT_FOLDERS)]
 CODE = [*sorted(ROOT.glob("*.py")), *python_files(*CODE_FOLDERS)]
 TESTS = [path for path in python_files("tests") if path.name.startswith("test_")]
-PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md")), *ROOT.glob("examples/*/*.md")]
+PAGES = [
+    *sorted(ROOT.glob("*.md")),
+    *sorted((ROOT / "docs").rglob("*.md")),
+    *ROOT.glob("examples/*/*.md"),
+    ROOT / "tests" / "README.md",
+]
 
 
 def name_of(path: Path) -> str:
@@ -255,7 +260,8 @@ def violations(files: list[Path], bans: list[Ban]) -> list[str]:
         for ban in bans:
             if path == Path(__file__).resolve() or any(part in name for part in ban.unless):
                 continue
-            if re.search(ban.pattern, text):  # much faster than line by line
+            # Much faster than line by line, above all if the pattern starts with a literal.
+            if re.search(ban.pattern.removeprefix(r"\b"), text):
                 lines = [(at, line) for at, line in enumerate(text.splitlines(), 1) if re.search(ban.pattern, line)]
                 found += [f"{name}:{at}: {line.strip()}  ->  {ban.instead}" for at, line in lines]
     return found

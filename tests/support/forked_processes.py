@@ -12,16 +12,24 @@ from collections.abc import Mapping, Sequence
 from multiprocessing.context import ForkServerContext
 from pathlib import Path
 
-IMPORTED = ["ringhold.node.cli.root", "ringhold.node.process.lifetime", "ringhold.node.storage.rocksdb.engine"]
+IMPORTED = [
+    "ringhold.node.cli.root",
+    "ringhold.node.process.lifetime",
+    "ringhold.node.storage.rocksdb.engine",
+    "ringhold.node.storage.sqlite.engine",
+    "ringhold.node.cli.settings",
+]
 
 
 class ForkedProcess:
     """A running command, with the part of subprocess.Popen's interface that tests need. It ends with this process."""
 
-    def __init__(self, arguments: Sequence[str], environment: Mapping[str, str], log: Path) -> None:
+    def __init__(
+        self, arguments: Sequence[str], environment: Mapping[str, str], log: Path, errors: Path | None = None
+    ) -> None:
         self.arguments = arguments
         self._process = fork_server().Process(
-            target=run_command, args=(list(arguments), dict(environment), str(log)), daemon=True
+            target=run_command, args=(list(arguments), dict(environment), str(log), str(errors or log)), daemon=True
         )
         self._process.start()
         assert self._process.pid is not None
@@ -33,6 +41,9 @@ class ForkedProcess:
 
     def poll(self) -> int | None:
         return self._process.exitcode
+
+    def kill(self) -> None:
+        self._process.kill()
 
     def wait(self, timeout_s: float | None = None) -> int:
         """Return the exit code, which is negative after a signal. Raises subprocess.TimeoutExpired."""
@@ -48,14 +59,14 @@ def fork_server() -> ForkServerContext:
     return context
 
 
-def run_command(arguments: Sequence[str], environment: Mapping[str, str], log: str) -> None:
-    """Called in the new process. Its output is appended to the log."""
+def run_command(arguments: Sequence[str], environment: Mapping[str, str], log: str, errors: str) -> None:
+    """Called in the new process. Its stdout is appended to `log`, and its stderr to `errors`."""
     os.environ.clear()
     os.environ.update(environment)
-    output = os.open(log, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
-    for stream in (1, 2):
-        os.dup2(output, stream)
-    os.close(output)
+    for stream, path in ((0, os.devnull), (1, log), (2, errors)):
+        opened = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT)
+        os.dup2(opened, stream)
+        os.close(opened)
     sys.argv = ["ringhold", *arguments]
     from ringhold.__main__ import run
 

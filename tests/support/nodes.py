@@ -5,6 +5,7 @@ import signal
 import ssl
 import subprocess
 import sys
+import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -238,15 +239,15 @@ def metrics_of(node: NodeProcess) -> str:
 
 def run_ringhold(*arguments: str) -> "subprocess.CompletedProcess[str]":
     """Run a command of `ringhold`. Its settings come from the arguments only."""
-    return subprocess.run(
-        [sys.executable, "-m", "ringhold", *arguments],
-        env={name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}
+    with tempfile.TemporaryDirectory() as directory:
+        output, errors = Path(directory, "stdout"), Path(directory, "stderr")
+        process = ForkedProcess(arguments, environment, output, errors)
+        try:
+            code = process.wait(60)
+        finally:
+            process.kill()
+        return subprocess.CompletedProcess(arguments, code, output.read_text(), errors.read_text())
 
 
 def found_with(release: Release, node: NodeProcess) -> None:
