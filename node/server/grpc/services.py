@@ -3,7 +3,6 @@
 Requests arrive as bytes, so that one that is too large or malformed gets an error of this project instead of a bare
 status of the library.
 
-Never pass network input to protobuf's `json_format`, which accepts any nesting depth.
 Objects of `grpc.aio` belong to the event loop that created them, and a node must never fork.
 """
 
