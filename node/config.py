@@ -152,21 +152,21 @@ class NodeConfig(BaseModel):
 
     Only one `ringhold serve` can use it at a time."""
     processes: Annotated[Processes, Help("", "N|auto")] = 1
-    """Nodes to run on this machine, each in a process of its own. `auto` is one for each core.
+    """Number of nodes to run on this machine, one per process. `auto` is one for each core.
 
     They [divide the directory, the ports and the memory](../operate/deploy.md#use-all-cores)."""
 
     grpc: Annotated[AddressText, Help(ADDRESSES, "HOST:PORT")] = "127.0.0.1:50051"
-    """Listen here for clients and nodes."""
+    """Listen address for clients and nodes."""
     http: Annotated[AddressText, Help(ADDRESSES, "HOST:PORT")] = "127.0.0.1:50052"
-    """Listen here for REST, gossip, consensus, health checks and metrics."""
+    """Listen address for REST, gossip, consensus, health checks and metrics."""
     grpc_server: Annotated[GrpcImplementation, Help(ADDRESSES, "completion-queue|aio")] = "completion-queue"
     """Implementation of the gRPC server.
 
     `completion-queue` needs less CPU time per call. `aio` is grpcio's own server for asyncio. It is also used if the
     other fails its self-test with the installed grpcio."""
     direct: Annotated[bool, Help(ADDRESSES)] = True
-    """Accept direct connections of Ringhold's own clients at `http`.
+    """Accept direct connections from Ringhold's own clients at `http`.
 
     They need less CPU time per call than gRPC. Without them, these clients use gRPC."""
     advertise_grpc: Annotated[AddressText | None, Help(ADDRESSES, "HOST:PORT")] = None
@@ -186,7 +186,7 @@ class NodeConfig(BaseModel):
     The timeouts between nodes grow in proportion, and so does the time of a
     [failover](../operate/deploy.md#multi-region-clusters-and-high-latency)."""
 
-    name: Annotated[NodeName, Help(PLACEMENT, "NAME", "a random name that is kept")] = ""
+    name: Annotated[NodeName, Help(PLACEMENT, "NAME", "a persistent random name")] = ""
     """Name of the node, unique in the cluster.
 
     A new node with the name of a dead one [replaces it](../operate/troubleshoot.md#replace-a-dead-node)."""
@@ -212,15 +212,15 @@ class NodeConfig(BaseModel):
 
     `ringhold certs` [creates it](../operate/security.md#tls). A changed file is used without a restart."""
     tls_key_file: Annotated[Folder | None, Help(SECURITY, "FILE")] = None
-    """Key of the certificate."""
+    """Private key of the certificate."""
     tls_ca_file: Annotated[Folder | None, Help(SECURITY, "FILE")] = None
     """Certificate of the CA that signs the certificates of all nodes and users."""
     tls_client_auth: Annotated[bool, Help(SECURITY)] = False
-    """Accept only clients with a certificate of the CA.
+    """Accept only clients with a certificate from the CA.
 
     Health checks need none."""
     require_users: Annotated[bool, Help(SECURITY)] = False
-    """Serve no other machine until this node knows a user.
+    """Reject remote clients until this node knows a user.
 
     Then a node that is cut off while the first user is created can't keep serving without a token. With TLS this is
     the rule anyway, unless `tls_client_auth` or `insecure` is set."""
@@ -233,9 +233,9 @@ class NodeConfig(BaseModel):
 
     Without TLS, data and tokens cross the network unencrypted. Without users, every client may do everything."""
     cors_origins: Annotated[tuple[Origin, ...], BeforeValidator(split_list), Help(SECURITY)] = ()
-    """Web pages that may use the [REST API](rest.md#browsers-and-cors), such as `https://app.example.com`.
+    """Web origins that may use the [REST API](rest.md#browsers-and-cors), such as `https://app.example.com`.
 
-    Requests of all other pages are refused."""
+    Requests from other origins are refused."""
     http_host_names: Annotated[tuple[Name, ...], BeforeValidator(split_list), Help(SECURITY)] = ()
     """Public DNS names under which a node without users and TLS serves the REST API and the console.
 
@@ -282,7 +282,7 @@ class NodeConfig(BaseModel):
     """How long the node may pause its other work to wait for a sync. 0 means never.
 
     This makes writes cheaper on a fast disk, and delays reads by at most this time. A node whose syncs mostly take
-    longer stops waiting by itself. Writes are equally durable with any value."""
+    longer stops waiting automatically. Writes are equally durable with any value."""
     memory_bytes: Annotated[
         int | None,
         Field(ge=BUDGET_BYTES_MIN, le=TIB),
@@ -336,7 +336,7 @@ class NodeConfig(BaseModel):
 
     `ringhold top` shows [where their time went](../operate/monitor.md#slow-query-log)."""
     trace_keys: Annotated[bool, Help(PROCESS)] = False
-    """Put the keys of requests into [traces](../operate/monitor.md#distributed-tracing-with-opentelemetry).
+    """Include request keys in [traces](../operate/monitor.md#distributed-tracing-with-opentelemetry).
 
     Everybody who can read the traces then sees them."""
 

@@ -77,7 +77,7 @@ def decrypted(name: str, payload: bytes, key_check: bytes, cipher: BackupCipher 
         raise WrongBackupKey(f"wrong key: {backup} was encrypted with another one")
     content = cipher.decrypt(payload, name.encode())
     if content is None:
-        raise BackupDamaged(f"{name} was changed by somebody without the key: its checksum is right, its tag is not")
+        raise BackupDamaged(f"{name} was changed by somebody without the key: its checksum is valid, but not its tag")
     return content
 
 

@@ -47,4 +47,4 @@ def check_room(present: AccessList, missing: Sequence[AccessOperation]) -> None:
     try:
         AccessRules().changed([*present.roles, *present.users, *tokens, *missing])
     except InvalidAccessRules as error:
-        raise RestoreRefused(f"with those of the backup, {error}, or add --no-users") from error
+        raise RestoreRefused(f"with the backup's access rules added, {error}, or add --no-users") from error

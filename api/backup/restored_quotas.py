@@ -46,4 +46,5 @@ def change_quota(client: Client, prefix: bytes, bytes_max: int | None) -> str:
 
 
 def own_quotas_text(plan: QuotaPlan) -> str:
-    return f"this cluster keeps its own quotas, unlike those of the source, for {', '.join(map(format_key, plan.own))}"
+    prefixes = ", ".join(map(format_key, plan.own))
+    return f"this cluster keeps its own quotas, which differ from the source's, for {prefixes}"

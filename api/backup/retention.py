@@ -156,7 +156,7 @@ def prunable_backups(
             no_bases = {each.id for each in backups if each.manifest and not each.manifest.marker}
             backups = with_newest_verified(destination, backups, exempt | no_bases, events)
             if base := last_base_of_points(backups):
-                events.note(f"{base} stays, because points can't continue the later backups of version 0.2.0")
+                events.note(f"{base} stays, because restore points can't continue the later backups of version 0.2.0")
                 rule = replace(rule, exempt=exempt | {base})
         rule = replace(rule, needed=needed_by_points(reader, backups, rule))
     expired_s = max(0.0, min(now_s - PIN_LEASE_S, older_s(with_log_times(backups), PIN_LEASE_S)))

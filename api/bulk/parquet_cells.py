@@ -38,7 +38,7 @@ def json_cells(array: Any) -> list[Any]:
     """
     kind = array.type
     if len(array) > ITEMS_MAX:
-        raise RowError(f"a list has too many items: with those of the next rows, more than {ITEMS_MAX:,}")
+        raise RowError(f"a list has too many items: more than {ITEMS_MAX:,}, including the following rows")
     if kind == pa.uuid():
         return converted(array.storage, lambda cell: str(UUID(bytes=cell)))
     if isinstance(kind, pa.BaseExtensionType):

@@ -103,7 +103,7 @@ class Program:
         options: ClientOptions,
         *,
         history: Annotated[
-            Path | None, option("--history FILE", "The file of the history. Default: ~/.local/state/ringhold/history.")
+            Path | None, option("--history FILE", "The history file. Default: ~/.local/state/ringhold/history.")
         ] = None,
         keep_going: Annotated[
             bool, option("--keep-going", "If stdin is not a terminal, continue after a command has failed.")

@@ -164,7 +164,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of {{ $labels.instance }} hangs, or is far slower than those of the other nodes."
+          summary: "The disk of {{ $labels.instance }} hangs, or is far slower than the other nodes' disks."
           runbook: docs/operate/troubleshoot.md#a-disk-is-slow-or-hangs
 
       - alert: RingholdDiskFillingUp

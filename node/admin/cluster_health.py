@@ -404,7 +404,7 @@ def instant_problems(report: ClusterReport) -> Iterator[Problem]:
     if instants:
         have = counted(list({each.id for each in instants}), "backup or export has", "backups or exports have")
         left_s = max(each.lease_left_ms for each in instants) // 1000 + 1
-        yield HEALTHY, "INSTANT_ABANDONED", f"{have} abandoned an instant, which takes space for up to {left_s} s more"
+        yield HEALTHY, "INSTANT_ABANDONED", f"{have} abandoned a snapshot, which takes space for up to {left_s} s more"
 
 
 def missing_nodes(topology: Topology) -> Iterator[Problem]:

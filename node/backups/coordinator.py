@@ -51,7 +51,7 @@ class WantedInstant:
             if group != SYSTEM_GROUP and not keeps_interval(reply, self.kept_from[group]):
                 raise journal_lost(group)
         elif not reply.has_room:
-            message = f"the cluster keeps at most {INSTANTS_MAX} instants: wait until another backup has ended"
+            message = f"the cluster keeps at most {INSTANTS_MAX} backup snapshots: wait until another backup has ended"
             raise error_for(Reason.TOO_MANY_INSTANTS, message, {"limit": str(INSTANTS_MAX)})
         elif self.begins_journal and not reply.has_room_for_journal:
             message = f"the cluster has at most {JOURNALS_MAX} continuous backups: end one with `backup follow --stop`"
@@ -64,7 +64,7 @@ def keeps_interval(reply: BackupReply, interval: int) -> bool:
 
 def journal_lost(group: int) -> RingholdError:
     partition = partition_of_group(group)
-    message = f"partition {partition} no longer keeps the changes since the last point"
+    message = f"partition {partition} no longer keeps the changes since the last restore point"
     return error_for(Reason.JOURNAL_LOST, message, {"partition": str(partition)})
 
 
@@ -89,7 +89,7 @@ class InstantCoordinator:
                 if failures or self._lacks_time(deadline):
                     await self._measure_commits(instant, led, deadline)
                 if self._lacks_time(deadline):  # a hold would delay writes in vain
-                    message = f"commits take {self._commit_s:.1f} s, so an instant needs a longer timeout"
+                    message = f"commits take {self._commit_s:.1f} s, so a consistent snapshot needs a longer timeout"
                     raise error_for(Reason.NO_QUORUM, message)
                 stretch = self._stretch_after(failures, deadline)
                 began = context.clock.now()

@@ -83,7 +83,7 @@ class BackupLeader:
         try:
             for group in groups:
                 if group in self._holds.by_group:
-                    raise Overloaded(Reason.OVERLOADED, "another instant is being taken", {"retry_after_ms": "250"})
+                    raise Overloaded(Reason.OVERLOADED, "another snapshot is being taken", {"retry_after_ms": "250"})
                 barriers.append(self._propose(group, barrier))
                 holds.append(self._holds.begin(group, number, min(hold_s_max, unrenewed_s_max), sent.hold.attempt))
             async with answered_within(hold_s_max):
@@ -249,7 +249,7 @@ class BackupLeader:
         machine = self._replica_set.state_machines.get(group)
         kept = machine.instants.find(instant_id) if isinstance(machine, RecordStateMachine) else None
         if kept is None:
-            raise RequestLost("a partition does not keep the instant")
+            raise RequestLost("a partition does not keep the backup snapshot")
         return PartitionAtInstant(
             marker=kept.marker, revision=kept.revision, log_time_ms=kept.log_time_ms, keys=kept.keys, bytes=kept.bytes
         )

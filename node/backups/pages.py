@@ -53,7 +53,7 @@ class InstantPages:
         """
         throttle = self._throttle if interval is None else self._journal_throttle
         if self._readers >= READERS_MAX:
-            raise Overloaded(Reason.OVERLOADED, "too many pages of instants are being read", {"retry_after_ms": "250"})
+            raise Overloaded(Reason.OVERLOADED, "too many backup pages are being read", {"retry_after_ms": "250"})
         page, size, ends_at = ReadInstantResponse(next_after=request.after), 0, self._clock.now() + PAGE_S_MAX
         self._readers += 1
         try:
@@ -94,6 +94,6 @@ class InstantPages:
 
 def after_damage(replica_set: ReplicaSet, group: int, error: Damaged) -> Exception:
     """Begin the repair of the replica if there is another copy. Returns the error for the request."""
-    if replica_set.rebuild_from_peers(group, f"a row of an instant is damaged: {error}"):
+    if replica_set.rebuild_from_peers(group, f"a row of a backup snapshot is damaged: {error}"):
         return replica_set.not_leader(group)
     return only_copy_damaged(group, error)

@@ -80,7 +80,9 @@ class BackupService:
         """`refusal_of` says why the caller can't use the instant. That is then ended, since the caller lacks its id."""
         lease_ms = checked_lease(request.lease_ms)
         if len(request.request_id) != REQUEST_BYTES:
-            raise invalid(f"the request_id of an instant has {REQUEST_BYTES} bytes, not {len(request.request_id)}")
+            raise invalid(
+                f"the request_id of a snapshot must have {REQUEST_BYTES} bytes, not {len(request.request_id)}"
+            )
         self._enabled_topology(CONTINUOUS_BACKUPS_LEVEL if request.begins_journal else BACKUPS_LEVEL)
         wanted = WantedInstant(request.request_id, lease_ms, request.begins_journal)
         begun = await self._coordinator.begin(wanted, deadline)
@@ -138,7 +140,7 @@ class BackupService:
         if interval is not None and not keeps_interval(kept, interval):
             raise journal_lost(group)
         if interval == kept.current_interval:
-            raise invalid(f"interval {interval} has not ended: take a point first")
+            raise invalid(f"interval {interval} has not ended: take a restore point first")
         return await router.call_leader(group, deadline, lambda: read_from(router.node_id), read_from)
 
     def _replicas_to_read(self, group: int) -> list[str]:
@@ -194,7 +196,7 @@ class BackupService:
 
     async def record_point(self, request: pb2.RecordPointRequest, deadline: float) -> pb2.RecordPointResponse:
         if request.created_ms > NUMBER_MAX:
-            raise invalid(f"the time of a point is at most {NUMBER_MAX}")
+            raise invalid(f"the time of a restore point must be at most {NUMBER_MAX}")
         slot = Slot(name=request.slot, journal=request.journal, last_point_ms=request.created_ms)
         is_named = slot.name not in ("", UNNAMED_SLOT)
         if is_named and not is_valid_slot(slot):
@@ -281,13 +283,13 @@ class BackupService:
 
 def checked_lease(lease_ms: int) -> int:
     if lease_ms and not LEASE_MS_MIN <= lease_ms <= LEASE_MS_MAX:
-        raise invalid(f"the lease of an instant is from {LEASE_MS_MIN} to {LEASE_MS_MAX} ms, not {lease_ms}")
+        raise invalid(f"the lease of a snapshot must be from {LEASE_MS_MIN} to {LEASE_MS_MAX} ms, not {lease_ms}")
     return lease_ms or LEASE_MS_DEFAULT
 
 
 def check_instant(instant: bytes) -> bytes:
     if len(instant) != INSTANT_BYTES:
-        raise invalid(f"the id of an instant has {INSTANT_BYTES} bytes, not {len(instant)}")
+        raise invalid(f"the id of a snapshot must have {INSTANT_BYTES} bytes, not {len(instant)}")
     return instant
 
 
@@ -297,5 +299,5 @@ def invalid(message: str) -> InvalidRequest:
 
 def instant_lost(group: int) -> RingholdError:
     partition = partition_of_group(group)
-    message = f"partition {partition} does not keep the instant: it was ended, its lease is over, or a disk was full"
+    message = f"partition {partition} does not keep the snapshot: it was ended, its lease expired, or a disk was full"
     return error_for(Reason.INSTANT_LOST, message, {"partition": str(partition)})

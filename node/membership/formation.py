@@ -91,7 +91,7 @@ def decide(own: FormationState, first_seed: str, answers: Mapping[str, Formation
     differing = {state.node.name: flags for state in others.values() if (flags := own.differing_flags(state))}
     if differing:
         flags_by_node = "; ".join(f"{name}: {', '.join(differing[name])}" for name in sorted(differing))
-        return Wait(f"settings that must be equal on all nodes differ from those of this node ({flags_by_node})")
+        return Wait(f"settings that must be equal on all nodes differ from this node's ({flags_by_node})")
     if len(nodes) > own.bootstrap_expect:
         return Wait(
             f"{len(nodes)} nodes without a cluster have answered, but --bootstrap-expect is {own.bootstrap_expect}"

@@ -38,7 +38,7 @@ def read_first_users(folder: Path) -> ChangeAccessRequest:
     operations: list[AccessOperation] = []
     for name, token in tokens.items():
         if name not in list(Right):
-            raise StartupError(f"first_users_dir: {folder / name} is not named after a right: {', '.join(Right)}")
+            raise StartupError(f"first_users_dir: {folder / name} is not named after a permission: {', '.join(Right)}")
         if not TOKEN.fullmatch(token):
             raise StartupError(f"first_users_dir: {folder / name} must have 32 to 256 ASCII characters without spaces")
         if name != Right.ADMIN:  # every cluster has that role

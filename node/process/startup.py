@@ -106,7 +106,7 @@ def open_cluster_secrets(config: NodeConfig) -> ClusterSecrets:
         if any(seed != config.http_address for seed in config.seeds):
             raise ClusterSecretError(
                 "a node with seeds needs the cluster secret: set --cluster-secret-file to a file with the same content "
-                f"on all nodes. A node that was started without seeds has created one in its data folder, {SECRET_FILE}"
+                f"on all nodes. A node started without seeds creates one in its data directory, named {SECRET_FILE}"
             )
         create_cluster_secret(path)
     if config.cluster_secret_file is None:

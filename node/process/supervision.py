@@ -87,7 +87,9 @@ def prepare_machine(config: NodeConfig, count: int) -> NodeConfig:
     DataFolder(config.data_dir).close()  # a second command on the directory must not start further processes in it
     first = read_identity(config.data_dir)
     if first and not first.left and (first.cluster, first.engine) != (config.cluster, config.engine):
-        raise StartupError(f"the data folder {config.data_dir} needs --cluster {first.cluster} --engine {first.engine}")
+        raise StartupError(
+            f"the data directory {config.data_dir} needs --cluster {first.cluster} --engine {first.engine}"
+        )
     for number in range(1, count + 1):
         for server, address in (("gRPC", config.grpc), ("HTTP", config.http)):
             for listener in bind(shifted(address, number), f"{server} of process {number}"):

@@ -184,7 +184,7 @@ def check_group(checking: Checking, group: int, counted: RecordCount, rest: Boun
     if findings := catalog_findings(checking.open_view, group):
         yield checking.report(ScrubStep(0, 0, findings))
     yield from check_range(checking, keyspace.kind_range(Kind.CATALOG, group), check_catalog, rest)
-    check_preserved = content_check(decode_preserved, DamagedPart.ROWS, lambda _: "a row of an instant")
+    check_preserved = content_check(decode_preserved, DamagedPart.ROWS, lambda _: "a row of a backup snapshot")
     yield from check_range(checking, keyspace.kind_range(Kind.PRESERVED, group), check_preserved, rest)
     for kind in COUNTED_KINDS:
         yield from check_counted_rows(checking, group, kind, counted, rest)

@@ -145,7 +145,7 @@ def group_state_of(chunk: SnapshotChunk) -> GroupState:
     if any(getattr(state, name) >= NUMBER_MAX for name in STATE_NUMBERS):
         raise InvalidChunk("a number in the state of the group is not below 2^62")
     if len(state.instants) > LISTED_MAX or any(each.preserved_bytes >= NUMBER_MAX for each in state.instants):
-        raise InvalidChunk("the state of the group has too many instants, or too large ones")
+        raise InvalidChunk("the state of the group has too many backup snapshots, or too large ones")
     numbers = [max(each.first, each.current, each.current_bytes, each.earlier_bytes) for each in state.journals]
     if len(numbers) > LISTED_MAX or max(numbers, default=0) >= NUMBER_MAX:
         raise InvalidChunk("the state of the group has too many journals, or too large ones")

@@ -62,7 +62,7 @@ def create_authority(folder: Path, cluster: str, days: int = AUTHORITY_DAYS) -> 
     """Create the CA of a cluster in `folder`, as ca.crt and ca.key. Raises CertificateError."""
     check_labels(cluster)
     files, key, now = CertificateFiles.of(folder, "ca"), ec.generate_private_key(ec.SECP256R1()), current_time()
-    check_absent(files, "another CA needs another folder")
+    check_absent(files, "another CA needs another directory")
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Ringhold CA {secrets.token_hex(4)}")])
     builder = (
         new_certificate(name, name, key, now, now + timedelta(days=days))
@@ -93,7 +93,7 @@ class CertificateAuthority:
             key = serialization.load_pem_private_key(read_pem(files.key), password=None)
         except FileNotFoundError as error:
             raise CertificateError(
-                f"{error.filename} does not exist: run `ringhold certs create-ca`, or set --dir to the folder of the CA"
+                f"{error.filename} does not exist: run `ringhold certs create-ca`, or set --dir to the CA's directory"
             ) from error
         except OSError as error:
             raise CertificateError(f"{error.filename} can't be read: {error.strerror}") from error

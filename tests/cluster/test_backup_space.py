@@ -83,7 +83,7 @@ def test_an_abandoned_instant_is_shown_until_it_ends(node, client, run):
     wait_until(lambda: "INSTANT_ABANDONED" in reasons(client), "the instant counts as abandoned")
     assert "\nringhold_abandoned_instants 1" in page("/metrics")
     for shown in (" ".join(run("doctor", "cluster").out.decode().split()), page("/")):
-        assert "1 backup or export has abandoned an instant" in shown
+        assert "1 backup or export has abandoned a snapshot" in shown
         assert "wait until its snapshot ends" in shown
     assert run("health").code == 0
     client.admin.backups.end(begun.instant)

@@ -280,7 +280,7 @@ def test_mistakes_change_nothing(pair):
     with pytest.raises(backup.RestoreRefused, match="not empty"):
         pair.apply()
     assert pair.target.delete("own")
-    with pytest.raises(backup.BackupError, match=r"has not stored the last point.*unfreeze"):
+    with pytest.raises(backup.BackupError, match=r"has not stored the last restore point.*unfreeze"):
         backup.freeze_cluster(source, destination, wait_s=0.1)
     assert [each.reason for each in source.admin.status().problems] == ["FROZEN"]
     backup.unfreeze_cluster(source)
@@ -388,10 +388,12 @@ def test_an_earlier_destination_undoes_nothing(pair, monkeypatch, is_whole):
         backup.stop_following(pair.source, present.destination)
         present.point()
         apply_half(present, monkeypatch)
-    with pytest.raises(backup.RestoreRefused, match="later than the last point"):
+    with pytest.raises(backup.RestoreRefused, match="later than the last restore point"):
         pair.apply(overwrite=True)
     for at in times:
-        with pytest.raises(backup.RestoreRefused, match=f"later than the last point.*{time_text(early.created_ms)}"):
+        with pytest.raises(
+            backup.RestoreRefused, match=f"later than the last restore point.*{time_text(early.created_ms)}"
+        ):
             backup.promote_standby(pair.target, pair.destination, at=at)
     assert pair.target.exists("later")
     backup.promote_standby(pair.target, pair.destination, at=moment(early))
@@ -518,7 +520,7 @@ def test_a_repeated_freeze_waits_for_changed_users_and_indexes(pair):
             lambda: source.drop_index("by_age"),
         ):
             change()
-            with pytest.raises(backup.BackupError, match="has not stored the last point"):
+            with pytest.raises(backup.BackupError, match="has not stored the last restore point"):
                 backup.freeze_cluster(source, pair.destination, wait_s=0)
             assert pair.point().created_ms == backup.freeze_cluster(source, pair.destination, wait_s=0)
 
@@ -566,7 +568,7 @@ def test_a_time_between_two_points_goes_back_unless_it_is_in_a_gap(pair):
     pair.source.set("late", "x")
     present.copy()
     pair.point()
-    with pytest.raises(backup.RestoreRefused, match="later than the last point"):
+    with pytest.raises(backup.RestoreRefused, match="later than the last restore point"):
         backup.promote_standby(pair.target, pair.destination, at=between)
     backup.promote_standby(pair.target, present.destination, at=between)
     assert (pair.target.exists("early"), pair.target.exists("late")) == (True, False)
@@ -630,12 +632,12 @@ def test_no_point_of_the_old_cluster_hides_a_backup_of_the_new_one(pair, monkeyp
 @pytest.mark.long
 def test_a_replaced_cluster_is_promoted_or_restored_only_knowingly(pair, monkeypatch):
     newest, late = take_over_after_a_move(pair, monkeypatch, KEY)
-    with pytest.raises(backup.RestoreRefused, match=f"{newest.id} is later than the last point"):
+    with pytest.raises(backup.RestoreRefused, match=f"{newest.id} is later than the last restore point"):
         promotion_plans.last_point(pair.destination, LATEST_MS)
     assert promotion_plans.last_point(pair.destination, late.created_ms) == late
     frozen = promotion_plans.last_point(pair.destination, newest.created_ms - 1)
     pair.plan(frozen)
-    assert pair.notes[-1].startswith("warning: the cluster was frozen at that point")
+    assert pair.notes[-1].startswith("warning: the cluster was frozen at that restore point")
     flip_bit(pair.folder / newest.id / "manifest")
     backup.plan_restore(pair.target, pair.destination, backup.RestoreOptions(at="latest", overwrite=True), pair.events)
     assert any(each.startswith("warning: the newest backup is left out") for each in pair.notes)

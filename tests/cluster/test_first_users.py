@@ -26,7 +26,7 @@ def write_tokens(folder: Path, tokens: dict[str, str]) -> Path:
         ({"admin": "short"}, "32 to 256"),
         ({"admin": f"{ADMIN} {METRICS}"}, "without spaces"),
         ({"admin": ADMIN * 100}, "more than 1024 bytes"),
-        ({"admin": ADMIN, "alice": METRICS}, "not named after a right"),
+        ({"admin": ADMIN, "alice": METRICS}, "not named after a permission"),
         ({"admin": ADMIN, "metrics": ADMIN}, "the same token"),
     ],
 )

@@ -333,7 +333,7 @@ def test_a_standby_stays_one_without_its_system_group_and_a_partition(pair):
         assert "STANDBY_INCOMPLETE" in [each.reason for each in pair.target.admin.status().problems]
         with pytest.raises(Conflict, match="a partly applied restore point"):
             export_file(pair.target, BytesIO(), consistent=True)
-        with pytest.raises(backup.RestoreRefused, match="later than the last point"):
+        with pytest.raises(backup.RestoreRefused, match="later than the last restore point"):
             backup.keep_standby(pair.target, lagging)
         pair.copy()
         assert backup.promote_standby(pair.target, pair.destination).problems == ()
@@ -415,6 +415,6 @@ def test_a_move_between_clusters_of_mixed_versions(earlier, tmp_path):
         promotion = pair.switch()
         assert (promotion.was_frozen, promotion.problems) == (True, ())
         pair.assert_equal()
-        assert (present_quotas(new) == {b"a": 2}) != any("quotas may not be" in each for each in pair.notes)
+        assert (present_quotas(new) == {b"a": 2}) != any("quotas may differ" in each for each in pair.notes)
         backup.stop_following(old, pair.destination)
         assert old.admin.status().continuous_backup is None

@@ -138,9 +138,9 @@ async def test_missing_and_outdated_values_are_found_and_mended_and_select_no_de
             lambda: posts.count_matches("by_score", 1),
             lambda: posts.count_by_value("by_score"),
         ):
-            with pytest.warns(UserWarning, match="lacks the present value"):
+            with pytest.warns(UserWarning, match="lacks the current value"):
                 assert not await read()
-        with pytest.warns(UserWarning, match="lacks the present value"):
+        with pytest.warns(UserWarning, match="lacks the current value"):
             await posts.query(order_by="score").first()
         assert await posts.delete_matches("by_score", 1) == await posts.delete_matches("by_slug", "s") == 0
         with pytest.warns(UserWarning, match="unique index"):
@@ -182,7 +182,7 @@ async def test_sorts_and_transactions_with_typed_keys():
         patched = await jobs.query({}, order_by=["-cost", "hours"], allow_scan=True).patch_first({"hours": 0})
         assert (patched.key, patched.value.cost, await whole.check()) == (0, 0, [])
         await client.patch(jobs.key(3), {"hours": 9})
-        with pytest.warns(UserWarning, match="lacks the present value"):
+        with pytest.warns(UserWarning, match="lacks the current value"):
             assert not await jobs.transaction(lambda txn: txn.query({"cost": 40}).exists())
 
 

@@ -102,7 +102,7 @@ def node(tmp_path):
 
 def test_a_node_refuses_a_right_that_it_does_not_know():
     request = change_access_request((Role("later", (Grant(LATER_RIGHT, b"a/"),)),))
-    with pytest.raises(InvalidRequest, match=f"this version does not know the right {LATER}"):
+    with pytest.raises(InvalidRequest, match=f"this version does not know the permission {LATER}"):
         operations_of(request)
 
 

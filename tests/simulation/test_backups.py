@@ -146,12 +146,12 @@ async def test_instants_are_limited_in_number_and_on_a_full_disk():
         await remove(node, b"k")
         for number in (1, 2, 3, 3):
             small = await begin(node, number)
-        with pytest.raises(Conflict, match="at most 4 instants"):
+        with pytest.raises(Conflict, match="at most 4 backup snapshots"):
             await begin(node, 4)
         node.replication.set_disk_full(True)
         await pass_time(1)
         assert await read(node, small) == {}
-        with pytest.raises(Conflict, match="does not keep the instant"):
+        with pytest.raises(Conflict, match="does not keep the snapshot"):
             await read(node, large)
 
 

@@ -79,7 +79,7 @@ class NamedAggregation:
         names = [group_by] if isinstance(group_by, str) else [check_str(GROUP_BY, each) for each in group_by]
         check_sizes(len(names), len(measures))
         if len(set(names)) < len(names):
-            raise invalid_aggregate("a field stands twice in group_by")
+            raise invalid_aggregate("a field appears twice in group_by")
         keys = [resolve(GROUP_BY, without_dollar(name)) for name in names]
         places: dict[Measure, int] = {}
         outputs = []

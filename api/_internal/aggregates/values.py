@@ -31,7 +31,7 @@ Ranked: TypeAlias = tuple[int, Any]
 
 NULL, NUMBER, TEXT, OBJECT, ARRAY, BOOL, CONVERTED = range(7)
 
-TYPE_NAMES = {NUMBER: "a number", TEXT: "a text", OBJECT: "an object", ARRAY: "an array", BOOL: "a boolean"}
+TYPE_NAMES = {NUMBER: "a number", TEXT: "a string", OBJECT: "an object", ARRAY: "an array", BOOL: "a boolean"}
 TOO_LARGE = f"has more than {VALUE_BYTES_MAX} bytes"
 UTC_ZONE = TimeZone("UTC")
 

@@ -84,7 +84,7 @@ def operations_of(request: auth_pb2.ChangeAccessRequest) -> list[AccessOperation
     operations = carried_operations_of(request)
     for grant in (grant for each in operations if isinstance(each, Role) for grant in each.grants):
         if grant.right not in KNOWN_RIGHTS:
-            raise change_invalid(f"this version does not know the right {number_of(grant.right)}")
+            raise change_invalid(f"this version does not know the permission {number_of(grant.right)}")
     return operations
 
 
@@ -141,7 +141,7 @@ def right_of(number: int) -> Right:
     try:
         return RIGHT_NAMES.get(number) or Right(f"{UNKNOWN_RIGHT_PREFIX}{number}")
     except ValueError:
-        raise InvalidAccessRules(f"this version does not know the right {number}") from None
+        raise InvalidAccessRules(f"this version does not know the permission {number}") from None
 
 
 def number_of(right: Right) -> Any:

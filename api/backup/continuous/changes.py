@@ -47,7 +47,9 @@ class ChangesReader:
             if walk.first.since <= marker:
                 return Walk(count, walk.first)
             if walk.first.previous is None:
-                raise BackupDamaged(f"the changes before {walk.first.name} are in backup {last.base}, and in no point")
+                raise BackupDamaged(
+                    f"the changes before {walk.first.name} are in backup {last.base}, not in a restore point"
+                )
             last = self._read(PointId.parse(walk.first.previous))
             check_is_previous(last, walk.first)
 
@@ -109,4 +111,4 @@ class ChangesReader:
 
 def check_is_previous(earlier: BackupPoint, point: BackupPoint) -> None:
     if (earlier.journal, earlier.marker, len(earlier.segments)) != (point.journal, point.since, len(point.segments)):
-        raise BackupDamaged(f"{earlier.name} is not the point before {point.name}")
+        raise BackupDamaged(f"{earlier.name} is not the restore point before {point.name}")

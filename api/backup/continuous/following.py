@@ -231,7 +231,7 @@ class Archiver:
         """It is no error, because a new destination may replace a lost one."""
         if self._patience.call(is_slot_of_another, self._client, self._destination, self._slot, journal):
             self._events.note(
-                f"warning: the slot {self._slot} was that of other backups. If those are still followed, choose "
+                f"warning: the slot {self._slot} was used by other backups. If those are still followed, choose "
                 "another --slot: in one slot, each hides the lag of the other"
             )
 
@@ -241,8 +241,9 @@ class Archiver:
             behind_ms = 1000 * self._destination.store.now_s() - now_ms()  # in this order, a delay looks like no step
             if behind_ms > BEHIND_STORE_MS_MAX:
                 self._events.note(
-                    f"warning: this machine's clock is {behind_ms / 1000:.0f} s behind that of {self._destination}. "
-                    "Until it is set, `restore --at` may give writes that began so much after its time"
+                    f"warning: this machine's clock is {behind_ms / 1000:.0f} s behind the clock of "
+                    f"{self._destination}. Until you correct it, `restore --at` may include writes that began up to "
+                    "that long after the requested time"
                 )
 
     def _can_be_restored(self, point: BackupPoint) -> bool:
@@ -254,7 +255,7 @@ class Archiver:
         reader.list_files([PointId.parse(point.previous).series])
         reader.read_marker(name)
         if problem := reader.timeline.state_of(name).problem:
-            self._events.note(f"warning: the points can't be restored, so a backup is made: {problem}")
+            self._events.note(f"warning: the restore points can't be restored, so a backup is made: {problem}")
         return not problem
 
     def _check_is_only_one(self) -> None:
@@ -367,7 +368,7 @@ class Archiver:
             taken = self._take_point(stored)
             if continues(taken, stored):
                 return self._write_point(series, stored, taken)
-            self._events.note("warning: the cluster has gone back to before the last point, so a backup is made")
+            self._events.note("warning: the cluster was rolled back past the last restore point, so a backup is made")
         except RingholdError as error:
             if error.reason != Reason.JOURNAL_LOST:
                 raise
@@ -421,7 +422,7 @@ class Archiver:
         self._reading = ClockReading(clock_ms, created_ms, monotonic_ms())
         behind_ms = max(created_ms, stored.created_ms) - clock_ms
         if behind_ms > BEHIND_MS_MAX and not self._is_clock_behind:
-            self._events.note(f"warning: this machine's clock is {behind_ms / 1000:.1f} s behind the points' times")
+            self._events.note(f"warning: this machine's clock is {behind_ms / 1000:.1f} s behind the restore points")
         self._is_clock_behind = behind_ms > BEHIND_MS_MAX
         return created_ms
 

@@ -65,7 +65,7 @@ def freeze_cluster(client: Client, destination: BackupDestination, wait_s: float
             if last.frozen_step == frozen.step and has_present_rules(last, client):
                 break
             if time.monotonic() >= give_up_at:
-                raise BackupError(f"`ringhold backup follow` has not stored the last point within {wait_s:g} s")
+                raise BackupError(f"`ringhold backup follow` has not stored the last restore point within {wait_s:g} s")
             time.sleep(POLL_S)
         check_no_rebuild(client.list_indexes(), b"", BackupError)
         if client.admin.backups.mode().step != frozen.step:

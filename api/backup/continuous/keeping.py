@@ -184,7 +184,9 @@ def position_to_continue(
     """A supervisor may start the command again after a promotion, with --overwrite. That must not undo it."""
     position = position_of(mode)
     if position is not None and mode.kind != ClusterMode.KIND_STANDBY and not goes_back:
-        raise WrongMode("this cluster was promoted, and may have writes that the points lack: start a new standby")
+        raise WrongMode(
+            "this cluster was promoted, and may have writes that the restore points lack: start a new standby"
+        )
     if position is None or mode.kind != ClusterMode.KIND_STANDBY:
         position = StandbyPosition(source_id=point.cluster_id, cluster_id="")
     if position.is_promoting:

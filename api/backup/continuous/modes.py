@@ -145,7 +145,7 @@ def decode_position(encoded: bytes) -> StandbyPosition:
     try:
         return msgspec.msgpack.decode(encoded, type=StandbyPosition)
     except (ValueError, RecursionError) as error:
-        raise RestoreRefused(f"another program has made this cluster a standby: {error}") from error
+        raise RestoreRefused(f"another application has made this cluster a standby: {error}") from error
 
 
 def moved_from(mode: ClusterMode) -> PlannedMove | None:

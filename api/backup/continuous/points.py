@@ -48,7 +48,7 @@ class PointId(NamedTuple):
         """Raises BackupDamaged."""
         found = POINT_NAME.fullmatch(name)
         if found is None:
-            raise BackupDamaged(f"{name!r} is not the name of a point")
+            raise BackupDamaged(f"{name!r} is not the name of a restore point")
         return cls(found[1], *map(int, found.groups()[1:]))
 
     @property
@@ -140,7 +140,7 @@ class BackupPoint(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_on
     def __post_init__(self) -> None:
         check_partition_count(len(self.segments))
         if self.since >= self.marker:  # so the points have no circle
-            raise ValueError("the point is not later than the one before it")
+            raise ValueError("the restore point is not later than the one before it")
 
     @property
     def created_ms(self) -> int:

@@ -114,7 +114,7 @@ class PromotionPlanner:
         if destination is not None and force:
             raise InvalidBackupOptions("--force promotes the standby as it is: omit the destination")
         if ticket is not None and (destination is None or self._at_ms != LATEST_MS):
-            raise InvalidBackupOptions("--ticket names a point in the destination: omit --at and --as-is")
+            raise InvalidBackupOptions("--ticket names a restore point in the destination: omit --at and --as-is")
 
     def standby(self) -> Standby:
         """As it is now."""
@@ -124,7 +124,7 @@ class PromotionPlanner:
             raise WrongMode("this cluster is not a standby")
         if mode.kind == ClusterMode.KIND_NORMAL:
             as_of = f" as of {time_text(position.whole.created_ms)}" if position.whole else ""
-            done = f"this cluster takes writes already: it was promoted{as_of}, and gets no later point"
+            done = f"this cluster takes writes already: it was promoted{as_of}, and gets no later restore point"
             raise WrongMode("; ".join([done, *position.problems]))
         if self._ticket is not None and not self._ticket.is_from(position.source_id):
             raise RestoreRefused("the ticket belongs to a different cluster than the source of this standby")
@@ -225,7 +225,7 @@ class PromotionPlanner:
         for key, value in values.items():
             if (restore := position_in(key, value)) is not None and not restore.to_prefix:
                 raise RestoreRefused(
-                    f"at this point the source lacked records, because its restore of {restore.describe()} was "
+                    f"at this restore point the source lacked records, because its restore of {restore.describe()} was "
                     "unfinished: choose another with --at, or promote with --as-is --force and resume that restore"
                 )
 
@@ -239,8 +239,8 @@ class PromotionPlanner:
             warnings.append(f"later writes are lost {lost}. For a planned move, add the --ticket that `freeze` prints")
         elif self._ticket is not None and self._began_ms < self._ticket.clock_ms:
             warnings.append(
-                "the clock of this machine is behind that of `freeze`, so an `unfreeze` may have gone unnoticed: make "
-                "sure that the source is still frozen"
+                "the clock of this machine is behind the clock that `freeze` used, so an `unfreeze` may have gone "
+                "unnoticed: make sure that the source is still frozen"
             )
         if not position.with_users and (target is None or target.point.access.users):
             warnings.append(
@@ -250,7 +250,7 @@ class PromotionPlanner:
             planned = plan_quotas(quotas, self.patience.call(present_quotas, self._client), position.quotas)
             warnings += [own_quotas_text(planned)] if planned.own else []
         elif target is not None or (position.whole and not position.whole.has_quotas and not position.problems):
-            warnings.append("the quotas may not be those of the source, because version 0.3.0 has left them out")
+            warnings.append("the quotas may differ from the source's, because version 0.3.0 did not back them up")
         revived = self._revived_tokens(position, target.point) if target and position.with_users else {}
         for token, user in revived.items():
             warnings.append(f"token {token} of {user} was revoked since, and works again after the promotion")
@@ -305,7 +305,7 @@ def last_point(destination: BackupDestination, at_ms: int, events: BackupEvents 
     is_point_overdue = newest.created_ms > point.created_ms + point.every_ms + LATE_POINT_MS_MAX
     if is_point_overdue or has_replaced(newest, point.cluster_id, point.base):
         raise RestoreRefused(
-            f"backup {newest.id} is later than the last point: restore it into a new cluster, or give up its writes "
-            f"with --at {time_text(point.created_ms)}"
+            f"backup {newest.id} is later than the last restore point: restore it into a new cluster, or give up its "
+            f"writes with --at {time_text(point.created_ms)}"
         )
     return point

@@ -137,7 +137,9 @@ def problems_of(
             yield f"{previous.name} is missing"
     yield from (each.hole for each in states if each.hole)
     yield from series.missing.values()
-    yield from (f"{b.name} has the number of another point" for a, b in pairwise(series.points) if a.number == b.number)
+    yield from (
+        f"{b.name} has the number of another restore point" for a, b in pairwise(series.points) if a.number == b.number
+    )
 
 
 def prunable_series(

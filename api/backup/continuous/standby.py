@@ -122,8 +122,8 @@ class Standby:
             )
         if point.marker < position.reached_marker and not may_go_back:
             raise RestoreRefused(
-                f"the standby has records that are later than the last point in {destination}, or than a gap there: "
-                "name the destination that it has followed, "
+                f"the standby has records that are later than the last restore point in {destination}, or than a gap "
+                "there: name the destination that it has followed, "
                 f"or give them up with `ringhold backup promote --at {time_text(point.created_ms)}`"
             )
         whole = position.whole

@@ -89,7 +89,7 @@ def chain_at(destination: BackupDestination, at_ms: int, backup_id: str | None, 
     reader.bases_of(state.point, backup_id)  # its refusal has advice, unlike that of reading the point
     point = point_named(destination, state.point.name).read()
     if point.frozen_step:  # its time keeps advancing, and its records do not
-        note("warning: the cluster was frozen at that point, so this lacks the writes of one that has replaced it")
+        note("warning: the cluster was frozen at that restore point, so this lacks the writes of its replacement")
     return chain_to(reader, point, note, backup_id=backup_id)
 
 
@@ -165,8 +165,9 @@ def note_if_later_than_named(destination: BackupDestination, backup: BackupManif
     allowed_ms = at_ms + BEHIND_MS_MAX if at_ms == backup.created_ms else at_ms
     if point.cluster_id == backup.origin.cluster_id and taken_ms > allowed_ms:
         note(
-            f"warning: the clock of backup {backup.id} was {(taken_ms - backup.created_ms) / 1000:.1f} s behind that "
-            f"of the points, so it may have later writes; the last point before it is {time_text(point.created_ms)}"
+            f"warning: the clock of backup {backup.id} was {(taken_ms - backup.created_ms) / 1000:.1f} s behind the "
+            "clock of the restore points, so it may have later writes; the last restore point before it is "
+            f"{time_text(point.created_ms)}"
         )
 
 

@@ -124,7 +124,7 @@ class Timeline:
             raise BackupDamaged(state.problem + advice)
         bases = [each for each in state.bases if backup_id in (None, each.manifest.id)]
         if not bases:
-            raise InvalidBackupOptions(f"the point {point.name} does not continue backup {backup_id}")
+            raise InvalidBackupOptions(f"the restore point {point.name} does not continue backup {backup_id}")
         return sorted(bases, key=lambda each: each.has_lost_head or is_suspect(each, point))
 
     def state_of(self, point: PointId) -> State:
@@ -198,13 +198,13 @@ def doubts_about(chosen: Base, bases: Sequence[Base], point: PointId) -> Iterato
         advice = f"restore with --id {proven}" if proven else "restore a backup without --at"
         why = f"{chosen.series} has lost its head" if chosen.has_lost_head else WHY_UNPROVEN
         yield (
-            f"backup {chosen.manifest.id} and the points after it are not known to be of one history: {why}. "
+            f"backup {chosen.manifest.id} and the restore points after it are not known to be of one history: {why}. "
             f"{if_copied} around {time_text(chosen.manifest.created_ms)}, {advice}"
         )
     for base in bases:
         if is_suspect(base, point):
             yield (
-                f"backup {base.manifest.id} is later than this point by its time, and earlier by its marker. "
+                f"backup {base.manifest.id} is later than this restore point by its time, and earlier by its marker. "
                 f"{if_copied}, that backup has the later state"
             )
 

@@ -38,7 +38,7 @@ IndexValueArgument = Annotated[
     list[str] | None, argument("VALUE", "Match this index value; one for each leading field of a compound index.")
 ]
 ValueType = Annotated[
-    TypeName | None, option("--type TYPE", f"The type of the index values, if not text: {', '.join(TypeName)}.")
+    TypeName | None, option("--type TYPE", f"The type of the index values, if not strings: {', '.join(TypeName)}.")
 ]
 Leading = Annotated[
     str | None, option("--leading JSON", "The first fields of a compound index, as `-o json` shows them.")

@@ -13,7 +13,7 @@ from ..views.usage import quota_set_view, quotas_view, removed_view, usage_view
 
 SIZE = re.compile(r"([0-9]{1,16}(?:\.[0-9]{1,6})?) ?(?:([KMGT])(i?))?B|([0-9]{1,16})", re.IGNORECASE | re.ASCII)
 
-QuotaPrefix = Annotated[str, argument("KEY_PREFIX", "The prefix of the keys. '' stands for all keys.")]
+QuotaPrefix = Annotated[str, argument("KEY_PREFIX", "The prefix of the keys. '' means all keys.")]
 
 app = Commands("Cluster")
 quota = app.group(

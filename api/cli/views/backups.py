@@ -187,7 +187,7 @@ def backups_view(backups: Sequence["ListedBackup"], series: Sequence["ListedSeri
     def table() -> "RenderableType":
         if not backups and not series:
             return styled(if_none)
-        shown = borderless_table("backup", "state", "increment of", "encrypted", figures=("records", "size"))
+        shown = borderless_table("backup", "state", "parent", "encrypted", figures=("records", "size"))
         for each in backups:
             name, state, _, parent, encrypted, records, _ = listed_row(each)
             shown.add_row(*map(styled, (name, state, parent, encrypted, records, size_text(each.size))))

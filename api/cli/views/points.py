@@ -26,7 +26,7 @@ def sentence_view(sentence: str, fields: Json, *further: str) -> OutputView:
 
 def frozen_view(point: "FrozenPoint") -> OutputView:
     as_of = moment_text(point)
-    sentence = f"the cluster is frozen, and the point of {as_of} has all its writes"
+    sentence = f"the cluster is frozen, and the restore point of {as_of} has all its writes"
     return sentence_view(sentence, {"frozen": True, "as_of": as_of, "ticket": point.ticket}, f"ticket {point.ticket}")
 
 
@@ -79,14 +79,14 @@ def series_lines(listed: Sequence["ListedSeries"], oldest_backup_ms: int = 0) ->
     runs = [(run, series) for series in listed for run in series.restorable]
     starts = [position for position, (run, _) in enumerate(runs) if run.follows_gap or not position]
     for start, stop in pairwise([*starts, len(runs)]):
-        points = count_text(sum(run.points for run, _ in runs[start:stop]), "point")
+        points = count_text(sum(run.points for run, _ in runs[start:stop]), "restore point")
         size = sum(series.size * run.points // series.points for run, series in runs[start:stop])
         span = f"from {moment_text(runs[start][0].first_ms)} to {moment_text(runs[stop - 1][0].last_ms)}"
         yield f"{'after a gap, ' if start else ''}{points} {span}, {size_text(size)}"
     without_base = (each for each in listed if not each.restorable and not each.problem)
     if outdated := sum(each.points for each in without_base if each.last_ms <= oldest_backup_ms):
-        yield f"a later `prune` removes {count_text(outdated, 'point')} from before the oldest backup"
+        yield f"a later `prune` removes {count_text(outdated, 'restore point')} from before the oldest backup"
     if useless := sum(each.points for each in listed) - sum(run.points for run, _ in runs) - outdated:
-        yield f"{count_text(useless, 'point')} can't be restored, because an earlier file is pruned or missing"
+        yield f"{count_text(useless, 'restore point')} can't be restored, because an earlier file is pruned or missing"
     if unchecked := sum(each.points for each in listed if not each.is_checked):
-        yield f"only --all-files and `verify` look for the files of {count_text(unchecked, 'older point')}"
+        yield f"only --all-files and `verify` look for the files of {count_text(unchecked, 'older restore point')}"

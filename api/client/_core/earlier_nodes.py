@@ -181,7 +181,7 @@ def refused_change(error: RingholdError, request: Message) -> str | None:
     if isinstance(request, cluster_pb2.ChangeRequest) and any(each.raise_feature_level for each in request.operations):
         return "all nodes must support"
     if isinstance(request, auth_pb2.ChangeAccessRequest) and any(map(needs_level_2, request.operations)):
-        return "the limits of a role, and the rights `index` and `backup`, need"
+        return "the limits of a role, and the permissions `index` and `backup`, need"
     return None
 
 

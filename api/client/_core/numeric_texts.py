@@ -40,7 +40,7 @@ def warn_of_compared_texts(paths: Sequence[Path], sample: Sequence[bytes]) -> No
     for path in paths:
         if any(is_numeric_text(value) for document in documents for value in values_at(document, path)):
             warn_program(
-                f"numbers are stored as text in {'.'.join(path)!r}, and a plain number in a filter matches no text: "
+                f"numbers are stored as text in {'.'.join(path)!r}, and a plain number in a filter matches no string: "
                 'write Decimal("1.5"), or {"$numberDecimal": "1.5"} in JSON'
             )
 

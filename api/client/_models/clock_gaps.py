@@ -111,6 +111,6 @@ def warn_of_bound(label: str) -> None:
 
 def warn_of_skipped(label: str) -> None:
     warn_program(
-        f"this result can depend on a {label} that the clocks skip, which the nodes take for a later time: "
-        "check() lists such records, and a time that is stored with its offset is always right"
+        f"this result can depend on a {label} that the clocks skip, which the nodes interpret as a later time: "
+        "check() lists such records, and a time that is stored with its offset is always correct"
     )

@@ -44,7 +44,7 @@ ORDERED = (str, *NUMBERS, date, UUID, Enum)
 def resolve_in_model(model: type, operator: str, written: str) -> tuple[Field, Load]:
     """The `Resolve` of a collection. Raises ModelMismatch and InvalidRequest."""
     if (found := _WRITTEN.fullmatch(written)) is None:
-        remedy = f"name only its path, and perhaps :caseless, :zone= or one of :{', :'.join(Period)}"
+        remedy = f"name only its path, and optionally :caseless, :zone= or one of :{', :'.join(Period)}"
         raise ModelMismatch(f"the model {model.__name__} decides how the field {written!r} is read: {remedy}", written)
     path, period, caseless, zone = found.groups()
     described = descriptor_at(model, names_of(path))

@@ -103,7 +103,7 @@ class RecordChecker:
             message = f"{self._keys.model.__name__} raises {error!r} for {format_key(record.key)}"
             return [RecordProblem(key, "", message)]
         if outdated := {it.index: it.path for it in outdated_computed(self._keys.model, record.value, value)}:
-            problem = f"{format_key(record.key)} lacks the present value of the computed field"
+            problem = f"{format_key(record.key)} lacks the current value of the computed field"
             return [
                 RecordProblem(key, path, f"{problem} {path!r}, which index {name!r} needs: call migrate()", name)
                 for name, path in outdated.items()

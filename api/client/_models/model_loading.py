@@ -107,7 +107,7 @@ def warn_if_outdated(model: type, stored: bytes) -> bool:
     outdated = outdated_computed(model, stored, value)
     for each in outdated:
         warn_program(
-            f"a record lacks the present value of the computed field {model.__name__}.{each.path}, so queries by its "
-            "index miss or misplace such records: check() lists them, and migrate() mends them"
+            f"a record lacks the current value of the computed field {model.__name__}.{each.path}, so queries by its "
+            "index miss or misplace such records: check() lists them, and migrate() fixes them"
         )
     return bool(outdated)

@@ -45,7 +45,7 @@ def judge_sync(sync_s: float) -> Finding:
     message = f"a sync takes {sync_s * 1000:,.1f} ms"
     if sync_s < SYNC_S_WARNING:
         return Finding("ok", "sync", message)
-    advice = "Each write waits for it. Put the data directory on a local SSD that no other busy program uses."
+    advice = "Each write waits for it. Put the data directory on a local SSD that no other busy application uses."
     return Finding("warning" if sync_s < SYNC_S_FAILURE else "failure", "sync", message, advice)
 
 

@@ -15,13 +15,13 @@ def copy_metrics(copies: Sequence[CopyState]) -> Iterable[Family]:
     missing = "Estimated bytes remaining in a snapshot transfer."
     yield gauge("ringhold_copy_remaining_bytes", missing, left, labels=["partition"])
     rates = {label: copy.bytes_per_s for label, copy in running.items()}
-    recent = "Rate of a running snapshot, over about ten seconds."
+    recent = "Rate of a snapshot transfer, over about ten seconds."
     yield gauge("ringhold_copy_bytes_per_second", recent, rates, labels=["partition"])
     times = {label: copy.remaining_s for label, copy in running.items() if copy.HasField("remaining_s")}
     until = "Estimate of the time until a snapshot is complete; absent without progress."
     yield gauge("ringhold_copy_remaining_seconds", until, times, labels=["partition"])
     stalled = {(partition_label(copy), copy.reason): 1 for copy in copies if copy.is_stalled}
-    rule = "1 for a snapshot that has made no progress for a minute, or has begun three times."
+    rule = "1 if a snapshot transfer has made no progress for a minute, or has started three times."
     yield gauge("ringhold_copy_stalled", rule, stalled, labels=["partition", "reason"])
 
 

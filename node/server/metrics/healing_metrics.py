@@ -25,5 +25,5 @@ def healing_metrics(topology: Topology | None, healer: Healer) -> Iterable[Famil
     overdue = "Dead nodes that can't be vacated although they are due. Only the leader of the system group counts them."
     yield gauge("ringhold_healing_blocked_nodes", overdue, blocked, labels=["reason"])
     changes = {"vacated": healer.nodes_vacated, "reinstated": healer.nodes_reinstated}
-    decided = "Nodes that this node has vacated, or given their share back, as the leader of the system group."
+    decided = "Nodes that this node has vacated, or reinstated, as the leader of the system group."
     yield counter("ringhold_healing_changes", decided, changes, labels=["change"])

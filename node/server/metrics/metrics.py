@@ -112,7 +112,7 @@ class NodeCollector:
         yield histogram("ringhold_sync_duration_seconds", synced, replication.write_loop.sync_times)
         applied = "Time to apply a slice of committed entries and write it to the engine."
         yield histogram("ringhold_apply_duration_seconds", applied, replication.write_loop.apply_times)
-        late = "Time by which the event loop runs a timer too late, measured 7 to 20 times a second."
+        late = "Delay of the event loop's timers, measured 7 to 20 times a second."
         yield histogram("ringhold_loop_lag_seconds", late, replication.loop_lags)
 
     def _partitions(self, survey: ReplicaSurvey) -> Iterable[Family]:
@@ -145,11 +145,11 @@ class NodeCollector:
         limited = "Requests refused by a limit of the user's roles."
         yield counter("ringhold_requests_rate_limited", limited, self._rate_limited, labels=["rate"])
         yield gauge("ringhold_requests_in_flight", "Client requests being processed.", self._calls.in_flight)
-        yield gauge("ringhold_direct_connections", "Direct connections of clients.", self._calls.direct_connections)
+        yield gauge("ringhold_direct_connections", "Open direct client connections.", self._calls.direct_connections)
         watches = self._node.gateway.watches
         yield gauge("ringhold_watchers", "Open watches.", watches.count)
         yield gauge("ringhold_watch_streams", "Streams that carry watches.", len(watches.streams))
-        invalid = "Responses of other nodes with changes that could not be read."
+        invalid = "Responses from other nodes with changes that could not be read."
         yield counter("ringhold_watch_replies_invalid", invalid, watches.feed.invalid_replies)
         unread = "Responses that clients have not read yet."
         yield gauge("ringhold_unread_answer_bytes", unread, self._calls.unread_answers.bytes)
@@ -167,7 +167,7 @@ class NodeCollector:
     def _load(self) -> Iterable[Family]:
         lanes = self._admission.lanes.items()
         waiting = {name: len(lane.waiting) for name, lane in lanes}
-        yield gauge("ringhold_admission_waiting", "Requests that wait for their turn.", waiting, labels=["lane"])
+        yield gauge("ringhold_admission_waiting", "Requests in the admission queue.", waiting, labels=["lane"])
         limits = {name: lane.concurrency.limit for name, lane in lanes}
         yield gauge("ringhold_admission_limit", "Cost of the requests that may run.", limits, labels=["lane"])
         waited = {name: lane.waited_s for name, lane in lanes}
@@ -179,16 +179,16 @@ class NodeCollector:
         overloaded = "Requests refused because of load."
         yield counter("ringhold_admission_refused", overloaded, refused, labels=["lane", "cause"])
         yield gauge("ringhold_admission_bytes", "Size of the requests that run or wait.", self._admission.bytes.used)
-        yield counter("ringhold_commands_dropped", "Commands whose callers left before the append.", commands.dropped)
-        yield counter("ringhold_loop_idle_seconds", "Time for which the event loop had nothing to do.", idle_s())
+        yield counter("ringhold_commands_dropped", "Commands cancelled before the log append.", commands.dropped)
+        yield counter("ringhold_loop_idle_seconds", "Idle time of the event loop.", idle_s())
 
     def _groups(self, described: DescribeReply) -> Iterable[Family]:
         replication = self._node.replication
         pending = replication.admission
         led = sum(1 for group in described.led_groups if group.group)
-        passed = "Records that builds and drops of declared indexes have passed on this node."
+        passed = "Records processed by index builds and drops on this node."
         yield counter("ringhold_index_build_records", passed, self._node.indexes.builder.records)
-        building = "Partitions led in which a declared index is being built, dropped or surveyed."
+        building = "Partitions led by the node in which a declared index is being built, dropped or surveyed."
         yield gauge("ringhold_index_build_partitions", building, self._node.indexes.builder.unfinished_partitions)
         yield gauge("ringhold_ready", "1 if the node serves requests, else 0.", int(self._node.is_ready))
         if described.HasField("certificate_expires_in_s"):
@@ -196,10 +196,16 @@ class NodeCollector:
             yield gauge("ringhold_certificate_expires_in_seconds", expiry, described.certificate_expires_in_s)
         yield gauge("ringhold_topology_epoch", "Epoch of the topology that the node uses.", described.topology_epoch)
         yield gauge("ringhold_partitions_led", "Partitions whose leader is on this node.", led)
-        yield gauge("ringhold_keys", "Records in the partitions led.", described.keys)
-        yield gauge("ringhold_record_bytes", "Keys, values and index entries in the partitions led.", described.bytes)
-        yield gauge("ringhold_outcomes", "Outcomes of recent requests in the partitions led.", described.outcomes)
-        size = "Size of the outcomes in the partitions led."
+        yield gauge("ringhold_keys", "Records in partitions that the node leads.", described.keys)
+        yield gauge(
+            "ringhold_record_bytes",
+            "Keys, values and index entries in partitions that the node leads.",
+            described.bytes,
+        )
+        yield gauge(
+            "ringhold_outcomes", "Outcomes of recent requests in partitions that the node leads.", described.outcomes
+        )
+        size = "Size of the outcomes in partitions that the node leads."
         yield gauge("ringhold_outcome_bytes", size, described.outcome_bytes)
         fullest = "Usage of the fullest outcome table. From 0.5 on, requests may fail with DEDUPE_FULL."
         yield gauge("ringhold_outcomes_fullest_ratio", fullest, described.fullest_outcomes_ratio)
@@ -216,16 +222,16 @@ class NodeCollector:
 
     def _transactions(self, counts: TransactionCounts) -> Iterable[Family]:
         coordinator, resolver = self._node.gateway.coordinator, self._node.gateway.resolver
-        prepared = "Parts of transactions that have locked keys in the partitions led."
+        prepared = "Parts of transactions that have locked keys in partitions that the node leads."
         yield gauge("ringhold_transaction_parts", prepared, counts.prepared_parts)
-        overdue = "Parts in the partitions led that have locked their keys for 5 s, or longer with distant nodes."
+        overdue = "Parts that have held locks on this leader for 5 s, or longer with distant nodes."
         yield gauge("ringhold_transaction_parts_overdue", overdue, counts.overdue_parts)
-        oldest = "Age of the oldest part in the partitions led; 0 if there is none."
+        oldest = "Age of the oldest part in partitions that the node leads; 0 if there is none."
         yield gauge("ringhold_transaction_part_age_max_seconds", oldest, counts.oldest_age_ms / 1000)
-        decided = "Decisions in the partitions led whose parts are not known to be finished."
+        decided = "Decisions on this leader whose parts are not known to be finished."
         yield gauge("ringhold_transaction_decisions", decided, counts.decisions)
         attempts = {"decided": coordinator.decided, "repeated": coordinator.repeated}
-        ran = "Attempts of transactions over partitions, and of writes with claims, that this node has run."
+        ran = "Attempts by this node at cross-partition transactions and writes with unique values."
         yield counter("ringhold_transaction_attempts", ran, attempts, labels=["result"])
         fates = {"committed": resolver.committed, "aborted": resolver.aborted}
         settled = "Parts that this node has finished because their gateway did not."
@@ -234,7 +240,9 @@ class NodeCollector:
         yield gauge("ringhold_lock_waiters", "Commands and reads that wait for locked keys.", waiting, labels=["kind"])
         waits = self._node.replication.proposals.lock_queues.waits
         yield counter("ringhold_lock_waits", "Commands that have had to wait for locked keys.", waits)
-        yield gauge("ringhold_unique_claims", "Claims of unique values in the partitions led.", counts.claims)
+        yield gauge(
+            "ringhold_unique_claims", "Claims of unique values in partitions that the node leads.", counts.claims
+        )
 
     def _quotas(self) -> Iterable[Family]:
         uses = {prefix_label(each.quota.prefix): each for each in self._node.quota_sums.uses()}
@@ -257,7 +265,7 @@ class NodeCollector:
         too_slow = "Sessions ended because the other node was too slow."
         aborted = {stream: queues.slow_peers_disconnected for stream, queues in streams}
         yield counter("ringhold_peer_sessions_aborted", too_slow, aborted, labels=["stream"])
-        invalid = "Messages of other nodes that broke the protocol."
+        invalid = "Peer messages that violated the protocol."
         names = self._peer_names()
         counts = dict.fromkeys(names.values(), 0) | self._node.faulty_peers.counts()
         yield counter("ringhold_peer_messages_invalid", invalid, counts, labels=["peer"])

@@ -48,7 +48,7 @@ class WatchParameters(Parameters, kw_only=True):
     leading: Annotated[str, Meta(description="JSON: the values of the fields before `eq`.")] | None = None
     with_previous: Annotated[bool, Meta(description="Include the record before each change.")] = False
     after: Annotated[Token, Meta(description="The id of an event. If omitted, the watch begins now.")] = ""
-    duration: Annotated[str, text("End the stream this long after it has begun, such as 30s.", DURATION)] = ""
+    duration: Annotated[str, text("End the stream after this duration, such as 30s.", DURATION)] = ""
     last_event_id: Annotated[Token, Meta(description="The id of the last event. Replaces `after`.")] = field(
         default="", name="Last-Event-ID"
     )

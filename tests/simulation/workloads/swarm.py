@@ -102,7 +102,7 @@ Most features act on the documents, which are 12 to 48 JSON records under the sa
 * `transactions`: compare, read and write documents in two branches, across up to four partitions.
 * `plain_indexes`, `unique_indexes`: create, retry and drop indexes, reuse their names, and compete for unique values.
 * `rebuilds`: rebuild indexes with the same or a different definition, and cancel some rebuilds.
-* `deletes_by_query`, `aggregates`: delete or aggregate matches, pausing between pages.
+* `deletes_by_query`, `aggregates`: delete or aggregate matches, pausing between pages. Each match must count once.
 * `criteria`: count documents while they move within an index, merge partial results, and delete by query.
 * `quotas`: exhaust and raise a quota, and count usage.
 * `restores`: restore a backup while others write, and save and remove the restore position that the status must show.

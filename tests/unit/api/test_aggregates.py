@@ -101,7 +101,7 @@ def test_measures_are_exact_whatever_the_context_of_the_program(operator, field,
 @pytest.mark.parametrize(
     ("field", "value", "problem"),
     [
-        ("v", b'{"v": "19.90"}', "'v' is a text, not a number; if it spells one, write v:number"),
+        ("v", b'{"v": "19.90"}', "'v' is a string, not a number; if it spells one, write v:number"),
         ("v:number", b'{"v": "1,2"}', "'v' is not a number"),
         ("v:number", b'{"v": true}', "'v' is a boolean"),
         ("v", b'{"v": [1, 2]}', "'v' is an array"),

@@ -394,7 +394,7 @@ def test_the_destination_shows_a_step_that_log_time_hides(site, behind_ms):
     site.store.now_s = lambda: (site.clock.ms + behind_ms) / 1000
     site.restart_archiver()
     site.point()
-    assert any("600 s behind that of" in each for each in site.notes) == bool(behind_ms)
+    assert any("600 s behind the clock of" in each for each in site.notes) == bool(behind_ms)
 
 
 @pytest.mark.parametrize("behind_ms", [0, 200, 3_000])
@@ -546,7 +546,7 @@ def test_a_list_tells_points_that_a_prune_has_left_from_lost_ones(site):
     site.create()
     points = [site.point(key) for key in KEYS[:2]]
     assert site.prune(keep=1)
-    assert "removes 3 points from before" in listed()
+    assert "removes 3 restore points from before" in listed()
     assert "can't be restored" not in listed()
     del site.store.contents[points[0].name]
-    assert "1 point can't be restored" in listed()
+    assert "1 restore point can't be restored" in listed()

@@ -80,7 +80,7 @@ def test_nodes_with_different_settings_create_no_cluster() -> None:
     }
     for flag, other in changes.items():
         decision = decide(A, "a:2", {**ALL, "c:2": other})
-        assert decision == Wait(f"settings that must be equal on all nodes differ from those of this node (c: {flag})")
+        assert decision == Wait(f"settings that must be equal on all nodes differ from this node's (c: {flag})")
 
 
 def test_all_differences_are_reported_at_once() -> None:

@@ -126,7 +126,7 @@ class BackupsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RecordBackup(self, request, context):
-        """RecordBackup stores that a backup is complete, for Cluster.Status and the metrics.
+        """RecordBackup records that a backup is complete, for Cluster.Status and the metrics.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -192,7 +192,7 @@ class BackupsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def AdvanceStandby(self, request, context):
-        """AdvanceStandby is ChangeMode for a standby that stays one. It is not audited.
+        """AdvanceStandby is ChangeMode for a cluster that remains a standby. It is not audited.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -66,8 +66,8 @@ class IndexesServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def DropIndex(self, request, context):
-        """DropIndex ends the queries of an index. Its entries are removed in the background; then its name is free. It is
-        idempotent, and needs RIGHT_INDEX for the name and RIGHT_READ for the prefix. If a user has these without
+        """DropIndex makes an index unavailable to queries. Its entries are removed in the background; then its name is free.
+        It is idempotent, and needs RIGHT_INDEX for the name and RIGHT_READ for the prefix. If a user has these without
         RIGHT_WRITE, then RIGHT_READ and RIGHT_WRITE for the prefix are enough too, with RIGHT_INDEX for any name.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -75,7 +75,7 @@ class IndexesServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def RebuildIndex(self, request, context):
-        """RebuildIndex begins to build a successor of an index by the latest rules. The index serves until the successor is
+        """RebuildIndex starts building a successor of an index with the latest rules. The index serves until the successor is
         complete, and is then replaced by it. A request for the successor that is being built changes nothing, one for
         another is refused, and a FAILED successor is replaced. It needs feature level 3, RIGHT_INDEX for the name,
         RIGHT_READ for the old and the new prefix, and RIGHT_WRITE for the new one.
