@@ -40,6 +40,7 @@ html_theme = "furo"
 html_title = f"Ringhold {release}"
 html_static_path = ["site.css"]
 html_css_files = ["site.css"]
+html_search_scorer = str(DOCS / "search.js")
 html_copy_source = False
 html_show_copyright = False
 
