@@ -145,7 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The p99 of commits on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
-          runbook: docs/operate/troubleshoot.md#requests-are-slow
+          runbook: docs/operate/troubleshoot.md#slow-requests-and-high-latency
 
       # A sync that never ends is in no histogram.
       - alert: RingholdDiskSlow
