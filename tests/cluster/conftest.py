@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from support.fronts import NodeFront
-from support.nodes import NodeProcess, node_processes, running_nodes
+from support.nodes import FEW_PARTITIONS, NodeProcess, node_processes, running_nodes
 
 from ringhold.testing import LocalCluster
 
@@ -51,7 +51,7 @@ def shared_one(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess
 @pytest.fixture(scope="module")
 def shared_three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
     """Three nodes for all tests of a module. Tests must not stop them."""
-    with running_nodes(node_processes(tmp_path_factory.mktemp("three"), 3)) as nodes:
+    with running_nodes(node_processes(tmp_path_factory.mktemp("three"), 3, FEW_PARTITIONS)) as nodes:
         yield nodes
 
 
@@ -65,5 +65,5 @@ def ringhold_session_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterat
 @pytest.fixture
 def three(tmp_path: Path) -> Iterator[Sequence[NodeProcess]]:
     """Three nodes for one test, which may stop them."""
-    with running_nodes(node_processes(tmp_path, 3)) as nodes:
+    with running_nodes(node_processes(tmp_path, 3, FEW_PARTITIONS)) as nodes:
         yield nodes

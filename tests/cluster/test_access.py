@@ -11,7 +11,7 @@ import grpc
 import pytest
 from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 from support.fronts import NodeFront, channel_over, client_over
-from support.nodes import NodeProcess, node_processes, running_nodes, wait_until
+from support.nodes import FEW_PARTITIONS, NodeProcess, node_processes, running_nodes, wait_until
 
 from ringhold import AccessDenied, ChangeRefused, Client, DeleteUser, Get, Grant, RevokeToken, Right, Role, Set, User
 from ringhold.api._internal.wire.status import from_rpc_error
@@ -50,7 +50,7 @@ OPEN_SERVICES = {"grpc.health.v1.Health", *(f"grpc.reflection.{v}.ServerReflecti
 
 @pytest.fixture(scope="module")
 def nodes(front: NodeFront, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequence[NodeProcess]]:
-    with running_nodes(node_processes(tmp_path_factory.mktemp(front), 3)) as nodes:
+    with running_nodes(node_processes(tmp_path_factory.mktemp(front), 3, FEW_PARTITIONS)) as nodes:
         yield nodes
 
 

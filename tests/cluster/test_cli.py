@@ -11,7 +11,7 @@ from pathlib import Path
 
 import psutil
 import pytest
-from support.nodes import node_processes, running_nodes, wait_for_preferred_leaders, wait_until
+from support.nodes import node_processes, run_ringhold_binary, running_nodes, wait_for_preferred_leaders, wait_until
 from support.ports import free_ports
 
 from ringhold.node.config import PARTITIONS_DEFAULT
@@ -75,6 +75,8 @@ def ringhold(
     *arguments: str, stdin: bytes = b"", endpoints: Sequence[str] = ()
 ) -> "subprocess.CompletedProcess[bytes]":
     where = ["--endpoints", ",".join(endpoints)] if endpoints else []
+    if not stdin:  # a forked command is much cheaper, but has no input
+        return run_ringhold_binary(*arguments, *where)
     return subprocess.run(
         [sys.executable, "-m", "ringhold", *arguments, *where],
         input=stdin,
@@ -147,7 +149,8 @@ def test_rejected_requests(cluster: Dev) -> None:
         ("set", "k", "-"),
         ("set", "k", "v", "--index", "n" * 129 + "=x"),
     ):
-        ended = ringhold(*arguments, stdin=b"x" * (1024 * 1024 + 1), endpoints=cluster.endpoints)
+        stdin = b"x" * (1024 * 1024 + 1) if "-" in arguments else b""
+        ended = ringhold(*arguments, stdin=stdin, endpoints=cluster.endpoints)
         assert (ended.returncode, ended.stdout, ended.stderr.count(b"\n")) == (2, b"", 1), arguments
         assert ended.stderr.startswith(b"ringhold: ")
 
@@ -163,10 +166,10 @@ def test_occupied_ports(cluster: Dev) -> None:
 def test_dev_keeps_data(tmp_path: Path) -> None:
     """With --data-dir the data survives a restart. Ctrl-C stops all nodes with exit code 0."""
     folder = str(tmp_path / "data")
-    with dev(tmp_path, "--data-dir", folder) as first:
+    with dev(tmp_path, "--data-dir", folder, nodes=2, RINGHOLD_PARTITIONS="4") as first:
         assert ringhold("set", "k", "v", "--index", "i=x", endpoints=first.endpoints).returncode == 0
         assert first.stop() == 0
-    with dev(tmp_path, "--data-dir", folder) as second:
+    with dev(tmp_path, "--data-dir", folder, nodes=2, RINGHOLD_PARTITIONS="4") as second:
         assert ringhold("get", "k", "-o", "plain", endpoints=second.endpoints).stdout == b"v"
         assert ringhold("find", "i", "x", "-o", "plain", endpoints=second.endpoints).stdout == b"k\n"
         assert second.stop(signal.SIGTERM) == 0

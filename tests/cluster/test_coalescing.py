@@ -79,7 +79,7 @@ async def log_time_ms(client: AsyncClient, key: bytes) -> int:
     return int(caught.value.details["log_time_ms"])
 
 
-async def caller(client: AsyncClient, number: int, family: bytes) -> list[Outcome]:
+async def caller(client: AsyncClient, number: int, family: bytes, turns: int) -> list[Outcome]:
     """Runs random operations, which are the same for the same number."""
     rng = random.Random(number)
     mine, other, one_id = (b"%s %s %d" % (family, kind, number) for kind in (b"mine", b"other", b"id"))
@@ -98,7 +98,7 @@ async def caller(client: AsyncClient, number: int, family: bytes) -> list[Outcom
         lambda: client.get(b"missing", consistency="stale"),
     ]
     outcomes = []
-    for _ in range(TURNS):
+    for _ in range(turns):
         together = rng.sample(steps[:2], 1) + rng.sample(steps[2:4], 1) + rng.sample(steps[6:], 2)
         outcomes += await asyncio.gather(*(outcome(step(), family) for step in together))
         outcomes.append(await outcome(rng.choice(steps)(), family))
@@ -106,8 +106,9 @@ async def caller(client: AsyncClient, number: int, family: bytes) -> list[Outcom
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("turns", [3, pytest.param(TURNS, marks=pytest.mark.exhaustive)])
 async def test_shared_calls_give_the_results_of_separate_calls(
-    coalescing: AsyncClient, apart: AsyncClient, shared_three: Sequence[NodeProcess]
+    coalescing: AsyncClient, apart: AsyncClient, shared_three: Sequence[NodeProcess], turns: int
 ) -> None:
     """Records, missing keys, errors, repeated and reused request ids: each caller gets the same results."""
     alone, together = (f"{kind}-{secrets.token_hex(4)}".encode() for kind in ("alone", "together"))
@@ -115,7 +116,7 @@ async def test_shared_calls_give_the_results_of_separate_calls(
     expected: list[list[Outcome]] = []
     for first in range(0, CALLERS, CALLERS_APART):
         few = range(first, first + CALLERS_APART)
-        expected += await asyncio.gather(*(caller(apart, number, alone) for number in few))
+        expected += await asyncio.gather(*(caller(apart, number, alone, turns) for number in few))
     reasons = {each[2] for outcomes in expected for each in outcomes if isinstance(each[0], type)}
     assert reasons == {
         "KEY_NOT_FOUND",
@@ -126,7 +127,7 @@ async def test_shared_calls_give_the_results_of_separate_calls(
         "REQUEST_ID_REUSED",
     }
     mark = calls_of(shared_three)
-    found = await asyncio.gather(*(caller(coalescing, number, together) for number in range(CALLERS)))
+    found = await asyncio.gather(*(caller(coalescing, number, together, turns) for number in range(CALLERS)))
     assert found == expected
     assert calls_of(shared_three) - mark < (mark - before) / 2, "calls should have been shared"
 

@@ -724,9 +724,13 @@ def test_the_page_on_following(tmp_path):
 
 
 @pytest.mark.long
-def test_the_runbook_of_a_move(tmp_path):
-    """From 32 partitions on sqlite to 128 on rocksdb, and back."""
-    with one_node(tmp_path / "old", 32, "sqlite") as old, one_node(tmp_path / "new", 128, "rocksdb") as new:
+@pytest.mark.parametrize("partitions", [2, pytest.param(32, marks=pytest.mark.exhaustive)])
+def test_the_runbook_of_a_move(tmp_path, partitions):
+    """From sqlite to four times as many partitions on rocksdb, and back. The page starts with 32."""
+    with (
+        one_node(tmp_path / "old", partitions, "sqlite") as old,
+        one_node(tmp_path / "new", 4 * partitions, "rocksdb") as new,
+    ):
         with Client(old.grpc, timeout=60) as client:
             fill(client, 300)
             before = list(client.scan(prefix="user/"))

@@ -11,12 +11,11 @@ from pathlib import Path
 import pytest
 from support.devices import small_disk
 from support.gateways import replicas_have
-from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
+from support.nodes import FEW_PARTITIONS, PARTITIONS, NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
 
 from ringhold import Client, Incomplete, Overloaded, RingholdError, Unavailable
 from ringhold.api.limits import MIB
-from ringhold.node.config import PARTITIONS_DEFAULT
 
 RECORDS = 60
 
@@ -105,9 +104,9 @@ def test_without_a_quorum_only_stale_reads_succeed(three: Sequence[NodeProcess])
         for node in three[1:]:
             node.kill()
         # A node that still believes to be the leader would accept commands, whose outcome stays unknown.
-        leaderless = f"ringhold_replicas_leaderless {PARTITIONS_DEFAULT + 1}.0"
+        leaderless = f"ringhold_replicas_leaderless {PARTITIONS + 1}.0"
         wait_until(lambda: leaderless in metrics_of(three[0]), "the remaining node knows no leader")
-        assert len(client.admin.status().unavailable_partitions) == PARTITIONS_DEFAULT
+        assert len(client.admin.status().unavailable_partitions) == PARTITIONS
         for refused in (
             lambda: client.set(b"key:1", b"new", timeout=3.0),
             lambda: client.get(b"key:2", timeout=3.0),
@@ -120,7 +119,7 @@ def test_without_a_quorum_only_stale_reads_succeed(three: Sequence[NodeProcess])
             assert "no connection to any other node" in str(caught.value)
         with pytest.raises(Incomplete) as incomplete:
             list(client.find("parity", b"even", timeout=3.0))
-        assert len(incomplete.value.details["missing"].split(",")) == PARTITIONS_DEFAULT
+        assert len(incomplete.value.details["missing"].split(",")) == PARTITIONS
         records = {key: client.get(key, consistency="stale") for key in stored}
         assert {key: record.value for key, record in records.items()} == stored
         assert all(record.stale and record.behind_ms != 0 for record in records.values())
@@ -301,9 +300,9 @@ def test_a_node_starts_on_a_full_disk(tmp_path: Path, engine: str) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root may mount a small device")
 def test_a_node_with_a_full_disk_transfers_its_leaderships(tmp_path: Path) -> None:
     """The node transfers its leaderships and takes them back when there is space. No Set fails (P6)."""
-    share = PARTITIONS_DEFAULT // 3
+    share = PARTITIONS // 3
     with small_disk(tmp_path / "disk", "48m") as disk:
-        nodes = node_processes(tmp_path / "nodes", 3)
+        nodes = node_processes(tmp_path / "nodes", 3, FEW_PARTITIONS)
         full = nodes[0]
         full.data_dir = disk / full.name
         full.arguments = [*full.arguments, "--disk-reserve-bytes", str(16 * MIB)]

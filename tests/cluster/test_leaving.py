@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.fake_kubernetes import FakeKubernetes, fake_kubernetes, status
-from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
+from support.nodes import FEW_PARTITIONS, NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
 from support.stopped_nodes import write_to
 
@@ -44,7 +44,7 @@ def pods(tmp_path: Path, fake: FakeKubernetes) -> Iterator[Sequence[NodeProcess]
 def kubernetes_nodes(fake: FakeKubernetes, folder: Path, count: int, **variables: str) -> Sequence[NodeProcess]:
     """Nodes that use the API server. The StatefulSet has as many replicas."""
     fake.scale(count, SET, start=1)
-    nodes = node_processes(folder, count, fake.arguments)
+    nodes = node_processes(folder, count, [*fake.arguments, *FEW_PARTITIONS])
     for node in nodes:
         node.environment = {**fake.variables, **variables}
     return nodes
@@ -172,7 +172,7 @@ def test_a_second_sigterm_stops_a_leaving_pod(fake: FakeKubernetes, slow: Sequen
 @pytest.fixture
 def four(tmp_path: Path) -> Iterator[Sequence[NodeProcess]]:
     """Four nodes without an API server."""
-    with running_nodes(node_processes(tmp_path / "four", 4)) as nodes:
+    with running_nodes(node_processes(tmp_path / "four", 4, FEW_PARTITIONS)) as nodes:
         yield nodes
 
 

@@ -68,7 +68,7 @@ def test_a_node_joins_and_another_one_leaves_under_load(tmp_path: Path) -> None:
 
     No operation fails, and constant index entries are in every complete read exactly once.
     """
-    with changing_cluster(tmp_path, 3, "--partitions", "16") as found:
+    with changing_cluster(tmp_path, 3, "--partitions", "8", pace=0.5) as found:
         one_joins_and_one_leaves(found)
 
 

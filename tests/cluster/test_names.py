@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from support.hosts_file import WITH_HOSTS_FILE, skip_without_mounts, write_hosts
-from support.nodes import NodeProcess, running_nodes, wait_until
+from support.nodes import FEW_PARTITIONS, NodeProcess, running_nodes, wait_until
 from support.ports import free_ports, has_ipv6
 from support.sample_records import check_all_nodes_serve, start_and_wait, write_records
 
@@ -47,7 +47,7 @@ class NamedNodes:
             address, host = addresses[node.name], f"{node.name}.{DOMAIN}"
             node.grpc, node.http = f"{address}:{grpc}", f"{address}:{http}"
             advertised = ["--advertise-grpc", f"{host}:{grpc}", "--advertise-http", f"{host}:{http}"]
-            node.arguments = ["--seeds", seeds, "--bootstrap-expect", str(len(addresses)), *advertised]
+            node.arguments = ["--seeds", seeds, "--bootstrap-expect", str(len(addresses)), *advertised, *FEW_PARTITIONS]
             node.command_prefix = [*WITH_HOSTS_FILE, str(self._hosts)]
 
     def update_names(self, addresses: Mapping[str, str]) -> None:

@@ -1,15 +1,15 @@
 """Continuous backup with real processes, under transfers, unique writes and TTLs, while each kind of them is killed."""
 
 import json
+import os
 import shutil
-import subprocess
-import sys
 import time
 from contextlib import ExitStack
 from datetime import datetime
 from math import inf
 
 import pytest
+from support.forked_processes import ForkedProcess
 from support.nodes import node_processes, run_ringhold, running_nodes, wait_until
 from support.recorded_shop import PREFIXES, WRITERS, RecordedShop, state_of
 
@@ -47,8 +47,8 @@ class Site:
         return ["backup", command, str(self.destination), *flags, "--endpoints", ",".join(endpoints_of(nodes))]
 
     def start(self, *arguments):
-        process = subprocess.Popen([sys.executable, "-m", "ringhold", *self.arguments(*arguments)])
-        self._stack.enter_context(process)
+        process = ForkedProcess(self.arguments(*arguments), os.environ, self.folder / "commands.log")
+        self._stack.callback(process.wait)
         self._stack.callback(process.kill)
         return process
 
@@ -85,21 +85,22 @@ def create_users(endpoints):
         return {"root": root} | {each.name: client.admin.create_user(each.name, roles=[each.name]) for each in roles}
 
 
-def test_each_point_is_a_prefix_of_the_history(tmp_path):
-    """Each of more than 50 is restored into a real cluster. Every node is killed once, and the archiver three times."""
+@pytest.mark.parametrize("points_per_phase", [3, pytest.param(6, marks=pytest.mark.exhaustive)])
+def test_each_point_is_a_prefix_of_the_history(tmp_path, points_per_phase):
+    """Each is restored into a real cluster. Every node is killed once, and the archiver three times."""
     with ExitStack() as stack:
         site = Site(stack, tmp_path, 1)
         with RecordedShop().running(endpoints_of(site.old)) as shop:
             for node in site.old:
                 archiver = site.start(site.old, "follow", "--every", "300ms")
-                site.wait_for_points(6)
+                site.wait_for_points(points_per_phase)
                 node.kill()
-                site.wait_for_points(6)
+                site.wait_for_points(points_per_phase)
                 node.start()
                 node.wait_until_ready()
                 if node is site.old[1]:
                     site.run(site.old, "create", "--incremental")
-                site.wait_for_points(6)
+                site.wait_for_points(points_per_phase)
                 archiver.kill()
             assert shop.errors == []
         assert len({each.head.base for each in backup.list_series(site.destination)}) == 1, "there is a gap"

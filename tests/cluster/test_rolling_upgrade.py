@@ -25,12 +25,15 @@ def restart_with(cluster, node, release):
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
-    ("engine", "going_back"),
-    [pytest.param("sqlite", 3, marks=pytest.mark.exhaustive), pytest.param("rocksdb", 1, marks=pytest.mark.long)],
+    ("engine", "going_back", "pace"),
+    [
+        pytest.param("sqlite", 3, 1.0, marks=pytest.mark.exhaustive),
+        pytest.param("rocksdb", 1, 0.25, marks=pytest.mark.long),
+    ],
 )
-def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised(tmp_path, engine, going_back):
+def test_nodes_are_upgraded_one_by_one_and_can_go_back_until_the_level_is_raised(tmp_path, engine, going_back, pace):
     """No operation fails and the history is linearizable, through the upgrade, the way back and the raised level."""
-    with changing_cluster(tmp_path, 3, "--partitions", "8", "--engine", engine, release=FORMAT_2) as cluster:
+    with changing_cluster(tmp_path, 3, "--partitions", "8", "--engine", engine, release=FORMAT_2, pace=pace) as cluster:
         first, second, third = nodes = cluster.nodes[:]
         restart_with(cluster, first, None)
         shown = ringhold(first, "status").stdout
@@ -100,7 +103,7 @@ def test_the_earlier_release_ignores_no_option(tmp_path):
 @pytest.mark.long
 def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
     """A node of the earlier release waits, and joins after it was restarted with this one."""
-    with changing_cluster(tmp_path, 3, "--partitions", "8") as cluster:
+    with changing_cluster(tmp_path, 3, "--partitions", "4", pace=0.25) as cluster:
         assert formats_of(cluster.nodes) == [5, 5, 5]
         founders, joining = cluster.nodes[:], cluster.add_node(FORMAT_2)
         wait_until(
@@ -117,7 +120,7 @@ def test_a_new_cluster_admits_only_nodes_with_its_level(tmp_path):
 @pytest.mark.long
 def test_a_leader_of_the_earlier_release_confirms_the_access_rules(tmp_path):
     """A restarted node has no lease on its rules, and gets one although the leader does not know the request for it."""
-    nodes = node_processes(tmp_path, 3, ["--partitions", "8"])
+    nodes = node_processes(tmp_path, 3, ["--partitions", "1"])
     for node in nodes:
         node.release = FORMAT_2
     with running_nodes(nodes):

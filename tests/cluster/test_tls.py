@@ -21,7 +21,7 @@ from urllib.request import urlopen
 
 import pytest
 from support.node_certificates import certificates
-from support.nodes import NodeProcess, metrics_of, node_processes, running_nodes, wait_until
+from support.nodes import FEW_PARTITIONS, NodeProcess, metrics_of, node_processes, running_nodes, wait_until
 from support.ports import free_ports
 from support.releases import FORMAT_3
 
@@ -39,7 +39,7 @@ def three_with_tls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sequenc
     """Three nodes that accept only clients with a certificate."""
     folder = tmp_path_factory.mktemp("tls")
     created = certificates(folder / "certs", "node-1", "node-2", "node-3", users=("alice",))
-    nodes = node_processes(folder, 3, ["--tls-client-auth"])
+    nodes = node_processes(folder, 3, ["--tls-client-auth", *FEW_PARTITIONS])
     for node in nodes:
         node.certificates = created
     with running_nodes(nodes) as running:

@@ -9,6 +9,7 @@ import re
 import shutil
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
@@ -180,13 +181,12 @@ class PowerCuts:
 
     def _find_violation(self, known: WriterProgress) -> str | None:
         try:
-            with_rows = small_engine(self._kind, self._left / ENGINE)
-            last = last_batch_number(with_rows)
-            self.report.with_lost_batches += last < known.begun
-            wrong = self._check_rows(with_rows, last, known)
-            if wrong is None:
-                write_after(with_rows, last)
-            with_rows.close()
+            with closing(small_engine(self._kind, self._left / ENGINE)) as engine:
+                last = last_batch_number(engine)
+                self.report.with_lost_batches += last < known.begun
+                wrong = self._check_rows(engine, last, known)
+                if wrong is None:
+                    write_after(engine, last)
             return wrong or self._check_reopened(last + BATCHES_AFTER_CUT)
         except (EngineFailed, FolderError) as error:
             return f"{type(error).__name__}: {error}"
@@ -197,9 +197,8 @@ class PowerCuts:
         return None if all_rows(engine) == self._states.after(last) else f"its rows are not those after batch {last}"
 
     def _check_reopened(self, last: int) -> str | None:
-        engine = small_engine(self._kind, self._left / ENGINE)
-        rows = all_rows(engine)
-        engine.close()
+        with closing(small_engine(self._kind, self._left / ENGINE)) as engine:
+            rows = all_rows(engine)
         return None if rows == self._states.after(last) else f"it lacks batches up to {last} after the next start"
 
 

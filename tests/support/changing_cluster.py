@@ -15,7 +15,7 @@ from simulation.checkers.history import History
 from ringhold import Client, RingholdError, Set
 
 from .history_checks import check_final_state, key_history, log_tails
-from .load import DEADLINE_S, Load, running_load
+from .load import DEADLINE_S, PAUSE_S, Load, running_load
 from .nodes import NodeProcess, node_processes, run_ringhold, running_nodes, wait_until
 from .ports import free_ports
 from .releases import Release
@@ -36,10 +36,11 @@ BETWEEN_PAGES_S = 0.02
 class IndexReader:
     """Reads an index that never changes again and again: every entry must be in the result exactly once (P4)."""
 
-    def __init__(self, endpoints: Sequence[str]) -> None:
+    def __init__(self, endpoints: Sequence[str], pause_s: float = BETWEEN_PAGES_S) -> None:
         self.complete_reads = 0
         self.errors: list[str] = []
         self._endpoints = endpoints
+        self._pause_s = pause_s
         self._expected = [(b"%d" % (number % 7), b"still-%03d" % number) for number in range(CONSTANT_RECORDS)]
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="walker")
@@ -72,7 +73,7 @@ class IndexReader:
         for match in client.find(CONSTANT_INDEX, page_size=CONSTANT_PAGE_SIZE, with_records=False):
             found.append((match.index_value, match.key))
             if len(found) % CONSTANT_PAGE_SIZE == 0:
-                self._stopped.wait(BETWEEN_PAGES_S)
+                self._stopped.wait(self._pause_s)
         return found
 
     def _check(self, found: Sequence[tuple[bytes, bytes]]) -> None:
@@ -223,9 +224,12 @@ def without_expect(options: Sequence[str]) -> list[str]:
 
 @contextmanager
 def changing_cluster(
-    folder: Path, count: int, *options: str, release: Release | None = None, **variables: str
+    folder: Path, count: int, *options: str, release: Release | None = None, pace: float = 1.0, **variables: str
 ) -> Iterator[ChangingCluster]:
-    """Run `count` nodes under load during the block, and then check the history. Failures include the nodes' logs."""
+    """Run `count` nodes under load during the block, and then check the history. Failures include the nodes' logs.
+
+    `pace` scales the rate of the load. At 1, it keeps about one core busy.
+    """
     nodes = node_processes(folder, count, options)
     for node in nodes:
         node.environment, node.release = variables, release
@@ -236,8 +240,8 @@ def changing_cluster(
             endpoints = [node.grpc for node in nodes]
             try:
                 with (
-                    IndexReader(endpoints[:2]) as walker,
-                    running_load(endpoints, history, seed=0) as load,
+                    IndexReader(endpoints[:2], BETWEEN_PAGES_S / pace) as walker,
+                    running_load(endpoints, history, seed=0, pause_s=PAUSE_S / pace) as load,
                     Client(endpoints, timeout=3.0) as watcher,
                 ):
                     found = ChangingCluster(nodes, load, walker, watcher)

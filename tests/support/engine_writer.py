@@ -52,14 +52,19 @@ def batch_number(number: int) -> WriteBatch:
 def rows_after_batch(batch: WriteBatch, rows: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
     """The rows after a batch."""
     after = dict(rows)
+    apply_batch(batch, after)
+    return after
+
+
+def apply_batch(batch: WriteBatch, rows: dict[bytes, bytes]) -> None:
     for start, end in batch.range_deletes:
-        after = {key: value for key, value in after.items() if not start <= key < end}
+        for key in [key for key in rows if start <= key < end]:
+            del rows[key]
     for key, value in batch.changes.items():
         if value is None:
-            after.pop(key, None)
+            rows.pop(key, None)
         else:
-            after[key] = value
-    return after
+            rows[key] = value
 
 
 class ExpectedRows:
@@ -72,7 +77,7 @@ class ExpectedRows:
     def rows_after(self, number: int) -> list[Row]:
         """All rows after batch `number` (-1: none). Numbers must not fall between calls."""
         while self.next <= number:
-            self._rows = rows_after_batch(batch_number(self.next), self._rows)
+            apply_batch(batch_number(self.next), self._rows)
             self.next += 1
         return sorted(self._rows.items())
 

@@ -18,6 +18,9 @@ IMPORTED = [
     "ringhold.node.storage.rocksdb.engine",
     "ringhold.node.storage.sqlite.engine",
     "ringhold.node.cli.settings",
+    "ringhold.node.cli.app",
+    "ringhold.node.process.supervision",
+    "ringhold.node.server.grpc.queue_server",
 ]
 
 

@@ -52,13 +52,16 @@ class Failure:
 class LoadClient:
     """A client that runs one operation after the other in its own thread."""
 
-    def __init__(self, name: str, endpoints: Sequence[str], history: History, seed: int, tls: Tls | bool) -> None:
+    def __init__(
+        self, name: str, endpoints: Sequence[str], history: History, seed: int, tls: Tls | bool, pause_s: float
+    ) -> None:
         self.finished = 0
         self.failures: list[Failure] = []
         self._name = name
         self._thread = threading.Thread(target=self._run, name=name)
         self._endpoints = endpoints
         self._tls = tls
+        self._pause_s = pause_s
         self._history = history
         self._rng = random.Random(seed)
         self._stopped = threading.Event()
@@ -79,7 +82,7 @@ class LoadClient:
 
     def _run(self) -> None:
         with Client(self._endpoints, tls=self._tls, timeout=DEADLINE_S) as client:
-            while not self._stopped.wait(self._rng.expovariate(1 / PAUSE_S)):
+            while not self._stopped.wait(self._rng.expovariate(1 / self._pause_s)):
                 (kind,) = self._rng.choices(list(self._kinds), weights=list(self._kinds.values()))
                 kind(client)
                 self.finished += 1
@@ -179,11 +182,11 @@ def operation_of(mutation: Mutation) -> Set | Delete:
 class Load:
     """All clients. Each knows two endpoints, and all pairs of neighbours are used."""
 
-    def __init__(self, endpoints: Sequence[str], history: History, seed: int, tls: Tls | bool) -> None:
+    def __init__(self, endpoints: Sequence[str], history: History, seed: int, tls: Tls | bool, pause_s: float) -> None:
         circle = [*endpoints, *endpoints]
         self.history = history
         self.clients = [
-            LoadClient(f"worker-{number}", circle[number % len(endpoints) :][:2], history, seed + number, tls)
+            LoadClient(f"worker-{number}", circle[number % len(endpoints) :][:2], history, seed + number, tls, pause_s)
             for number in range(CLIENTS)
         ]
 
@@ -209,9 +212,11 @@ class Load:
 
 
 @contextmanager
-def running_load(endpoints: Sequence[str], history: History, seed: int, tls: Tls | bool = False) -> Iterator[Load]:
-    """Run the load during the block."""
-    load = Load(endpoints, history, seed, tls)
+def running_load(
+    endpoints: Sequence[str], history: History, seed: int, tls: Tls | bool = False, pause_s: float = PAUSE_S
+) -> Iterator[Load]:
+    """Run the load during the block. `pause_s` is the mean time between two operations of a client."""
+    load = Load(endpoints, history, seed, tls, pause_s)
     for worker in load.clients:
         worker.start()
     try:

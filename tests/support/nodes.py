@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from http.client import HTTPResponse
+from io import BytesIO, TextIOWrapper
 from pathlib import Path
 from urllib.error import HTTPError, URLError
 
@@ -26,16 +27,22 @@ from .releases import FORMAT_1, Release
 
 READY_TIMEOUT_S = 120.0
 STOP_TIMEOUT_S = 60.0
+PAUSE_S_MAX = 0.2
+PARTITIONS = 8
+FEW_PARTITIONS = ("--partitions", str(PARTITIONS))
+"""Each node still leads several, but elections, moves and queries cost much less than with the default."""
 DEAD_PROXY = {"http_proxy": "http://127.0.0.1:1", "https_proxy": "http://127.0.0.1:1", "no_proxy": ""}
 """Added to the environment of every node, which must ignore proxies."""
 
 
 def wait_until(condition: Callable[[], object], what: str, timeout_s: float = READY_TIMEOUT_S) -> None:
     """Poll until `condition` holds. Raises AssertionError after `timeout_s`, for which no test is rerun."""
-    deadline = time.monotonic() + timeout_s
+    began = time.monotonic()
     while not condition():
-        assert time.monotonic() < deadline, f"not within {timeout_s} s: {what}"
-        time.sleep(PAUSE_S)
+        waited_s = time.monotonic() - began
+        assert waited_s < timeout_s, f"not within {timeout_s} s: {what}"
+        # Most conditions call nodes, so frequent polling would be the main cost of a long wait.
+        time.sleep(min(PAUSE_S + waited_s / 10, PAUSE_S_MAX))
 
 
 @dataclass
@@ -239,6 +246,12 @@ def metrics_of(node: NodeProcess) -> str:
 
 def run_ringhold(*arguments: str) -> "subprocess.CompletedProcess[str]":
     """Run a command of `ringhold`. Its settings come from the arguments only."""
+    ended = run_ringhold_binary(*arguments)
+    output, errors = (TextIOWrapper(BytesIO(each)).read() for each in (ended.stdout, ended.stderr))
+    return subprocess.CompletedProcess(arguments, ended.returncode, output, errors)
+
+
+def run_ringhold_binary(*arguments: str) -> "subprocess.CompletedProcess[bytes]":
     environment = {name: value for name, value in os.environ.items() if not name.startswith("RINGHOLD_")}
     with tempfile.TemporaryDirectory() as directory:
         output, errors = Path(directory, "stdout"), Path(directory, "stderr")
@@ -247,7 +260,7 @@ def run_ringhold(*arguments: str) -> "subprocess.CompletedProcess[str]":
             code = process.wait(60)
         finally:
             process.kill()
-        return subprocess.CompletedProcess(arguments, code, output.read_text(), errors.read_text())
+        return subprocess.CompletedProcess(arguments, code, output.read_bytes(), errors.read_bytes())
 
 
 def found_with(release: Release, node: NodeProcess) -> None:
